@@ -34,6 +34,7 @@ from console.compliance.goaml import report_pages as goaml_pages
 from console.compliance.goaml import settings_pages
 from console.compliance.monitoring import threshold_pages
 from console.compliance.returns import incidents, return_pages
+from console.compliance.sanctions import alert_view, list_pages
 from console.compliance_supervisor import keep_worker_running
 from console.erasure import Erasures
 from console.errors import not_found
@@ -63,8 +64,9 @@ _MODULES = (
     suspense, partners, bank_accounts, overdraft_pages,
     statements, findings, listing, overview, users, log_pages,
     statement_import, standing_orders, case_pages, goaml_pages, settings_pages, threshold_pages,
-    care_savings, finance_savings,
+    care_savings, finance_savings, list_pages,
 )  # fmt: skip
+VIEWS[SANCTIONS] = alert_view.VIEW
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
 pages = Pages()
 

@@ -4,4 +4,4 @@ from __future__ import annotations
 
 from console.compliance.cases.views import AlertView
 
-VIEWS: dict[str, AlertView] = {}
+VIEWS: dict[str, AlertView] = {}  # filled by console.app, because the packages that raise alerts import this one
