@@ -213,9 +213,14 @@ class Admission:
         large for one entry.
         """
         future: asyncio.Future[Applied] = self._loop.create_future()
-        logged, new_keys = self._encryption.encrypted(commands) if commands and self._encryption else (commands, [])
-        if new_keys and term is None:
-            term = self.ready_term  # Otherwise an earlier leader's entry could still bring another key with this ID.
+        logged, new_keys = commands, list[NewKey]()
+        if commands and self._encryption:
+            # Until this node is ready, an earlier leader's entry can still bring another key with a new key's ID. The
+            # engine applies entries meanwhile, so the term is read before the keys are looked up.
+            ready_term = self.ready_term
+            logged, new_keys = self._encryption.encrypted(commands)
+            if new_keys and term is None:
+                term = ready_term
         written = [command.SerializeToString() for command in logged]
         command_bytes = sum(map(len, written)) + 8 * len(written) + ENVELOPE_BYTES_PER_KEY * len(new_keys)
         if authors := authors_of(payments):

@@ -67,7 +67,11 @@ class MasterKeyRunner:
             return False
         if not self._consensus.status().ready or not self._all_have_it():
             return False
-        used, version = MasterKeyInUse(own, os.urandom(SALT_BYTES)), MASTER_KEY_IN_USE.version(store, MASTER_KEY)
+        # The engine may have applied an earlier attempt meanwhile. A second salt would make its keys unusable.
+        recorded = MASTER_KEY_IN_USE.newest(store, MASTER_KEY)
+        if recorded is not None and recorded.value.fingerprint == own:
+            return False
+        used, version = MasterKeyInUse(own, os.urandom(SALT_BYTES)), recorded.version if recorded is not None else 0
         try:
             await self._admission.submit(commands=[MASTER_KEY_IN_USE.put(MASTER_KEY, used, replaces_version=version)])
         except ServiceError as error:

@@ -146,6 +146,18 @@ async def test_a_new_key_is_not_proposed_in_another_term(counter) -> None:
         await write
 
 
+async def test_a_new_key_is_not_proposed_if_the_node_became_ready_after_looking_for_it(counter, monkeypatch) -> None:
+    counter.node.encrypt()
+    counter.node.is_leader = False
+
+    def find_no_key_and_become_ready(_key_id: bytes) -> None:
+        counter.node.is_leader = True
+
+    monkeypatch.setattr(counter.store.personal, "wrapped_key", find_no_key_and_become_ready)
+    with pytest.raises(NotAppliedError):
+        await submit(counter, new_account(counter))
+
+
 async def test_a_replayed_envelope_does_not_bring_back_a_destroyed_key(counter) -> None:
     counter.node.encrypt()
     counter.node.immediate = False
