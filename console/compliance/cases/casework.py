@@ -56,9 +56,10 @@ def is_resent(ctx: RequestContext, db: sa.Connection) -> bool:
     return db.scalar(sa.select(case_events.c.number).where(case_events.c.request_id == ctx.request_id)) is not None
 
 
-def _add_event(ctx: RequestContext, db: sa.Connection, case: Case, action: str, text: str = "", alert: int = 0) -> bool:
+def add_event(ctx: RequestContext, db: sa.Connection, number: int, action: str, text: str = "", alert: int = 0) -> bool:
+    """Add an event to the history of case `number`. Return False if this request has already added one."""
     row = {
-        "request_id": ctx.request_id, "case_number": case.number, "time_ns": ctx.parts.time_ns(),
+        "request_id": ctx.request_id, "case_number": number, "time_ns": ctx.parts.time_ns(),
         "officer": ctx.login.name, "action": action, "alert": alert, "text": text,
     }  # fmt: skip
     return insert_new(db, case_events, row)
@@ -76,7 +77,7 @@ def take(ctx: RequestContext, seen_officer: str) -> None:
             return
         if case.officer != seen_officer or case.status not in ACTIVE:
             own_case(ctx, db, ACTIVE)
-        if _add_event(ctx, db, case, "took"):
+        if add_event(ctx, db, case.number, "took"):
             _update(db, case, officer=ctx.login.name)
             ctx.record("took_case", path_of(case.number))
 
@@ -84,7 +85,7 @@ def take(ctx: RequestContext, seen_officer: str) -> None:
 def release(ctx: RequestContext) -> None:
     with ctx.parts.records.transaction(LOCK) as db:
         case = own_case(ctx, db, ACTIVE)
-        if case.officer and _add_event(ctx, db, case, "released"):
+        if case.officer and add_event(ctx, db, case.number, "released"):
             _update(db, case, officer="")
             ctx.record("released_case", path_of(case.number))
 
@@ -93,7 +94,7 @@ def add_note(ctx: RequestContext, text: str) -> None:
     """Add a note. Any officer may do so, also after the case is closed."""
     with ctx.parts.records.transaction(LOCK) as db:
         case = case_in_path(ctx, db)
-        if _add_event(ctx, db, case, "noted", text):
+        if add_event(ctx, db, case.number, "noted", text):
             ctx.record("noted", path_of(case.number))
 
 
@@ -110,7 +111,7 @@ def decide_alert(ctx: RequestContext, stored: StoredAlert, decision: AlertDecisi
     decision.apply(ctx, stored)
     with ctx.parts.records.transaction(LOCK) as db:  # The decision has been applied, so it is recorded in any case.
         case = case_in_path(ctx, db)
-        if _add_event(ctx, db, case, decision.name, reason, stored.number):
+        if add_event(ctx, db, case.number, decision.name, reason, stored.number):
             db.execute(case_alerts.update().where(case_alerts.c.number == stored.number).values(decision=decision.name))
             _update(db, case, officer=case.officer or ctx.login.name)
             ctx.record("decided_case", path_of(case.number), f"{decision.name} {stored.number}")
@@ -138,6 +139,6 @@ def decide(ctx: RequestContext, status: str, reason: str, alerts_seen: int, kind
 
 def set_status(ctx: RequestContext, db: sa.Connection, case: Case, status: str, text: str) -> None:
     closing = {} if status in ACTIVE else {"closed_ns": ctx.parts.time_ns(), "due_ns": case.deadline_ns}
-    _add_event(ctx, db, case, status, text)
+    add_event(ctx, db, case.number, status, text)
     _update(db, case, status=status, officer=ctx.login.name, **closing)
     ctx.record("filed_report" if status == REPORTED else "decided_case", path_of(case.number), status)

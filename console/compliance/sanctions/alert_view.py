@@ -7,7 +7,7 @@ from typing import Any
 
 from kibubu.compliance.v1 import compliance_pb2 as pb
 
-from console.compliance.cases.alerts import StoredAlert
+from console.compliance.cases.alerts import Alert, StoredAlert
 from console.compliance.cases.views import AlertDecision, AlertView
 from console.compliance.sanctions import freezes, lists, subjects
 from console.errors import RefusedError
@@ -21,11 +21,17 @@ def _holders(ctx: RequestContext, **selection: Any) -> list[pb.AccountHolder]:
     return list(ctx.ask(pb.ListAccountHoldersRequest(**selection)).holders)
 
 
+def _is_reused(alert: Alert, holder: pb.AccountHolder) -> bool:
+    """Return whether a restore has given the alert's account number to an account that was opened later."""
+    if alert.rule == subjects.OUTSIDE_RULE:
+        return holder.create_time_ns > alert.to_ns
+    return holder.create_time_ns != alert.figures["opened_ns"]
+
+
 def _accounts(ctx: RequestContext, stored: StoredAlert) -> list[pb.AccountHolder]:
     """Return the alert's account and then the same person's other accounts, or nothing if it is no customer's."""
     found = _holders(ctx, account_numbers=[stored.alert.account])
-    # After a restore, the number may belong to somebody who registered after the alert.
-    if not found or found[0].create_time_ns != stored.alert.figures.get("opened_ns", found[0].create_time_ns):
+    if not found or _is_reused(stored.alert, found[0]):
         return []
     if identity := freezes.identity_of(found[0]):
         others = _holders(ctx, id_number=found[0].id_number)

@@ -6,6 +6,7 @@ from typing import Any
 
 from starlette.responses import Response
 
+from console.compliance.cases import casework
 from console.compliance.sanctions import freezes, lists
 from console.compliance.sanctions.files import read_list
 from console.database.tables.sanctions import sanctions_freezes
@@ -63,7 +64,9 @@ def _lift(ctx: RequestContext) -> Response:
         elif step == "approve":
             if row.lift_asked_by.casefold() in ("", ctx.login.name.casefold()):
                 raise RefusedError(N_("Another compliance officer must request it first."))
-            changes = {"lifted_ns": ctx.parts.time_ns(), "lift_reason": ""}  # The compliance log keeps the reason.
+            changes = {"lifted_ns": ctx.parts.time_ns(), "lift_reason": ""}
         db.execute(sanctions_freezes.update().filter_by(**own).values(changes))
-        ctx.record("submitted", f"{PATH}/lift", f"{step}, case {row.case_number}: {ctx.text('why') or row.lift_reason}")
+        # The reason may name the customer, so it goes to the case's history, which an erasure can change.
+        casework.add_event(ctx, db, row.case_number, f"{step}_lift", str(changes["lift_reason"]))
+        ctx.record("submitted", f"{PATH}/lift", f"{step}, case {row.case_number}")
     return ctx.done(PATH, N_("The freeze will be lifted in a moment.") if step == "approve" else "")

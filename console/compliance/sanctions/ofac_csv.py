@@ -48,15 +48,13 @@ def _rows(file_name: str, lines: Sequence[Line], columns: int) -> list[list[str]
         is_title = not rows and not line.cells[0].isdecimal()
         if is_title or line.cells[0] == _END_OF_FILE:
             continue
-        if (
-            len(line.cells) != columns
-            or not line.cells[0].isdecimal()
-            or (columns == _SDN_COLUMNS and not line.cells[1])
-        ):
+        if len(line.cells) != columns or not line.cells[0].isdecimal():
             raise TableError(
                 f"{file_name}, line {line.number}: must have an entry's number and {columns - 1} more fields, but has "
                 f"{len(line.cells)} fields and begins with {quoted(line.cells[0])}; download the file again"
             )
+        if columns == _SDN_COLUMNS and line.cells[1] in ("", _EMPTY):
+            raise TableError(f"{file_name}, line {line.number}: the name is empty; download the file again")
         rows.append(["" if cell == _EMPTY else cell for cell in line.cells])
     return rows
 

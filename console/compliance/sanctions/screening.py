@@ -95,9 +95,10 @@ class Screening(Check):
         return holders
 
     def _screen(
-        self, holders: Sequence[pb.AccountHolder], payments: Sequence[feed_pb2.OutsidePayment], reached: dict[str, int]
-    ) -> None:
-        """Screen, and then commit the alerts together with the progress that has been `reached`."""
+        self, holders: Sequence[pb.AccountHolder], payments: Sequence[feed_pb2.OutsidePayment], reached: dict[str, int],
+        *conditions: sa.ColumnElement[bool],
+    ) -> None:  # fmt: skip
+        """Screen, and commit the alerts. The same commit stores the progress `reached`, if the conditions hold."""
         matcher, secret, now_ns = self._matcher, self.worker.records.secret, self.worker.time_ns()
         of_holders: list[tuple[pb.AccountHolder, Match]] = []
         for holder in holders:
@@ -112,7 +113,7 @@ class Screening(Check):
             for payment, match in of_payments:
                 if payment.account_number and (alert := subjects.payment_alert(db, secret, payment, match)):
                     open_case(db, alert, now_ns)
-            db.execute(progress.update().values(reached))
+            db.execute(progress.update().where(*conditions).values(reached))
 
     async def _follow(self) -> None:
         """Screen new and changed accounts, and outside parties."""
@@ -162,11 +163,12 @@ class Screening(Check):
                 "position_min": position_min,
             }
             page = await self._from_node(next(turns), failed, selection) or await self._holders(**selection)
+            is_same_run = progress.c.import_number == reached.import_number  # A restore resets it meanwhile.
             await in_thread(self._screen, page.holders, (), {
                 "import_number": number, "after_account": page.next_after_account or page.accounts_total,
                 "accounts_total": page.accounts_total,
                 "finished_ns": 0 if page.next_after_account else self.worker.time_ns(),
-            })  # fmt: skip
+            }, is_same_run)  # fmt: skip
 
     async def _from_node(
         self, turn: int, failed: set[int], selection: dict[str, Any]

@@ -1,7 +1,8 @@
 """This module turns account holders and outside parties into subjects to screen, and their matches into alerts.
 
 An alert's key names the subject's details and the entry's content. The case store ignores a key that it has seen, so a
-cleared match stays cleared until either of them changes.
+cleared match stays cleared until either of them changes. A customer's key also has the time at which the account was
+opened, because a restore gives account numbers out again.
 """
 
 from __future__ import annotations
@@ -39,17 +40,17 @@ def fingerprint(secret: bytes, holder: AccountHolder) -> str:
 def holder_alert(secret: bytes, holder: AccountHolder, match: Match) -> Alert:
     details, currency = fingerprint(secret, holder), BY_NUMBER.get(holder.ledger, BY_NUMBER[LEDGER_KES])
     return Alert(
-        key=_key(holder.account_number, details, match), kind=SANCTIONS, rule=CUSTOMER_RULE,
-        account=holder.account_number, currency=currency.letters,
+        key=_key(holder.account_number, f"{holder.create_time_ns}:{details}", match), kind=SANCTIONS,
+        rule=CUSTOMER_RULE, account=holder.account_number, currency=currency.letters,
         figures=_figures(match) | {"details": details, "opened_ns": holder.create_time_ns},
     )  # fmt: skip
 
 
 def payment_alert(db: sa.Connection, secret: bytes, payment: OutsidePayment, match: Match) -> Alert | None:
-    """Return an alert for this payment, or None if the match was cleared for the same customer and outside party."""
+    """Return an alert for this payment, or None if this customer's match with the party was only ever cleared."""
     party = _key(payment.account_number, _hashed(secret, payment.name, payment.number, payment.institution), match)
     of_party = case_alerts.c.key.between(f"{party}:", f"{party};")
-    if db.scalar(sa.select(sa.exists().where(of_party, case_alerts.c.decision == CLEAR))):
+    if set(db.scalars(sa.select(case_alerts.c.decision).where(of_party).distinct())) - {""} == {CLEAR}:
         return None
     return Alert(
         key=f"{party}:{payment.payment_id.hex()}", kind=SANCTIONS, rule=OUTSIDE_RULE, account=payment.account_number,

@@ -88,6 +88,12 @@ def test_a_date_of_birth_is_a_day_or_a_range(text, expected):
         ("sdn.csv", lambda text: text, (), "alt.csv together"),
         ("sdn.csv", lambda text: text[: text.index(b"99004")], ("alt.csv",), "lacks entry 99004"),
         ("sdn.csv", lambda text: text[: text.index(b',"ZZ2",-0-')], ("alt.csv",), "line 4: must have"),
+        (
+            "sdn.csv",
+            lambda text: text.replace(b'"ORVALLO METALS S.A."', b""),
+            ("alt.csv",),
+            "line 2: the name is empty",
+        ),
         ("domestic.csv", lambda text: text.replace(b"1979", b"3/2/79"), (), "line 3, date of birth"),
         ("domestic.csv", lambda text: text.replace(b"27104458", b"2.71E+07"), (), "line 2, id number"),
         ("domestic.csv", lambda text: text.replace(b"KE-002", b"KE-001"), (), "already used on line 2"),

@@ -4,10 +4,11 @@ import re
 
 import pytest
 from kibubu.compliance.v1.compliance_pb2 import AccountHolder
+from kibubu.feed.v1.feed_pb2 import OutsidePayment
 
 from console.compliance.cases.alerts import open_case
 from console.compliance.sanctions import freezes, lists, subjects
-from console.compliance.sanctions.matching import Matcher
+from console.compliance.sanctions.matching import Matcher, Subject
 from node.service.accounts.freezes import has_legal_freeze
 from tests.console.compliance.sanctions.test_files import SAMPLES
 
@@ -69,3 +70,21 @@ def test_a_confirmed_match_freezes_at_once_and_only_two_officers_lift_it(office)
     assert "amina: Delisted." in lift(first, "request", why="Delisted.")[0]
     assert lift(first, "approve")[1] == [False]
     assert lift(second, "approve")[1] == [True]
+    shown = second.get(case)
+    assert all(text in shown for text in ("amina: asked to lift the freeze", "Delisted.", "baraka: lifted the freeze"))
+    assert "Delisted." not in second.get("/compliance/log")  # An erasure could not remove a name from that log.
+
+
+def test_an_alert_about_a_payment_does_not_freeze_an_account_that_was_opened_after_it(office):
+    """After a restore, the alert's account number may belong to somebody else."""
+    officer, bank, records = office.user("amina", "compliance"), office.bank, office.served.parts.records
+    upload(officer, "domestic.csv", list="KE")
+    payment = OutsidePayment(payment_id=bank.new_id(), account_number=bank.me.account, currency="KES", name=NAME)
+    payment.timestamp_ns = payment.position = 1
+    with records.transaction() as db:
+        (match,) = Matcher(lists.current_entries(db)).matches(Subject((NAME,)))
+        case = f"/compliance/cases/{open_case(db, subjects.payment_alert(db, records.secret, payment, match), 1)}"
+    officer.get(case)
+    officer.post(f"{case}/alerts", decision="confirm", alert=1, why_1="Seen in person.")
+    assert "account to freeze" in officer.confirm()
+    assert not has_legal_freeze(bank.store, bank.me.account)

@@ -8,6 +8,7 @@ from kibubu.rails.v1 import rails_pb2
 from console.compliance.cases.alerts import alerts_of
 from console.compliance.sanctions import freezes, lists, screening, subjects
 from console.compliance.sanctions.entries import SanctionsList, make_entry
+from console.compliance.sanctions.matching import Listed, Match
 from console.compliance.sanctions.screening import Screening
 from console.database.tables.cases import case_alerts, cases
 from console.database.tables.sanctions import sanctions_freezes, sanctions_progress
@@ -101,11 +102,11 @@ async def test_a_cleared_match_returns_only_when_the_entry_or_the_customer_chang
 async def test_screening_everybody_resumes_where_it_was_interrupted(site, monkeypatch):
     accounts, seen, screen = [site.open(LISTED) for _ in range(6)], [], Screening._screen
 
-    def failing_once(self, holders, payments, reached):
+    def failing_once(self, holders, *rest):
         seen.extend(one.account_number for one in holders)
         if accounts[3] in seen and seen.count(accounts[3]) == 1:
             raise OSError("killed")
-        screen(self, holders, payments, reached)
+        screen(self, holders, *rest)
 
     monkeypatch.setattr(screening, "PAGE_ACCOUNTS", 1)
     monkeypatch.setattr(Screening, "_screen", failing_once)
@@ -138,6 +139,8 @@ async def test_each_payment_from_a_listed_outside_party_raises_an_alert_until_it
         assert await receive("3", "MWACHENGULA SALEEM") == [customer] * 2
         site.change(case_alerts.update().values(decision=subjects.CLEAR))
         assert await receive("4", "MWACHENGULA SALEEM") == [customer] * 2
+        site.change(case_alerts.update().where(case_alerts.c.number == 2).values(decision="confirm_only"))
+        assert await receive("5", "MWACHENGULA SALEEM") == [customer] * 3
     assert {(one.rule, len(one.places)) for one in site.alerts()} == {(subjects.OUTSIDE_RULE, 1)}
 
 
@@ -174,3 +177,27 @@ async def test_a_restore_screens_everybody_again(site):
     async with working(site.books, site.records, Screening):
         await until(site.alerts)
         assert await site.screened() == [account]
+
+
+async def test_a_restore_during_a_run_over_all_accounts_starts_the_run_again(site, monkeypatch):
+    accounts, seen, screen = [site.open(LISTED) for _ in range(3)], [], Screening._screen
+
+    def restored_once(self, holders, *rest):
+        seen.extend(one.account_number for one in holders)
+        if holders and seen[-1] == accounts[1] and seen.count(accounts[1]) == 1:
+            site.change(sanctions_progress.update().values(import_number=0))  # as the feed's reader does
+        screen(self, holders, *rest)
+
+    monkeypatch.setattr(screening, "PAGE_ACCOUNTS", 1)
+    monkeypatch.setattr(Screening, "_screen", restored_once)
+    site.import_list(LISTED)
+    async with working(site.books, site.records, Screening):
+        await site.screened()
+    assert [seen.count(one) for one in accounts] == [2, 2, 1]
+
+
+def test_a_person_who_gets_the_same_account_number_again_after_a_restore_raises_a_new_alert():
+    match = Match(Listed("KE", make_entry("1", LISTED, is_person=True)), 100, LISTED)
+    holders = [AccountHolder(account_number=7, name=LISTED, create_time_ns=opened_ns) for opened_ns in (1, 1, 2)]
+    first, same, reopened = (subjects.holder_alert(b"secret", one, match).key for one in holders)
+    assert first == same != reopened

@@ -13,6 +13,7 @@ from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision, PaymentKind
+from node.service.accounts.freezes import LEGAL_FREEZE
 from node.service.limits import HOLDERS_PAGE_MAX
 from node.service.products.rails.incoming import IncomingPayments
 from node.service.products.savings.orders import SAVE, WITHDRAW
@@ -201,3 +202,15 @@ async def test_lifting_keeps_a_freeze_by_somebody_else(bank: Bank, other_freeze:
         assert not (await freeze(bank, bank.me, is_frozen=False)).has_legal_freeze
     assert is_frozen(bank, bank.me) == (other_freeze != "never")
     assert (await update(bank, "analyst/imani", bank.me, change_flags={"remove": FROZEN})).status_name == "ok"
+
+
+@pytest.mark.parametrize("who", ["care/neema", "finance/fatma", "operations/otieno"])
+async def test_staff_can_neither_read_nor_write_the_record_of_a_legal_freeze(bank: Bank, who: str) -> None:
+    await freeze(bank, bank.me)
+    record = {"kind": LEGAL_FREEZE.name, "key": str(bank.me.account)}
+    with pytest.raises(AbortedError):
+        await bank.call("GetDocument", who, **record)
+    with pytest.raises(AbortedError):
+        await bank.call("ListDocuments", who, kind=LEGAL_FREEZE.name)
+    with pytest.raises(AbortedError):
+        await bank.call("PutDocument", who, request_id=bank.new_id(), **record)
