@@ -64,6 +64,18 @@ async def test_an_erasure_covers_accepted_and_refused_registrations_and_the_agen
     assert not any(["Zawadi" in str(await shown(shop, one)) for one in operations])
 
 
+async def test_a_person_with_only_a_refused_registration_can_be_erased(shop: Shop) -> None:
+    shop.node.encrypt()
+    shop.town.document("tiers", "tiers", TIERS_FILE.read_bytes())
+    shop.town.document("customers", "KES", CUSTOMERS_FILE.read_bytes())
+    too_young = registering(birth_date="2025-01-01")
+    operation = await shop.run(too_young, personal_context=PersonalContext(payee="Zawadi"), keeps_refusals=True)
+    assert "Zawadi" in str(await shown(shop, operation))
+    person = find_person(shop.store, Person(msisdn=NEW["number"], currency="KES"))
+    await submit(shop, *erasure_commands(shop.store, person, shop.leader.view.time_ns()))
+    assert "Zawadi" not in str(await shown(shop, operation))
+
+
 @pytest.mark.parametrize(
     ("text", "reason"), [("x" * (CONTEXT_BYTES_MAX + 1), "too_large"), ("\0", "invalid")], ids=["long", "control"]
 )

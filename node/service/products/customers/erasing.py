@@ -30,10 +30,11 @@ def erasure_commands(store: LedgerStore, person: Person, now_ns: int) -> list[ra
             "master key"
         )
     accounts = [account for account in person.accounts if not store.personal.is_erased(account)]
-    if not accounts and not person.attempts:
+    if not (accounts or person.attempts or person.refused_msisdn):
         raise InvalidRequestError(f"person: the personal data of account {listed(person.accounts)} is already erased")
     _check(store, person, now_ns)
     phones = {one.customer.msisdn for one in person.attempts}.union(*(phones_of(store, one) for one in accounts))
+    phones.update(filter(None, [person.refused_msisdn]))
     ids = [*(one.customer.registration_id for one in person.attempts), *map(refused_registration_id, sorted(phones))]
     key_ids = filter(store.personal.wrapped_key, (store.personal.key_id_of_registration(keys, one) for one in ids))
     return [

@@ -21,6 +21,7 @@ from node.service.accounts.customer_records import CUSTOMER, REGISTRATION, Custo
 from node.service.accounts.customer_settings import NOTHING_OFFERED, CustomerSettings
 from node.service.accounts.identity import ID_KINDS, read_id_number
 from node.service.operations.paging import EVER, appended
+from node.service.operations.personal_context import refused_registration_id
 from node.service.products.customers.registration_state import claims_on
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore
@@ -31,6 +32,7 @@ class Person(NamedTuple):
     accounts: Sequence[int]  # oldest first
     attempts: Sequence[Registration]  # the registrations that opened no account
     similar_accounts: Sequence[int]  # these have the person's ID or phone number, but may be somebody else's
+    refused_msisdn: str = ""  # set if the person has only registrations that the API refused
 
 
 def find_person(store: LedgerStore, wanted: pb.Person) -> Person:
@@ -94,10 +96,14 @@ def _by_phone(store: LedgerStore, currency: str, typed: str) -> Person:
     if current and store.columns.item(current, Column.KIND) == AccountKind.CUSTOMER:
         person = holder_of(store, current)
         return person._replace(similar_accounts=sorted({*person.similar_accounts, *former} - {*person.accounts}))
-    if kept := [one for one in former if not store.personal.is_erased(one)]:
-        return _only_person(store, kept, "msisdn")
-    if attempts := _attempts(store, currency, phone):
+    kept, attempts = [one for one in former if not store.personal.is_erased(one)], _attempts(store, currency, phone)
+    if attempts and all(_is_of_later_holder(store, attempts[0], one) for one in kept):
         return Person(currency, [], [one for one in attempts if _is_of(one, attempts[0].customer)], former)
+    if kept:
+        return _only_person(store, kept, "msisdn")
+    keys = store.personal.keys
+    if keys and store.personal.wrapped_key(store.personal.key_id_of_registration(keys, refused_registration_id(phone))):
+        return Person(currency, [], [], former, phone)
     if former:
         return _only_person(store, former, "msisdn")
     raise InvalidRequestError(
@@ -144,6 +150,13 @@ def _attempts(store: LedgerStore, currency: str, phone: str) -> list[Registratio
         if not customer.is_erased and not store.personal.account_opened_by(customer.registration_id):
             newest.setdefault(customer.registration_id, waiting)
     return list(newest.values())
+
+
+def _is_of_later_holder(store: LedgerStore, attempt: Registration, closed_account: int) -> bool:
+    """Return whether a registration on a closed account's former phone was made later, by another person."""
+    holder = CUSTOMER.read(store, closed_account)
+    is_later = attempt.customer.register_time_ns > store.columns.item(closed_account, Column.CREATED_NS)
+    return is_later and (holder is None or not _is_of(attempt, holder))
 
 
 def _is_of(attempt: Registration, customer: Customer) -> bool:

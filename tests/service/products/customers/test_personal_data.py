@@ -35,10 +35,10 @@ class Registry(Bank):
     async def of_phone(self, method: str, msisdn: str = PHONE, **fields):
         return await self.call(method, request_id=self.new_id(), msisdn=msisdn, currency="KES", **fields)
 
-    async def register(self, msisdn: str = PHONE, id_number: str = ID_NUMBER, *, by_agent: bool = True):
+    async def register(self, msisdn: str = PHONE, id_number: str = ID_NUMBER, *, by_agent=True, name: str = NAME):
         agent = {"agent_msisdn": self.agent.phone, "agent_pin": PIN} if by_agent else {}
         identity = {"id_number": id_number, "birth_date": "31121990"}
-        response = await self.of_phone("Register", msisdn, name=NAME, identity=identity, **agent)
+        response = await self.of_phone("Register", msisdn, name=name, identity=identity, **agent)
         assert response.status_name == "ok"
         return response
 
@@ -242,3 +242,19 @@ async def test_a_registration_that_opened_no_account_is_erased_without_a_retenti
     await bank.erase(**BY_PHONE)
     with pytest.raises(AbortedError, match="no customer"):
         await bank.export(**BY_PHONE)
+
+
+async def test_a_recycled_number_finds_its_new_holder_who_has_no_account_yet(bank):
+    bank.retain(b"retention_years = 0")
+    former = await bank.close(await bank.join())
+    bank.wait(DAY_S)
+    await bank.register()
+    assert [one.account_number for one in (await bank.export(**BY_PHONE)).accounts] == [former]
+    await bank.of_phone("Cancel")
+    await bank.register(id_number="7654321", name="Imani Otieno")
+    await bank.of_phone("Cancel")
+    found = await bank.export(**BY_PHONE)
+    assert [one.name for one in (*found.accounts, *found.registrations)] == ["Imani Otieno"]
+    assert found.similar_accounts == [former]
+    await bank.erase(**BY_PHONE)
+    assert [one.name for one in (await bank.export(**BY_PHONE)).accounts] == [NAME]
