@@ -71,5 +71,5 @@ def incoming_between(view: LedgerView, payer_account: int, payee_account: int) -
         short_code=view.parties.handle_of(payee_account, *MERCHANT_KEYS),
         payer=payer,
         payer_name=payer_name,
-        payer_account=payer_account if payer else 0,
+        payer_account=payer_account if payer_name else 0,
     )

@@ -81,11 +81,14 @@ def pay_institution(view: LedgerView, request: Request) -> Order | PaymentStatus
     elif order.terms is kinds.SEND_ABROAD and not request.is_quote:  # Otherwise the partner could choose any rate.
         order = order.refused(PaymentStatus.QUOTE_MALFORMED)
     destination = replace(destination, payer_account=order.payer_account)
+    # The request ID is a hash of the record. With the name in it, it would confirm a guess after an erasure.
+    request_id = DESTINATION.put(order.payment_id, replace(destination, name=""), replaces_version=0).request_id
+    command = DESTINATION.put(order.payment_id, destination, request_id=request_id, replaces_version=0)
     return replace(
         order,
         payee_name=destination.name or destination.account,
         promise=replace(order.promise, outside=destination.party),
-        posting=replace(_RESERVED, command=DESTINATION.put(order.payment_id, destination, replaces_version=0)),
+        posting=replace(_RESERVED, command=command),
     )
 
 

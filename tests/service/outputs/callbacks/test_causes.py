@@ -5,14 +5,16 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from kibubu.business.v1.callbacks_pb2 import Incoming
+from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
+from node.service.operations.party_names import add_payer_name, remove_payer_name
 from node.service.outputs.callbacks.records import DELIVERY
+from node.service.outputs.callbacks.registrations import incoming_between
 from tests.service.api_keys.made import put_key
 from tests.service.outputs.callbacks.office import URL, Office
 from tests.service.town import UGX
@@ -113,3 +115,17 @@ async def test_the_body_of_an_attempt_is_encrypted_and_erased_with_the_payer(off
     erasure = raft_pb2.EraseAccount(account_number=office.customer.account)
     await office.leader.admission.submit(commands=[raft_pb2.Command(request_id=b"e" * 16, erase_account=erasure)])
     assert DELIVERY.read(store, stored.key).last_attempt.body == b""
+
+
+async def test_the_name_of_a_payer_who_has_lost_the_phone_number_is_not_stored(office: Office) -> None:
+    account, store = office.customer.account, office.town.node.store
+    phone = {"key": "msisdn", "value": office.customer.phone}
+    office.town.commands([
+        raft_pb2.Command(set_name=raft_pb2.SetName(account_number=account, name="Zawadi")),
+        raft_pb2.Command(remove_handle={"account_number": account, "handle": phone}),
+    ])  # fmt: skip
+    delivery = Delivery(event={"confirmation": incoming_between(office.leader.view, account, office.paybill.account)})
+    remove_payer_name(store, delivery)
+    assert "Zawadi" not in str(delivery)
+    add_payer_name(office.leader.view, delivery.event)
+    assert delivery.event.confirmation.payer_name == "Zawadi"

@@ -9,13 +9,14 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec.structs import replace
 
 from node.ledger.columns import AccountKind
 from node.service.limits import NAME_LOOKUPS_DAY_MAX
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.stored import StoredPayments
 from node.service.products.rails import lookups, routes
-from node.service.products.rails.destinations import QUOTE_VALID_S, is_nuban
+from node.service.products.rails.destinations import DESTINATION, QUOTE_VALID_S, is_nuban
 from node.service.settings.changes import DocumentChanges
 from tests.service.leader import SENT, Check
 from tests.service.one_node import PIN, OneNode, raw
@@ -338,3 +339,13 @@ async def test_bad_document_is_refused_with_its_field(hub: Hub, old, new, error)
     routes.describe_change(changes, raft_pb2.PutDocument(body=PLAN.encode()))
     with pytest.raises(ValueError, match=error):
         routes.describe_change(changes, raft_pb2.PutDocument(body=PLAN.replace(old, new).encode()))
+
+
+async def test_no_request_id_confirms_a_guess_of_the_payees_name(hub: Hub):
+    quote, _ = await hub.quote(BANK)
+    await hub.leader.pay(1, quote=quote.quote, **BANK)
+    store = hub.node.store
+    (stored,) = DESTINATION.page(store)
+    guesses = (stored.value, replace(stored.value, name=""))
+    ids = [DESTINATION.put(int(stored.key, 16), one, replaces_version=0).request_id for one in guesses]
+    assert (stored.value.name, [store.remembered(one) is not None for one in ids]) == ("Ada Obi", [False, True])
