@@ -1,6 +1,7 @@
 """An erasure leaves nothing about the person in the console's records, its search index or their files."""
 
 import random
+import sqlite3
 from contextlib import closing
 
 import pytest
@@ -17,6 +18,7 @@ from console.index import queries, writer
 from console.index.search_index import SearchIndex
 from console.pending_uploads import PendingUpload, PendingUploads
 from console.records import Records
+from tests.console.database.released import released_file
 
 ACCOUNTS, ERASED = 301, range(7, 301, 40)
 
@@ -117,3 +119,14 @@ def test_no_file_has_remains_even_after_a_reader_was_in_the_way_or_the_records_w
                 assert Erasures(records, index, now_ns).apply()
                 assert named_in_files(tmp_path) == kept
             (tmp_path / "console.sqlite").unlink()
+
+
+def test_an_erasure_covers_the_proposals_that_an_earlier_release_logged(tmp_path):
+    released_file(tmp_path)
+    details = ["from Zawadi (#8) to Imani (#9)", "Baraka (#10): flags", "Chebet"]
+    with closing(sqlite3.connect(tmp_path / "console.sqlite")) as db, db:
+        for subject, detail in zip(("/proposals/a", "/proposals/b", "/accounts/10/statement"), details, strict=True):
+            db.execute("INSERT INTO trail VALUES (NULL, 1, 'neema', 'finance', 'approved', ?, ?)", (subject, detail))
+    with closing(Records(tmp_path)) as records:
+        (log := AuditLog(records, now_ns)).erase_details(9)
+        assert [one["detail"] for one in reversed(log.newest(person="neema"))] == ["", *details[1:]]

@@ -14,6 +14,7 @@ revision = "2"
 down_revision = "1"
 _ENTRIES_AT_ONCE = 10_000
 _NAMING = " OR ".join(f"subject LIKE '/{page}%'" for page in ("accounts/", "search", "stories/", "payments/"))
+_NAMING += " OR (subject LIKE '/proposals/%' AND detail LIKE '%(#%')"  # A decided proposal has "Name (#7)".
 _REFUSAL = "'the audit log is append-only'"
 
 
@@ -84,8 +85,9 @@ def _make_details_erasable(db: sa.Connection, details: sa.Table) -> None:
         seed.update(entry.detail.encode())
     for number, subject, text in db.execute(entries).all():
         salt = hashlib.sha256(seed.digest() + b"%d" % number).digest()[:SALT_BYTES]
-        account = int(found[1]) if (found := re.fullmatch("/accounts/([0-9]{1,18})", subject)) else ANYBODY
-        db.execute(details.insert(), {"number": number, "account": account, "salt": salt, "text": text})
+        named = re.findall(r"\(#([0-9]{1,18})\)", text) if subject.startswith("/proposals/") else []
+        for account in {*map(int, named or re.findall("^/accounts/([0-9]{1,18})(?:/|$)", subject))} or {ANYBODY}:
+            db.execute(details.insert(), {"number": number, "account": account, "salt": salt, "text": text})
         moved = {"number": number, "detail": erasable_detail(salt, text)}
         db.execute(sa.text("UPDATE trail SET detail = :detail WHERE number = :number"), moved)
 
