@@ -23,10 +23,10 @@ def doctor(plan_file: Path | None) -> None:
     This examines the local cluster, the cluster named by --cluster, or on a production host that host. It exits with 1
     if it finds a problem, but not for a warning.
     """
+    from cluster.host import doctor as checks
     from cluster.host import services
     from cluster.host.findings import PROBLEM
     from cluster.host.plan import read_plan
-    from cluster.operations import doctor as checks
 
     with cluster_errors():
         layout = None if is_on_host() else existing_layout()

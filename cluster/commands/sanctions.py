@@ -14,7 +14,7 @@ from cluster.commands.console_records import CONFIG, call_console
 
 @click.group()
 def sanctions() -> None:
-    """Import the sanctions lists against which customers are screened."""
+    """Import and list sanctions lists."""
 
 
 @sanctions.command("import", short_help="Replace one sanctions list.")

@@ -102,7 +102,7 @@ def _hsm_table(layout: Layout) -> str:
     if not (layout.home / HSM_FILE).exists():
         return ""
     hsm = read_hsm_settings(layout.home)
-    values = {"module": hsm.module, "token": hsm.token, "pin_file": hsm.pin_file}
+    values: dict[str, str | Path] = {"module": hsm.module, "token": hsm.token, "pin_file": hsm.pin_file}
     values |= {f"environment.{name}": text for name, text in hsm.environment.items()}
     return "\n[hsm]\n" + "".join(f"{key} = {_quoted(value)}\n" for key, value in values.items())
 

@@ -47,7 +47,7 @@ _VERDICTS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class InterestCheck:
     """The console's own calculation of the shares, and the proposed document to compare it with."""
 
     terms: Terms
@@ -71,14 +71,14 @@ def _calculated(index: SearchIndex, terms: Terms) -> Shares:
         return shares_of(db, terms)
 
 
-def _check(ctx: RequestContext, terms: Terms, claimed: str = "") -> Check:
+def _check(ctx: RequestContext, terms: Terms, claimed: str = "") -> InterestCheck:
     index = ctx.parts.index
     job = ctx.start_job(f"shares {terms}", lambda caller, job: _calculated(index, terms), fresh_s=_KEPT_S)
     largest = job.result.largest(ROWS_SHOWN_MAX) if job.result is not None else []
     with index.reading() as db:
         accounts = queries.accounts_numbered(db, [number for number, _ in largest])
     named = [(number, f"{accounts[number]['name']} {accounts[number]['handle']}", minor) for number, minor in largest]
-    return Check(terms, job, claimed, named, evidence_for(ctx, terms))
+    return InterestCheck(terms, job, claimed, named, evidence_for(ctx, terms))
 
 
 def _terms_in(key: str, body: str) -> Terms:
@@ -93,7 +93,7 @@ def _terms_in(key: str, body: str) -> Terms:
     )
 
 
-def check_of(ctx: RequestContext, key: str, body: str) -> Check:
+def check_of(ctx: RequestContext, key: str, body: str) -> InterestCheck:
     return _check(ctx, _terms_in(key, body), body)
 
 

@@ -11,7 +11,7 @@ from console.errors import not_found
 from console.finance.balances import balance_rows, obligation_of
 from console.finance.bank.accounts import BankAccounts
 from console.finance.bank.coverage import Obligation
-from console.finance.bank.reports import Report, Reports, Signed
+from console.finance.bank.reports import BankReport, Reports, Signed
 from console.finance.bank.scope import Scope
 from console.languages import N_
 from console.web import paging
@@ -66,7 +66,7 @@ def _report(ctx: RequestContext) -> Response:
     )  # fmt: skip
 
 
-def figures(ctx: RequestContext, report: Report) -> list[tuple[str, int]]:
+def figures(ctx: RequestContext, report: BankReport) -> list[tuple[str, int]]:
     """Return the report's lines, each with a label and an amount."""
     say, owed, rows = ctx.say, report.obligation, []
     for one in report.bank.balances:
@@ -90,7 +90,7 @@ def figures(ctx: RequestContext, report: Report) -> list[tuple[str, int]]:
     ]
 
 
-def _sheet(ctx: RequestContext, report: Report, signed: Signed | None, is_changed: bool) -> Sheet:
+def _sheet(ctx: RequestContext, report: BankReport, signed: Signed | None, is_changed: bool) -> Sheet:
     letters, day = ctx.currency.letters, report.bank.day
     remarks = [f"{ctx.say(N_('Incomplete'))}: {ctx.say(gap.sentence)}" for gap in report.bank.gaps]
     if signed is None:

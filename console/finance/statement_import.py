@@ -124,7 +124,7 @@ def _import(ctx: RequestContext, preview: _Preview) -> Response | None:
     return _imported(ctx, imported, preview.ignored_titles)
 
 
-def _imported(ctx: RequestContext, imported: trust.Imported, left_out: list[str]) -> Response:
+def _imported(ctx: RequestContext, imported: trust.ImportedFile, left_out: list[str]) -> Response:
     message = ctx.say(N_("New lines: {new}. Auto-matched: {matched}."), new=imported.new, matched=imported.matched)
     if left_out:
         message += " " + ctx.say(N_("Not imported: {names}."), names=", ".join(left_out))

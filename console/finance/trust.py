@@ -34,18 +34,20 @@ pages = Pages()
 _ROLES = (FINANCE,)
 
 
-class Imported(NamedTuple):
+class ImportedFile(NamedTuple):
     new: int  # bank lines
     matched: int
 
 
-def import_statements(ctx: RequestContext, statements: Sequence[Statement], file_name: str, content: bytes) -> Imported:
+def import_statements(
+    ctx: RequestContext, statements: Sequence[Statement], file_name: str, content: bytes
+) -> ImportedFile:
     """Store a file and its statements in one transaction, and then match what is certain. Raises TableError.
 
     A repeat adds no lines, and finishes the matching if the console stopped before it.
     """
     scope = Scope.of(ctx)
-    return Imported(BankAccounts(scope).import_file(statements, file_name, content), Matches(scope).auto_match())
+    return ImportedFile(BankAccounts(scope).import_file(statements, file_name, content), Matches(scope).auto_match())
 
 
 def bank_accounts(ctx: RequestContext) -> list[BankAccount]:

@@ -29,7 +29,7 @@ class Account(NamedTuple):
     y: int
 
 
-class Arrow(NamedTuple):
+class ChartArrow(NamedTuple):
     link: review_pb2.Link
     path: str
     width: float
@@ -53,7 +53,7 @@ def balance_chart(items: Sequence[review_pb2.HistoryItem]) -> BalanceChart:
 
 def link_graph(
     links: Sequence[review_pb2.Link], payer: review_pb2.Party, payee: review_pb2.Party
-) -> tuple[list[Account], list[Arrow]]:
+) -> tuple[list[Account], list[ChartArrow]]:
     """Place the accounts on a ring, with the payer at the left and the payee at the right.
 
     An arrow's width is proportional to its amount.
@@ -87,11 +87,11 @@ def _places(accounts: list[int], payer: int, payee: int) -> dict[int, tuple[floa
     }
 
 
-def _arrow(link: review_pb2.Link, places: dict[int, tuple[float, float]], most: int) -> Arrow:
+def _arrow(link: review_pb2.Link, places: dict[int, tuple[float, float]], most: int) -> ChartArrow:
     (x1, y1), (x2, y2) = places[link.from_account], places[link.to_account]
     far = math.hypot(x2 - x1, y2 - y1) or 1.0
     x2, y2 = x2 - (x2 - x1) * (DOT + 3) / far, y2 - (y2 - y1) * (DOT + 3) / far
     bend = 0.12  # so that opposite arrows do not overlap
     middle = (x1 + x2) / 2 + (y2 - y1) * bend, (y1 + y2) / 2 - (x2 - x1) * bend
     path = f"M{x1:.0f} {y1:.0f}Q{middle[0]:.0f} {middle[1]:.0f} {x2:.0f} {y2:.0f}"
-    return Arrow(link, path, width=1 + 4 * link.amount_minor / most)
+    return ChartArrow(link, path, width=1 + 4 * link.amount_minor / most)

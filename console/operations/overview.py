@@ -26,7 +26,7 @@ _RETURNED = (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED)
 
 
 @dataclass(slots=True)
-class Activity:
+class OverviewActivity:
     """The payments that began in one period and have ended. Those on hold count once they end."""
 
     label: str = ""
@@ -54,9 +54,11 @@ class Activity:
             self.failures[row["status"]] += row["payments"]
 
 
-def summed(labels: Mapping[int, str], rows: Iterable[Mapping[Any, Any]]) -> tuple[list[Activity], Activity]:
+def summed(
+    labels: Mapping[int, str], rows: Iterable[Mapping[Any, Any]]
+) -> tuple[list[OverviewActivity], OverviewActivity]:
     """Return the activity of each labelled period, including the empty ones, and the total."""
-    periods, total = {period: Activity(label) for period, label in labels.items()}, Activity()
+    periods, total = {period: OverviewActivity(label) for period, label in labels.items()}, OverviewActivity()
     for row in rows:
         periods[row["period"]].add(row)
         total.add(row)

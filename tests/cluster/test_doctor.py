@@ -11,10 +11,9 @@ from pathlib import Path
 import pytest
 from kibubu.admin.v1.admin_pb2 import GetStatusResponse
 
-from cluster.host import checking, machine, releases
+from cluster.host import checking, doctor, machine, metric_checks, releases
 from cluster.host.findings import OK, PROBLEM, WARNING, Finding
-from cluster.operations import doctor, metric_checks
-from cluster.operations.metric_checks import Metrics, Process, findings_of
+from cluster.host.metric_checks import Metrics, Process, findings_of
 from cluster.setup.config_files import prepare
 from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout
 from kibubu_admin.nodes import processes

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import msgspec
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
@@ -23,7 +24,7 @@ from node.ledger.records import TRANSFER
 from node.payments import keyed_receipts
 from node.payments import pin as pin_rules
 from node.service.jobs.rules import receipt_key_command
-from node.service.settings.master_key import MASTER_KEY_IN_USE
+from node.service.settings.master_key import ENCRYPTION
 from node.storage.books import personal_data
 from node.storage.books.ledger_store import EntryResult, LedgerStore, StoreConfig
 from node.storage.books.personal_data import MasterKeyInUse
@@ -130,7 +131,7 @@ class OneNode:
     def encrypt(self) -> None:
         """Start encrypting the personal data that a `Leader` admits. The newest rules must be in force."""
         used = MasterKeyInUse(self.store.personal.own_fingerprint, b"s" * 16)
-        self.command(put_document=MASTER_KEY_IN_USE.command(personal_data.MASTER_KEY, used).put_document)
+        self.command(put_document=ENCRYPTION.command(personal_data.MASTER_KEY, msgspec.json.encode(used)).put_document)
 
     def assert_balanced(self) -> None:
         """Trial balance per ledger, nothing overdrawn that must not be, everything that waits is reserved."""

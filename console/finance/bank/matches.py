@@ -70,7 +70,7 @@ EVERYTHING = Filter()
 
 
 @dataclass(frozen=True, slots=True)
-class Match:
+class BankMatch:
     row: sa.Row[Any]  # of `settlements`
     lines: list[Item]
     entries: list[Item]
@@ -257,13 +257,13 @@ class Matches:
 
     # --- reading matches ----------------------------------------------------------------------------------------------
 
-    def numbered(self, number: int) -> Match:
+    def numbered(self, number: int) -> BankMatch:
         found = self._matches(settlements.c.number == number, 1)
         if not found:
             raise not_found()
         return found[0]
 
-    def newest(self, before: int = 0, count: int = 1, wanted: Filter = EVERYTHING, status: str = "") -> list[Match]:
+    def newest(self, before: int = 0, count: int = 1, wanted: Filter = EVERYTHING, status: str = "") -> list[BankMatch]:
         """Return matches, newest first. `wanted` selects by their bank lines. `status` is a rule, or "undone"."""
         c, conditions = settlements.c, []
         if before:
@@ -276,11 +276,11 @@ class Matches:
             conditions.append(sa.exists().where(is_own, wanted.of_lines()))
         return self._matches(sa.and_(sa.true(), *conditions), count)
 
-    def _matches(self, condition: sa.ColumnElement[bool], count: int) -> list[Match]:
+    def _matches(self, condition: sa.ColumnElement[bool], count: int) -> list[BankMatch]:
         query = settlements.select().where(settlements.c.currency == self._scope.letters, condition)
         with self._scope.records.reading() as db:
             rows = db.execute(query.order_by(settlements.c.number.desc()).limit(count))
-            found = {row.number: Match(row, [], []) for row in rows}
+            found = {row.number: BankMatch(row, [], []) for row in rows}
             lines = sa.select(bank_lines, settled_lines.c.settlement.label("match")).where(
                 settled_lines.c.line == bank_lines.c.number, settled_lines.c.settlement.in_(found)
             )

@@ -17,7 +17,7 @@ from console.finance.bank.scope import Scope
 from console.languages import N_
 
 
-class Report(msgspec.Struct, frozen=True):
+class BankReport(msgspec.Struct, frozen=True):
     """The figures of one day. The unmatched items are those of that day or earlier, at the time of the report."""
 
     bank: BankPosition
@@ -42,7 +42,7 @@ class Report(msgspec.Struct, frozen=True):
 
 
 class Signed(NamedTuple):
-    report: Report
+    report: BankReport
     version: int
     person: str
     time_ns: int
@@ -55,11 +55,11 @@ class Reports:
     def __init__(self, scope: Scope) -> None:
         self._scope = scope
 
-    def current(self, day: date, obligation: Obligation) -> Report:
+    def current(self, day: date, obligation: Obligation) -> BankReport:
         matches, until = Matches(self._scope), Filter(last_day=day)
         with self._scope.records.reading():
             entries = [one for one in matches.open_entries() if until.admits(one)]
-            return Report(
+            return BankReport(
                 position_on(self._scope, day), obligation, *matches.open_lines_total(until), len(entries),
                 sum_minor(entries), matches.totals()[0],
             )  # fmt: skip
@@ -69,7 +69,9 @@ class Reports:
         query = bank_reports.select().filter_by(currency=self._scope.letters, day=day)
         with self._scope.records.reading() as db:
             return [
-                Signed(msgspec.json.decode(one.content, type=Report), one.version, one.person, one.time_ns, one.note)
+                Signed(
+                    msgspec.json.decode(one.content, type=BankReport), one.version, one.person, one.time_ns, one.note
+                )
                 for one in db.execute(query.order_by(bank_reports.c.version.desc()))
             ]
 

@@ -19,11 +19,9 @@ from node.ledger import encrypted_text
 from node.ledger.history import Erasure
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION
 from node.service.background import repeat
-from node.service.records.codecs import TEXT, TEXT_KEY
-from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
-from node.storage.books import personal_data
+from node.service.settings.master_key import ENCRYPTION
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import MIGRATION
 from node.storage.erasure_list import append_erasures, read_erasures
@@ -32,8 +30,7 @@ _log = logging.getLogger("kibubu.service")
 POLL_S = 1.0
 STEP_MAX = 100  # accounts or records in one log entry; payments wait while a step is encrypted
 PAUSE_S = 0.005
-STARTED, FINISHED = "started", "finished"
-MIGRATION_STATE = RecordType(personal_data.KIND, TEXT_KEY, TEXT)
+STARTED, FINISHED = b"started", b"finished"
 _PREFIX = encrypted_text.PREFIX.encode()
 
 
@@ -70,7 +67,7 @@ class PersonalDataJob:
 
     @property
     def is_migrated(self) -> bool:
-        return MIGRATION_STATE.read(self._store, MIGRATION) == FINISHED
+        return ENCRYPTION.read(self._store, MIGRATION) == FINISHED
 
     async def look(self) -> None:
         term = self._admission.ready_term
@@ -94,12 +91,12 @@ class PersonalDataJob:
 
     async def _migrate(self, term: int) -> None:
         # Every command that was admitted in plain text precedes this one, so the scan below misses none.
-        await self._submit([MIGRATION_STATE.command(MIGRATION, STARTED)], term)
+        await self._submit([ENCRYPTION.command(MIGRATION, STARTED)], term)
         for commands in self._steps():
             if commands:
                 await self._submit(commands, term)
             await asyncio.sleep(PAUSE_S)
-        await self._submit([MIGRATION_STATE.command(MIGRATION, FINISHED)], term)
+        await self._submit([ENCRYPTION.command(MIGRATION, FINISHED)], term)
         _log.info("all current names, ID numbers and dates of birth are encrypted")
 
     def _steps(self) -> Iterator[list[raft_pb2.Command]]:

@@ -7,11 +7,13 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+import msgspec
+
 from kibubu_process.master_key_file import MASTER_KEY_SETTING
 from node.consensus.contract import Consensus
 from node.ledger import ruleset
 from node.service.background import repeat
-from node.service.records.codecs import TEXT_KEY, plain_json
+from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
@@ -24,7 +26,7 @@ from node.storage.books.personal_data import MASTER_KEY, MasterKeyInUse
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.2  # a new cluster creates its first accounts only after this job's step
 SALT_BYTES = 16
-MASTER_KEY_IN_USE = RecordType(personal_data.KIND, TEXT_KEY, plain_json(MasterKeyInUse))
+ENCRYPTION = RecordType(personal_data.KIND, TEXT_KEY, BYTES)  # personal_data.py describes its two keys
 
 
 class MasterKeyCheck:
@@ -68,12 +70,13 @@ class MasterKeyRunner:
         if not self._consensus.status().ready or not self._all_have_it():
             return False
         # The engine may have applied an earlier attempt meanwhile. A second salt would make its keys unusable.
-        recorded = MASTER_KEY_IN_USE.newest(store, MASTER_KEY)
-        if recorded is not None and recorded.value.fingerprint == own:
+        recorded = ENCRYPTION.newest(store, MASTER_KEY)
+        if recorded is not None and msgspec.json.decode(recorded.body, type=MasterKeyInUse).fingerprint == own:
             return False
-        used, version = MasterKeyInUse(own, os.urandom(SALT_BYTES)), recorded.version if recorded is not None else 0
+        used = msgspec.json.encode(MasterKeyInUse(own, os.urandom(SALT_BYTES)))
+        version = recorded.version if recorded is not None else 0
         try:
-            await self._admission.submit(commands=[MASTER_KEY_IN_USE.put(MASTER_KEY, used, replaces_version=version)])
+            await self._admission.submit(commands=[ENCRYPTION.put(MASTER_KEY, used, replaces_version=version)])
         except ServiceError as error:
             _log.warning("the master key could not be recorded yet and will be retried: %s", type(error).__name__)
             return False

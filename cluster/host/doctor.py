@@ -16,9 +16,9 @@ from cluster.host import checking, machine, releases
 from cluster.host.bundle import installed
 from cluster.host.certificate_rules import broken_rule, ends_soon
 from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
+from cluster.host.metric_checks import Process, findings_of, scrape
 from cluster.host.plan import Plan
 from cluster.operations import fraud_mode
-from cluster.operations.metric_checks import Process, findings_of, scrape
 from cluster.setup.config_files import CERTIFIED
 from kibubu_admin.access.certificate_authority import trusted
 from kibubu_admin.access.certificates import tls_paths
