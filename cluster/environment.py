@@ -48,14 +48,6 @@ def existing_layout() -> Layout:
     return layout
 
 
-def is_on_host() -> bool:
-    """Return whether this machine has a host's bundle installed, and no option or variable names a cluster."""
-    from cluster.host import bundle, services  # too slow to import for `kibubu --help`
-
-    is_named = os.environ.get(CLUSTER_VARIABLE) or os.environ.get(HOME_VARIABLE)
-    return not is_named and services.under(services.ROOT, bundle.MANIFEST).exists()
-
-
 def home_currency() -> str:
     """Return the default currency for amounts and national phone numbers. Raises LayoutError."""
     return existing_layout().currency if os.environ.get(CLUSTER_VARIABLE) else CURRENCY

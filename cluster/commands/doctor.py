@@ -7,8 +7,9 @@ from pathlib import Path
 import click
 
 from cluster import output
+from cluster.commands.on_host import is_on_host
 from cluster.commands.shared_options import cluster_errors
-from cluster.environment import existing_layout, is_on_host
+from cluster.environment import existing_layout
 from cluster.errors import CommandError
 
 

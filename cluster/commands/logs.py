@@ -8,7 +8,8 @@ from collections.abc import Sequence
 import click
 
 from cluster import output
-from cluster.environment import existing_layout, is_on_host
+from cluster.commands.on_host import is_on_host
+from cluster.environment import existing_layout
 from cluster.errors import CommandError, expected
 from kibubu_admin.layout import REVIEW, LayoutError
 

@@ -16,7 +16,7 @@ from node.service.jobs.personal_data import PersonalDataJob, keep_erasure_lists
 from node.service.products.customers.registration_state import CustomerStates
 from node.service.rpc.errors import NotAppliedError
 from node.service.settings.key_files import KeyFileError
-from node.service.settings.master_key import MASTER_KEY_IN_USE, MasterKeyCheck, MasterKeyRunner
+from node.service.settings.master_key import ENCRYPTION, MasterKeyCheck, MasterKeyRunner
 from node.storage.erasure_list import append_erasures, read_erasures
 from tests.service.encryption.steps import NAME, command, copy_of, erase, new_account, problems, reopen, submit
 from tests.service.products.customers.counter import ID_NUMBER, OTHER_PHONE, OWN_PIN, PHONE
@@ -53,7 +53,7 @@ async def test_a_master_key_that_an_earlier_leader_has_just_recorded_keeps_its_s
     assert not await MasterKeyRunner(
         counter.node, counter.store, counter.leader.admission, apply_the_earlier_entry
     ).look()
-    assert MASTER_KEY_IN_USE.version(counter.store, "master-key") == 1
+    assert ENCRYPTION.version(counter.store, "master-key") == 1
 
 
 @pytest.mark.parametrize(("key", "problem"), [(None, "is not set"), (OTHER_KEY, "holds the key")])
