@@ -119,12 +119,13 @@ class Rules:
             self._structuring(payer, sender, sender.near_limit_out, paid, payee.limit_minor)
             self._large_cash(payee, receiver, receiver.cash_in, got)
             self._follow_deposit(payer, payee.owner, receiver, got)
-        elif payee.kind == _AGENT and payer.kind != _AGENT:
+        elif payee.kind == _AGENT and (payer.kind not in (0, _AGENT) or movement.kind == _REDEEM_VOUCHER):
+            # The agent pays out cash. Float from a bank or from another agent is not a withdrawal.
             self._structuring(payee, receiver, receiver.near_limit_in, got, payer.limit_minor)
             if payer.kind:
                 self._large_cash(payer, sender, sender.cash_out, paid)
                 self._commission_ring(payee.owner, self._carried(payer, sender, paid))
-            elif movement.kind == _REDEEM_VOUCHER and got[AMOUNT] >= self._thresholds(payee).large_cash_total_minor:
+            elif got[AMOUNT] >= self._thresholds(payee).large_cash_total_minor:
                 self._alert(LARGE_CASH, payee, payee.owner, [got])  # the person who took the cash has no account
         elif sender.deposits:
             carried = self._carried(payer, sender, paid)

@@ -92,6 +92,14 @@ def test_structuring_is_summed_for_an_agent_over_all_customers_and_uses_each_cus
     assert market.found() == [("structuring", market.agent)]
 
 
+@pytest.mark.parametrize(("kind", "is_found"), [(Kind.RECEIVE_FROM_PARTNER, False), (Kind.REDEEM_VOUCHER, True)])
+def test_float_that_an_agent_buys_from_a_bank_is_not_a_withdrawal_but_a_voucher_is(kind, is_found):
+    market = Market(**STRUCTURING, structuring_limit_minor=1_000)
+    for _ in range(4):
+        market.pay(market.partner, market.agent, 900, kind)
+    assert market.found() == [("structuring", market.agent)] * is_found
+
+
 @pytest.mark.parametrize(("end", "counts"), [(RELEASED, True), (feed.PAYMENT_STATE_CANCELLED, False)])
 def test_a_held_payment_counts_only_when_it_is_released_and_under_its_original_place(end, counts):
     market = Market(**STRUCTURING)
