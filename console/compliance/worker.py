@@ -220,8 +220,9 @@ class Worker:
         return end
 
     def _go_back(self, checks: Sequence[Check], start: tuple[int, int], position: int) -> None:
+        """The feed is read ahead, so the cursor may still be before the lost position. It must then stay there."""
         with self.writing() as db:
-            _move_cursor(db, start, (position, 0), 0)
+            _move_cursor(db, start, min(start, (position, 0)), 0)
             for check in checks:
                 check.forget_from(db, position)
 

@@ -10,7 +10,8 @@ from console.compliance import worker
 from console.compliance.worker import Check, Worker
 from console.compliance_supervisor import checked_until_ns
 from console.database.tables.monitoring import compliance_cursor
-from kibubu_client import TlsFiles
+from console.feed_reading import ReadAhead
+from kibubu_client import AheadOfLogError, TlsFiles
 from kibubu_client.leader import LeaderCaller
 from node.service.outputs.feed import servicer
 from tests.service.books import open_books
@@ -137,6 +138,26 @@ async def test_after_a_restore_the_checks_forget_the_lost_payments_and_continue(
     await books.pay(2, amount_minor=200)
     async with working(books, records, Copying):
         await until(lambda: copied() == [100, 200])
+
+
+async def test_a_restore_does_not_skip_the_pages_that_were_read_but_not_yet_checked(
+    books, records, copied, monkeypatch
+):
+    await books.pay(1, amount_minor=100)
+    errors = [AheadOfLogError("restored", books.node.store.applied_position + 1)]
+
+    async def take(ahead, real=ReadAhead.take):
+        pages = await real(ahead)
+        if errors:  # An error that has arrived behind waiting pages is raised in their place.
+            raise errors.pop()
+        return pages
+
+    monkeypatch.setattr(ReadAhead, "take", take)
+    async with working(books, records, Copying):
+        await until(lambda: not errors)
+        await books.pay(2, amount_minor=200)
+        await caught_up(books, records)
+    assert copied() == [100, 200]
 
 
 async def test_background_work_that_fails_is_rerun_and_does_not_stop_the_feed(books, records, copied):
