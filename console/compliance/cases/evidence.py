@@ -33,19 +33,19 @@ def span_of(alerts: Sequence[StoredAlert]) -> Span:
 def payments_of(db: sa.Connection, alerts: Sequence[StoredAlert]) -> tuple[Rows, int]:
     """Return the alerts' payments from the search index, newest first, and how many it does not have.
 
-    After a restore of the ledger a place may belong to another payment, so one party must be a subject of the case,
-    and the payment must not be newer than the alerts.
+    After a restore of the ledger a place may belong to another payment, so a payment must not be newer than its alert.
+    Neither party need be a subject of the case, because a ring's money may pass through other people.
     """
-    places, subjects = {place for one in alerts for place in one.alert.places}, subjects_of(alerts)
-    is_earlier = _p.time_ns <= max(one.alert.to_ns or Span().to_ns for one in alerts)
-    found = queries.payments_where(db, among(db, _p.place, places), is_earlier)
-    rows = {row["place"]: row for row in found if {row["payer"], row["payee"]} & {*subjects}}
-    if missing := places - rows.keys():  # An alert may name the release of a held payment.
+    subjects, until_ns = subjects_of(alerts), dict[int, int]()
+    for one in alerts:
+        for place in one.alert.places:
+            until_ns[place] = max(until_ns.get(place, 0), one.alert.to_ns or Span().to_ns)
+    found = queries.payments_where(db, among(db, _p.place, until_ns))
+    rows = {row["place"]: row for row in found if row["time_ns"] <= until_ns[row["place"]]}
+    if missing := until_ns.keys() - rows.keys():  # An alert may name the release of a held payment.
         for side in (_p.payer, _p.payee):
-            released = queries.payments_where(
-                db, among(db, side, subjects), among(db, _p.end_place, missing), is_earlier
-            )
-            rows |= {row["place"]: row for row in released}
+            released = queries.payments_where(db, among(db, side, subjects), among(db, _p.end_place, missing))
+            rows |= {row["place"]: row for row in released if row["time_ns"] <= until_ns[row["end_place"]]}
         missing -= {row["end_place"] for row in rows.values()}
     return sorted(rows.values(), key=lambda row: (row["time_ns"], row["place"]), reverse=True), len(missing)
 

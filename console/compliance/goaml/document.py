@@ -203,11 +203,15 @@ def serialised(report: Element) -> bytes:
 
 
 def without_holder(content: bytes, account: int, *, with_free_text: bool) -> bytes:
-    """Return a stored report without an account holder's details and, if asked, without the officer's own words."""
+    """Return a stored report without an account holder's details and, if asked, without the officer's own words.
+
+    If the schema had no client numbers, the report does not identify the holder, so all parties lose their details.
+    """
     report = ElementTree.fromstring(content)
+    has_numbers = report.find(".//client_number") is not None
     for parent in list(report.iter()):
         personal = {"reason", "action"} if with_free_text else set()
-        if parent.findtext("client_number") == str(account):
+        if not has_numbers or parent.findtext("client_number") == str(account):
             personal |= {"account_name", "signatory", "beneficiary"}
         parent[:] = [child for child in parent if child.tag not in personal]
     return serialised(report)

@@ -5,6 +5,7 @@ import sqlalchemy as sa
 from kibubu.compliance.v1.compliance_pb2 import GetOutsidePaymentRequest, GetOutsidePaymentResponse
 
 from console.compliance.cases.alerts import THRESHOLD
+from console.compliance.erasing import erase_account
 from console.compliance.goaml.profile import SAMPLE
 from console.compliance.goaml.schema import load_schema
 from console.database.tables import metadata
@@ -113,6 +114,31 @@ def test_a_threshold_report_needs_no_grounds_but_all_its_payments_and_names_outs
     assert texts(content, ".//t_to/to_account/*") == ["Lakeside Bank", "Lakeside Bank", "0011223344", "Jabari Odera"]
     officer.decide(case := officer.alert("second", kind=THRESHOLD, places=(*officer.places, 1 << 50)))
     assert "not in the search index: 1." in officer.validate(case)
+
+
+def test_a_ring_is_reported_with_the_payments_between_people_who_only_carried_its_money(officer):
+    owner = {"first_name": "Jabari", "last_name": "Odera", "birthdate": "1961-04-02", "id_number": "7654321"}
+    ring = {"rule": "commission_ring", "account": officer.office.bank.agent.account, "to_ns": 1 << 62}
+    case = officer.begin_report(**ring)
+    assert "report is valid" in officer.validate(case, **owner)
+    assert texts(officer.download(case), "transaction/transactionnumber") == officer.receipts
+
+
+def test_a_later_alert_does_not_make_a_newer_payment_the_evidence_of_an_earlier_one(officer):
+    officer.alert("before a restore", places=officer.places[:1], to_ns=1)
+    case = officer.alert("after it", places=officer.places[1:], to_ns=1 << 62)
+    assert "not in the search index: 1." in officer.client.get(case)
+
+
+def test_a_holder_is_erased_from_a_report_whose_schema_has_no_client_numbers(officer):
+    case, lines = officer.begin_report(), SCHEMA_FILE.read_bytes().splitlines()
+    assert "applied" in officer.upload("schema", b"\n".join(one for one in lines if b'"client_number"' not in one))
+    assert "report is valid" in officer.validate(case)
+    assert ID_NUMBER.encode() in officer.download(case)
+    with officer.parts.records.transaction() as db:
+        erase_account(db, officer.account)
+    content = officer.download(case).decode()
+    assert [one for one in ("Zawadi", ID_NUMBER, officer.receipts[0]) if one in content] == officer.receipts[:1]
 
 
 def test_a_suspicion_without_payments_is_reported_as_an_activity_of_the_owner_who_is_entered(officer):
