@@ -17,7 +17,7 @@ from tests.console.conftest import database_table
 
 DAY_NS = 86_400 * 10**9
 OWN_LOGIN = {"/logout", "/me/password", "/me/passkey"}
-OF_LOGINS = {"trail", "logins"}  # these record that the auditor was here
+OF_LOGINS = {"trail", "trail_details", "logins"}  # these record that the auditor was here
 
 
 @pytest.fixture
