@@ -136,8 +136,12 @@ class PersonalData:
         return keys.hash("registration", request_id)
 
     def account_opened_by(self, request_id: bytes) -> int:
+        """Return the account that the command with this request ID opened, or 0 if it opened none."""
         opened = self._stored.remembered(request_id)
-        return opened.outcome.account_number if opened is not None and not opened.outcome.status else 0
+        if opened is None or opened.outcome.status:
+            return 0
+        number = opened.outcome.account_number  # Other commands put the changed account or a document's version here.
+        return number if self._stored.created_ns(number) == opened.outcome.timestamp_ns else 0
 
     def wrapped_key(self, key_id: bytes) -> bytes | None:
         """Return a stored key, b"" if it was destroyed, or None if it never existed."""
@@ -156,7 +160,8 @@ class PersonalData:
             if one.account_number and self._stored.created_ns(one.account_number) == one.created_ns:
                 if not self.is_erased(one.account_number):
                     self._undone_accounts[one.account_number] = one
-            elif self._stored.customer_key(one.key_id):
+            # A registration from before encryption may have no key, and is hidden by the mark of its destruction.
+            elif (wrapped := self._stored.customer_key(one.key_id)) or (wrapped is None and not one.account_number):
                 self._undone_keys[one.key_id] = one
         self._names = {}
 
@@ -187,7 +192,11 @@ class PersonalData:
         return "" if not text or self.is_erased(account_number) else self.decrypt(text)
 
     def of_registration(self, request_id: bytes, text: str) -> str:
-        return self.of_account(self.account_opened_by(request_id), text)
+        account_number = self.account_opened_by(request_id) if text else 0
+        is_plain = not account_number and text and encrypted_text.unpack(text) is None
+        if is_plain and self.keys and self.wrapped_key(self.key_id_of_registration(self.keys, request_id)) == b"":
+            return ""  # The text is from before encryption, and its registration has been erased since.
+        return self.of_account(account_number, text)
 
     def name(self, account_number: int, stored_name: str) -> str:
         """Return the plain form of the name in a stored profile."""

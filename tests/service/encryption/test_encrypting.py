@@ -100,6 +100,20 @@ async def test_a_copied_ciphertext_is_only_a_name(counter) -> None:
     assert counter.store.profile(victim).name == "Al"
 
 
+async def test_the_request_id_of_another_command_leads_to_no_accounts_key(counter) -> None:
+    counter.node.encrypt()
+    opening = new_account(counter)
+    account = (await submit(counter, opening)).account_number
+    others = [
+        renaming(counter, account, "Al"),
+        command(counter, put_document=raft_pb2.PutDocument(kind="note", key="a", author="amina")),
+    ]
+    for other in others:
+        assert (await submit(counter, other)).account_number > 0  # for a document, this is its version
+        assert counter.store.personal.account_opened_by(other.request_id) == 0
+    assert counter.store.personal.account_opened_by(opening.request_id) == account
+
+
 @pytest.mark.parametrize(("name", "status"), [("é" * 32, CommandStatus.OK), ("x" * 65, CommandStatus.NAME_TOO_LONG)])
 async def test_the_limit_applies_to_the_plain_name(counter, name, status) -> None:
     counter.node.encrypt()

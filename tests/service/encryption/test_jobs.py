@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from kibubu.customers.v1.personal_data_pb2 import Person
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import encrypted_text
@@ -13,6 +14,8 @@ from node.ledger.history import Erasure
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION
 from node.service.jobs import personal_data
 from node.service.jobs.personal_data import PersonalDataJob, keep_erasure_lists
+from node.service.products.customers.erasing import erasure_commands
+from node.service.products.customers.persons import find_person
 from node.service.products.customers.registration_state import CustomerStates
 from node.service.rpc.errors import NotAppliedError
 from node.service.settings.key_files import KeyFileError
@@ -142,6 +145,33 @@ async def test_no_version_from_before_encryption_is_returned_after_an_erasure(co
     assert len(versions) > 2
     assert not any(detail in one.body for one in versions for detail in (b"Zawadi", ID_NUMBER.encode(), b"1990-"))
     assert counter.store.profile(account).is_erased
+
+
+@pytest.mark.parametrize("is_migrated", [False, True])
+async def test_an_old_registration_that_opened_no_account_is_erased_also_after_a_restore(
+    counter, tmp_path, is_migrated
+) -> None:
+    def versions_with_name() -> int:
+        return sum(NAME.encode() in one.body for one in REGISTRATION.versions(counter.store, f"KES/{PHONE}"))
+
+    lists = [tmp_path / "erasures"]
+    keep_erasure_lists(counter.store, lists)
+    await counter.register()
+    await start(counter)
+    if is_migrated:
+        await job_of(counter).look()
+    backup = copy_of(counter, tmp_path / "backup")
+    person = find_person(counter.store, Person(currency="KES", msisdn=PHONE))
+    for one in erasure_commands(counter.store, person, person.attempts[0].expire_time_ns + 1):
+        await submit(counter, command(counter, destroy_key=one.destroy_key))
+    assert versions_with_name() == 0
+    reopen(counter, backup)
+    assert versions_with_name() > 0
+    keep_erasure_lists(counter.store, lists)
+    assert versions_with_name() == 0
+    await job_of(counter).look()
+    reopen(counter)
+    assert (versions_with_name(), problems(counter)) == (0, [])
 
 
 @pytest.mark.parametrize("backup_is", ["from before encryption", "encrypted", "of the pending registration"])

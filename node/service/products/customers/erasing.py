@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from calendar import isleap
 from datetime import date, timedelta
+from functools import partial
 
 from kibubu.raft.v1 import raft_pb2
 
@@ -35,8 +36,10 @@ def erasure_commands(store: LedgerStore, person: Person, now_ns: int) -> list[ra
     _check(store, person, now_ns)
     phones = {one.customer.msisdn for one in person.attempts}.union(*(phones_of(store, one) for one in accounts))
     phones.update(filter(None, [person.refused_msisdn]))
-    ids = [*(one.customer.registration_id for one in person.attempts), *map(refused_registration_id, sorted(phones))]
-    key_ids = filter(store.personal.wrapped_key, (store.personal.key_id_of_registration(keys, one) for one in ids))
+    key_id_of = partial(store.personal.key_id_of_registration, keys)
+    # An attempt from before encryption may have no key. The mark of that key's destruction then hides its plain text.
+    key_ids = [key_id_of(one.customer.registration_id) for one in person.attempts]
+    key_ids += filter(store.personal.wrapped_key, (key_id_of(refused_registration_id(one)) for one in sorted(phones)))
     return [
         *(raft_pb2.Command(erase_account=raft_pb2.EraseAccount(account_number=account)) for account in accounts),
         *(raft_pb2.Command(destroy_key=raft_pb2.DestroyKey(key_id=key_id)) for key_id in key_ids),
