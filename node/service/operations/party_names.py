@@ -17,7 +17,6 @@ from kibubu.business.v1.operations_pb2 import Operation
 from node.ledger.columns import AccountKind, Column
 from node.ledger.ruleset import SAFEGUARDS
 from node.service.payments.view import LedgerView
-from node.storage.books.ledger_reader import LedgerReader
 from node.storage.books.ledger_store import LedgerStore
 
 Named = Operation | Consent | Bill | BatchRow | StoredConsent | StoredBill | StoredBatchPart
@@ -57,7 +56,7 @@ def customers_in(store: LedgerStore, operation: Operation) -> list[int]:
     return [party.account_number for party in _parties(operation) if is_looked_up(store, party.account_number)]
 
 
-def remove_payer_name(store: LedgerReader, delivery: Delivery) -> None:
+def remove_payer_name(store: LedgerStore, delivery: Delivery) -> None:
     """Remove a customer's name from a callback about an incoming payment, before the callback is stored."""
     event = delivery.event
     incoming = event.validation if event.HasField("validation") else event.confirmation
