@@ -17,6 +17,7 @@ DEBIAN_PACKAGES = {"prometheus": "prometheus"}  # Maps each program to its packa
 EDGE_TEST_PACKAGES = {"redis-server": "redis-server", "chromium": "chromium", "chromedriver": "chromium-driver"}
 TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose tools are missing.
     "curl": "curl",
+    "debootstrap": "debootstrap",  # Builds the root file system of the test hosts.
     "faketime": "faketime",
     "gcc": "build-essential",
     "ip": "iproute2",
@@ -34,6 +35,7 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
     "softhsm2-util": "softhsm2",  # A PKCS#11 token in software.
     "strace": "strace",
     "systemd-analyze": "systemd",
+    "systemd-nspawn": "systemd-container",
     **EDGE_TEST_PACKAGES,
 }
 CONDA_PACKAGES = {  # Debian lacks these programs, or has versions that are too old.
