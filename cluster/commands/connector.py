@@ -37,8 +37,10 @@ def connector() -> None:
 def open_account(name: str, kind: str, currency: str | None, person: str, *, prefunded: bool) -> None:
     """Open the account of the partner NAME. This is safe to repeat.
 
-    With a settlement account, this also opens the currency's suspense account.
+    With a settlement account, this also opens the currency's suspense account. If overdrafts need a second approver,
+    the command prints the proposal that another operator must approve.
     """
+    from cluster.operations import proposals
     from cluster.setup import partners
     from cluster.setup.first_accounts import SeedError
 
@@ -46,13 +48,14 @@ def open_account(name: str, kind: str, currency: str | None, person: str, *, pre
         raise click.UsageError("--prefunded: needs --kind settlement, because an airtime partner sends no money")
     with cluster_errors(SeedError), caller_as(person) as caller:
         currency = currency or existing_layout().currency
-        accounts = [partners.airtime_account(name, currency)]
+        own = partners.airtime_account(name, currency)
         if kind == "settlement":
             own = partners.settlement_account(name, currency, is_prefunded=prefunded)
-            accounts = [own, partners.suspense_account(currency)]
-        handle = accounts[0].value
-        number = partners.open_accounts(caller, accounts)[handle]
-    output.result(f"The account of {name} is system:{handle}.", account_number=number, handle=handle)
+            partners.open_accounts(caller, [partners.suspense_account(currency)])
+        number, proposal_id = partners.open_or_propose(caller, own)
+    output.result(f"The account of {name} is system:{own.value}.", account_number=number, handle=own.value)
+    if proposal_id:
+        output.result(proposals.pending_report(f"The overdraft of system:{own.value}", proposal_id))
 
 
 @connector.command(short_help="Issue or renew a connector's certificate.")

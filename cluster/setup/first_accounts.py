@@ -56,7 +56,7 @@ def create_accounts(caller: Caller, accounts: list[FirstAccount], *, source: str
     """
     created = caller.leader(
         lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts,
-        ledger_pb2.CreateAccountsRequest(accounts=[_new_account(account) for account in accounts]),
+        ledger_pb2.CreateAccountsRequest(accounts=[new_account(account) for account in accounts]),
     )
     numbers: dict[str, int] = {}
     for account, result in zip(accounts, created.results, strict=True):
@@ -68,7 +68,7 @@ def create_accounts(caller: Caller, accounts: list[FirstAccount], *, source: str
     return numbers
 
 
-def _new_account(account: FirstAccount) -> ledger_pb2.NewAccount:
+def new_account(account: FirstAccount) -> ledger_pb2.NewAccount:
     return ledger_pb2.NewAccount(
         request_id=fixed_id(f"account {account.key}:{account.value}"),
         ledger=account.ledger,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -10,16 +11,18 @@ from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
 
 from cluster.setup import sandbox
 from cluster.setup.demo import MERCHANTS
-from cluster.setup.first_accounts import ISSUANCE, FirstAccount, SeedError, create_accounts, look_up
+from cluster.setup.first_accounts import ISSUANCE, FirstAccount, SeedError, create_accounts, look_up, new_account
 from cluster.setup.system_accounts import TIERS_FILE
 from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.ids import fixed_id
+from kibubu_admin.calls import Caller, ask_leader, operator_caller
+from kibubu_admin.ids import fixed_id, new_id
 from kibubu_admin.layout import CURRENCY, OPERATOR, Layout
 from kibubu_admin.vocabulary import (
     CODE_OPERATOR,
+    COMMAND_DONE,
     COMMAND_EXISTS,
     COMMAND_OK,
+    COMMAND_WAITS,
     DEBITS_MUST_NOT_EXCEED_CREDITS,
     LEDGER_KES,
     STATUS_OK,
@@ -63,6 +66,37 @@ def open_accounts(caller: Caller, accounts: list[FirstAccount]) -> dict[str, int
             numbers[wanted.value] = found.account_number
     missing = [one for one in accounts if one.value not in numbers]
     return numbers | (create_accounts(caller, missing) if missing else {})
+
+
+def open_or_propose(caller: Caller, account: FirstAccount) -> tuple[int, str]:
+    """Open an account if it is missing. Return its number, and the ID of the proposal that it still needs, if any.
+
+    Under maker-checker, one person cannot open an account that may go below zero. The account is then opened without
+    an overdraft, and the overdraft is proposed. A repeat continues from there. Raises SeedError.
+    """
+    try:
+        return open_accounts(caller, [account])[account.value], ""
+    except InvalidRequestError as error:
+        if "needs a second approver" not in str(error):
+            raise
+        refusal = None
+    except SeedError as error:
+        (found,) = look_up(caller, [(account.key, account.value)], account.ledger)
+        if account.flags or not found.account_number or found.kind != account.kind:
+            raise
+        refusal = error
+    # This request has an ID of its own, so the ledger refuses it for an account that was opened as prefunded.
+    bounded = new_account(replace(account, flags=DEBITS_MUST_NOT_EXCEED_CREDITS))
+    bounded.request_id = fixed_id(f"account {account.key}:{account.value} before its overdraft")
+    (opened,) = ask_leader(caller, ledger_pb2.CreateAccountsRequest(accounts=[bounded])).results
+    if opened.status not in COMMAND_DONE:
+        raise refusal or SeedError(f"account {account.key}:{account.value}: {opened.status_name}")
+    change = ledger_pb2.FlagChange(remove=DEBITS_MUST_NOT_EXCEED_CREDITS)
+    update = ledger_pb2.AccountUpdate(request_id=new_id(), account_number=opened.account_number, change_flags=change)
+    (changed,) = ask_leader(caller, ledger_pb2.UpdateAccountsRequest(updates=[update])).results
+    if changed.status not in (*COMMAND_DONE, COMMAND_WAITS):
+        raise SeedError(f"the overdraft of system:{account.value}: {changed.status_name}")
+    return opened.account_number, changed.proposal_id
 
 
 def seed(layout: Layout, caller: Caller) -> None:

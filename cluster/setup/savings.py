@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.config.v1 import config_pb2
 
 from cluster.setup.first_accounts import FirstAccount, SeedError
-from cluster.setup.partners import open_accounts
+from cluster.setup.partners import open_accounts, open_or_propose
 from cluster.setup.system_accounts import TIERS_FILE
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.ids import fixed_id
@@ -17,14 +17,18 @@ from kibubu_client.errors import InvalidRequestError
 TERMS_FILE = TIERS_FILE.with_name("savings.toml")
 
 
-def open_system_accounts(caller: Caller, currency: str) -> dict[str, int]:
-    """Open the partner bank's account, which interest debits without limit, and the account for withholding tax."""
+def open_system_accounts(caller: Caller, currency: str) -> tuple[dict[str, int], str]:
+    """Open the partner bank's account, which interest debits without limit, and the account for withholding tax.
+
+    Return their numbers by handle, and the proposal's ID if the bank's overdraft needs a second approver.
+    """
     ledger = CURRENCIES[currency].number
     bank = FirstAccount(
         "Savings bank", "system", f"{currency}/{SAVINGS_BANK}", AccountKind.SAVINGS, flags=0, ledger=ledger
     )
     tax = FirstAccount("Withholding tax", "system", f"{currency}/{WITHHOLDING_TAX}", AccountKind.OTHER, ledger=ledger)
-    return open_accounts(caller, [bank, tax])
+    number, proposal_id = open_or_propose(caller, bank)
+    return {bank.value: number} | open_accounts(caller, [tax]), proposal_id
 
 
 def seed(caller: Caller) -> None:
