@@ -119,7 +119,8 @@ def run_pruning(action: str, work: Path, environment: Mapping[str, str]) -> dict
     if action == "prune-repair":
         return {"deleted_copies": repair_store(site, has_node=False)}
     arrivals = record_arrivals(site, now_s)
-    return {"snapshots": [{"id": one.id, "seen_time_ns": at.seen_s * 10**9, "tag": one.tag} for one, at in arrivals]}
+    listed = [{"id": one.full_id, "seen_time_ns": at.seen_s * 10**9, "tag": one.tag} for one, at in arrivals]
+    return {"snapshots": listed}
 
 
 def _diagnose(site: BackupSite, *, is_check_due: bool) -> str:

@@ -76,15 +76,20 @@ def record_arrivals(site: BackupSite, now_s: int) -> list[tuple[Snapshot, Arriva
                 f"{path} to treat all copies as new"
             )
         snapshots, new = site.store.snapshots(), Arrival(known.last_run_s, now_s)
-        arrivals = {one.id: known.snapshots.get(one.id, new) for one in snapshots}
+        arrivals = {one.full_id: known.snapshots.get(one.full_id, new) for one in snapshots}
         write_durably(path, msgspec.json.encode(_Arrivals(1, now_s, arrivals)))
-    return sorted(((one, arrivals[one.id]) for one in snapshots), key=lambda pair: (pair[1].seen_s, pair[0].id))
+    return sorted(((one, arrivals[one.full_id]) for one in snapshots), key=lambda pair: (pair[1].seen_s, pair[0].id))
 
 
 def prune(site: BackupSite, protection: Protection, check_hours: int, now_s: int) -> list[str]:
     """Record new arrivals. If a check is due, read the whole store, then remove old copies and return their IDs."""
     arrivals = record_arrivals(site, now_s)
     catalog = Catalog([snapshot for snapshot, _ in arrivals], site.config.cluster_id)
+    if arrivals and not catalog.records:
+        raise BackupError(
+            f"KIBUBU_CLUSTER_ID: the store has no snapshot of the cluster {site.config.cluster_id!r}; set it to the "
+            "plan's cluster_id"
+        )
     if catalog.damaged:  # The nodes cannot withdraw their marks, and the marks may be forged.
         if (checked := check_store(site)).damaged:
             raise BackupError(f"no old copy is removed while {checked.describe_damage()}")

@@ -34,8 +34,9 @@ class ResticError(BackupError):
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    id: str
+    id: str  # only 8 digits, which a compromised host can choose for a snapshot of its own
     tag: str
+    full_id: str = ""
 
 
 class Restic:
@@ -46,8 +47,8 @@ class Restic:
         """List the snapshots. One that restic skips with a warning is returned with the tag `UNREADABLE`."""
         done = _run("snapshots", "--json", "--no-lock")
         listed = json.loads(done.stdout) or ()
-        skipped = [Snapshot(one, UNREADABLE) for one in _SKIPPED.findall(done.stderr)]
-        return [Snapshot(one["short_id"], tag) for one in listed for tag in one.get("tags") or ()] + skipped
+        skipped = [Snapshot(one, UNREADABLE, one) for one in _SKIPPED.findall(done.stderr)]
+        return [Snapshot(one["short_id"], tag, one["id"]) for one in listed for tag in one.get("tags") or ()] + skipped
 
     def upload(self, folder: Path, tag: str) -> str:
         """Upload a folder as a new snapshot with this tag, and return the snapshot's ID."""

@@ -21,7 +21,7 @@ class FolderStore:
         self.damaged = set()
 
     def snapshots(self):
-        return [Snapshot(*one) for one in self.tags.items()]
+        return [Snapshot(key[:8], tag, key) for key, tag in self.tags.items()]
 
     def note(self, tag):
         self.count += 1

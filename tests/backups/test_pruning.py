@@ -18,7 +18,7 @@ from cluster.commands.backups import backups
 from node.backups.__main__ import run_pruning, run_timed_backup
 from node.backups.catalog import Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.damage import check_store, repair_store
-from node.backups.pruning import ARRIVALS, Protection, prune
+from node.backups.pruning import ARRIVALS, Protection, prune, record_arrivals
 from node.backups.restic import Restic
 from node.storage.manifest import BackupError
 from tests.backups.sites import FolderStore, empty_site, go_on, running, site_with_people
@@ -82,6 +82,21 @@ def test_a_forged_note_cannot_have_the_record_of_a_restore_removed(pruner):
     pruner.store.note(tag_of(Copy("test", "n1", record, "0a", "", 0, 1, BEGIN_S * 10**9, 1)))
     run_at(pruner, BEGIN_S)
     assert run_at(pruner, BEGIN_S + 999 * DAY_S) == [copies[1]]
+
+
+def test_a_forged_snapshot_with_a_real_ones_short_id_does_not_get_its_arrival_time(pruner):
+    real = add_copy(pruner.store, BEGIN_S)
+    run_at(pruner, BEGIN_S)
+    pruner.store.tags[f"{real}ffff"] = tag_of(Upload("test", "n1"))
+    seen = {one.full_id: arrival.seen_s for one, arrival in record_arrivals(pruner, BEGIN_S + DAY_S)}
+    assert (seen[real], seen[f"{real}ffff"]) == (BEGIN_S, BEGIN_S + DAY_S)
+
+
+def test_a_mistyped_cluster_id_is_not_taken_for_a_store_with_nothing_to_remove(pruner):
+    assert run_at(pruner, BEGIN_S) == []
+    pruner.store.note(tag_of(Upload("another", "n1")))
+    with pytest.raises(BackupError, match="KIBUBU_CLUSTER_ID: the store has no snapshot of the cluster 'test'"):
+        run_at(pruner, BEGIN_S)
 
 
 def test_nothing_is_removed_after_damage_a_lost_record_or_a_step_back_of_the_clock(pruner):
