@@ -72,7 +72,10 @@ def _of_host(wanted: Sequence[str], count: int, *, follow: bool) -> None:
                 if output.is_json():
                     entry = json.loads(line)
                     service = str(entry.get("SYSLOG_IDENTIFIER", "")).removeprefix("kibubu-")
-                    output.event(service=service, line=entry.get("MESSAGE"))
+                    message = entry.get("MESSAGE")
+                    if isinstance(message, list):  # The journal lists the bytes of a message that is not printable.
+                        message = bytes(message).decode(errors="replace")
+                    output.event(service=service, line=message)
                 else:
                     output.event(line.removesuffix("\n"))
         except BaseException:

@@ -98,15 +98,21 @@ def files(manifest: Manifest, root: Path) -> Iterator[Finding]:
     for service in manifest.own_services():
         if under(root, service.data).exists():
             yield from _closed(under(root, service.data), service, root)
+    for path in sorted(under(root, ETC).glob("*.env")):  # The operator writes these, with the backups' passwords.
+        yield from _private(path)
     for path in under(root, ETC).rglob("ca.key"):
         yield Finding(
             PROBLEM, "files", f"{path} can issue certificates for any role", "keep it only on the workstation"
         )
 
 
-def _closed(path: Path, service: Service, root: Path) -> Iterator[Finding]:
+def _private(path: Path) -> Iterator[Finding]:
     if (mode := stat.S_IMODE(path.stat().st_mode)) & 0o077:
         yield Finding(PROBLEM, "files", f"{path} is open to other users ({mode:04o})", f"chmod go= {path}")
+
+
+def _closed(path: Path, service: Service, root: Path) -> Iterator[Finding]:
+    yield from _private(path)
     if root == ROOT and (not belongs_to(path, service.user) or holds_foreign_files(path, service.user)):
         yield Finding(
             PROBLEM, "files", f"{path} is not entirely owned by {service.user}", f"chown -R {service.user}: {path}"

@@ -19,8 +19,15 @@ from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
 BACKUP_AGE_S_MAX = 48 * 3_600
 CHECKED_BACKUP_AGE_S_MAX = 3 * 3_600
 CERTIFICATE_LEFT_S_MIN = 30 * 86_400
+HTTPS_LEFT_S_MIN = 14 * 86_400
 SMS_WAIT_S_MAX = 120
 _BACKUPS = "docs/operate/hosts/backups.md"
+_EXPIRIES = (
+    ("kibubu_certificate_expires_timestamp_seconds", "a certificate", CERTIFICATE_LEFT_S_MIN,
+     "renew it: docs/operate/hosts/keys.md"),
+    ("kibubu_https_expires_timestamp_seconds", "an HTTPS certificate", HTTPS_LEFT_S_MIN,
+     "replace the files that its `https.cert` and `https.key` name"),
+)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,12 +97,11 @@ def findings_of(metrics: Metrics, *, is_whole_cluster: bool) -> list[Finding]:
 
 
 def _certificates(metrics: Metrics) -> Iterator[Finding]:
-    for one in metrics.of("kibubu_certificate_expires_timestamp_seconds"):
-        if (left_s := one.value - time.time()) < CERTIFICATE_LEFT_S_MIN:
-            text = f"{one.process} uses a certificate that is valid until {datetime.fromtimestamp(one.value, UTC):%F}"
-            yield Finding(
-                WARNING if left_s > 0 else PROBLEM, "certificates", text, "renew it: docs/operate/hosts/keys.md"
-            )
+    for name, noun, left_s_min, remedy in _EXPIRIES:
+        for one in metrics.of(name):
+            if (left_s := one.value - time.time()) < left_s_min:
+                text = f"{one.process} uses {noun} that is valid until {datetime.fromtimestamp(one.value, UTC):%F}"
+                yield Finding(WARNING if left_s > 0 else PROBLEM, "certificates", text, remedy)
     for one in metrics.of("kibubu_file_refused"):
         if one.value:
             text = f"{one.process} has refused its new files of `{one.labels['setting']}`"

@@ -67,5 +67,6 @@ def lines_of(paths: Mapping[str, Path], count: int, *, follow: bool) -> Iterator
 
 
 def journal_command(services: Sequence[str], count: int, *, follow: bool, as_json: bool) -> list[str]:
-    options = ["--no-pager", f"--lines={count}", *(["--follow"] * follow), *(["--output=json"] * as_json)]
+    # Without --all, JSON output has null instead of a message of more than 4,096 bytes, such as a traceback.
+    options = ["--no-pager", f"--lines={count}", *(["--follow"] * follow), *(["--output=json", "--all"] * as_json)]
     return ["journalctl", *options, *(f"--unit=kibubu-{name}" for name in services)]

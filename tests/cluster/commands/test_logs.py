@@ -75,5 +75,7 @@ def test_host_reads_the_journal_of_its_own_services(tmp_path: Path, monkeypatch:
     assert "run `kibubu logs` there" in run("--cluster", plan.with_name("cluster.toml"), "logs", fails=True)
     program.write_text('#!/bin/sh\necho \'{"SYSLOG_IDENTIFIER": "kibubu-node", "MESSAGE": "hello"}\'\n')
     assert json.loads(run("logs", "-o", "json")) == {"service": "node", "line": "hello"}
+    program.write_text('#!/bin/sh\necho "$@" | grep -q -e --all && echo \'{"MESSAGE": [104, 27, 255]}\'\n')
+    assert json.loads(run("logs", "-o", "json"))["line"] == "h\x1b\ufffd"
     program.write_text("#!/bin/sh\nexit 1\n")
     assert "journalctl ended with code 1" in run("logs", fails=True)

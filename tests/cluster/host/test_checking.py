@@ -45,10 +45,13 @@ def test_a_good_host_passes_and_each_fault_comes_with_its_remedy(
     edge = root / "etc/kibubu/edge"
     (edge / "session.key").chmod(0o644)
     (edge / "ca.key").touch()
+    (settings := edge.with_name("backup.env")).touch()
+    settings.chmod(0o644)
     (tmp_path / "plan/certificates/edge-a.key").replace(edge / "tls.key")
     with socket.create_server(("127.0.7.4", port)):
         lines = run("host", "check", "--root", root, fails=True).splitlines()
-    for fault in ("another program listens", "is not the key", "open to other users", "ca.key", "default_language"):
+    open_files = ("session.key is open to other users", "backup.env is open to other users")
+    for fault in ("another program listens", "is not the key", *open_files, "ca.key", "default_language"):
         (at,) = (at for at, line in enumerate(lines) if fault in line)
         assert lines[at].startswith(PROBLEM)
         assert "->" in lines[at + 1]
