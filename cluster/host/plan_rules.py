@@ -36,7 +36,27 @@ def check_rules(plan: Plan) -> list[str]:
         if not (is_older and is_known and conflict.service_name != "connectors"):
             raise HostError(conflict.message)
         warnings.append(conflict.message)
-    return warnings
+    return [*warnings, *_unshared(plan, "edge", _REDIS), *_unshared(plan, "review", _DATABASE)]
+
+
+def _unshared(plan: Plan, service_name: str, key: str) -> Iterator[str]:
+    """Warn if the hosts of a service seem to use different servers. Each may be a proxy to one server, though."""
+    servers = {}
+    for host in plan.hosts_of(service_name):
+        if text := plan.own_settings(host, service_name).get(key):
+            try:
+                url = urlsplit(str(text))
+                name = url.hostname
+            except ValueError:
+                raise HostError(f"settings.{service_name}.{key}: must be a URL") from None  # It may hold a password.
+            address = plan.file.hosts[host].address
+            is_own = (not name or is_loopback(name)) and not is_loopback(address)
+            servers[host] = (address if is_own else "", url.netloc.rpartition("@")[2].lower(), url.path)
+    if len(set(servers.values())) > 1:
+        yield (
+            f"settings.{service_name}.{key}: {', '.join(servers)} name different servers, or each names its own "
+            "machine. They work together only if all reach the same database"
+        )
 
 
 def _lacking(plan: Plan, hosts: list[str], service_name: str, key: str) -> list[str]:

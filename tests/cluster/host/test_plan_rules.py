@@ -69,6 +69,16 @@ def test_a_plan_that_works_without_shared_servers_is_accepted(folder: Path, name
     assert "warning" not in run("host", "make", written(folder, ACCEPTED[name]), "--new")
 
 
+@pytest.mark.parametrize(("key", "shared"), [("redis_url", REDIS), ("database.url", DATABASE)])
+def test_hosts_that_name_different_servers_get_a_warning(folder: Path, key: str, shared: str) -> None:
+    text = TWO_CONSOLES + REDIS + DATABASE
+    assert "warning" not in run("host", "make", written(folder, text), "--new")
+    another = f"{text}[hosts.front.settings]\n{shared.replace('127.0.7.8', 'other.test')}"
+    own = text.replace('address = "127.0.7.4"', 'address = "front.test"')
+    for unshared in (another, own):
+        assert f"{key}: a, front name different servers" in run("host", "make", written(folder, unshared))
+
+
 def test_services_read_their_passwords_and_keys_from_the_bundle(folder: Path) -> None:
     plan = made(folder, TWO_CONSOLES.replace("hubtel", "arkesel") + REDIS + DATABASE + SWITCH)
     install(plan, "a", root := folder / "a")
