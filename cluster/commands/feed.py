@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output
-from cluster.commands.feed_publish import publish
+from cluster.commands.feed_publish import certificate, publish
 from cluster.commands.shared_options import usual_caller
 from cluster.environment import existing_layout
 from cluster.json_fields import fields_of
@@ -58,6 +58,7 @@ def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> 
         raise click.UsageError(f"options of `{context.invoked_subcommand}` must come after it")
 
 
+feed.add_command(certificate)
 feed.add_command(publish)
 
 

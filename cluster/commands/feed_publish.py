@@ -1,4 +1,4 @@
-"""Defines `kibubu feed publish`, which copies the change feed to a message broker."""
+"""Defines `kibubu feed publish`, which copies the change feed to a message broker, and `kibubu feed certificate`."""
 
 from __future__ import annotations
 
@@ -12,16 +12,47 @@ import click
 from cluster import output
 from cluster.commands.shared_options import cluster_errors
 from cluster.environment import existing_layout
+from cluster.errors import CommandError
 from kibubu_admin import progress
 
 if TYPE_CHECKING:
-    from cluster.publishing.broker import Broker, Connection
+    from prometheus_client import CollectorRegistry
+
+    from cluster.publishing.broker import Broker, Connection, Outage
+    from cluster.publishing.metrics import PublisherMetrics
     from cluster.publishing.publisher import Task
     from kibubu_admin.layout import Layout
+    from kibubu_client import TlsFiles
 
 _SERVER = re.compile(r"(?:[0-9A-Za-z_.-]+|\[[0-9A-Fa-f:]+\]):([0-9]{1,5})")
 _TOPIC = re.compile(r"(?=.{1,200}\Z)[0-9A-Za-z_-]+(\.[0-9A-Za-z_-]+)*")
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+_NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}")
+_AUDITOR = "auditor"
+
+
+def _checked_name(context: click.Context, parameter: click.Parameter, name: str | None) -> str | None:
+    if name is not None and not _NAME.fullmatch(name):
+        raise click.BadParameter("must be 1 to 20 lowercase letters, digits and -")
+    return name
+
+
+@click.command(short_help="Issue or renew a read-only certificate for the feed.")
+@click.argument("name", callback=_checked_name)
+def certificate(name: str) -> None:
+    """Issue the certificate auditor/NAME, which can read the change feed and cannot change anything.
+
+    An existing one is renewed if it expires soon. This needs the CA's key.
+    """
+    from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+
+    with cluster_errors():
+        folder = existing_layout().certificates
+        ensure_certificates(folder, [(_AUDITOR, name)])
+    paths = tls_paths(folder, _AUDITOR, name)
+    output.result(
+        f"ca    {paths.ca}\ncert  {paths.cert}\nkey   {paths.key}", ca=paths.ca, cert=paths.cert, key=paths.key
+    )
 
 
 @click.command()
@@ -43,6 +74,11 @@ _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
     "--personal-data", is_flag=True, help="Add names, phone numbers and references. Erasure cannot reach a broker."
 )
 @click.option("--once", is_flag=True, help="Exit at the end of the log instead of waiting for new events.")
+@click.option(
+    "--auditor", metavar="NAME", callback=_checked_name,
+    help="Read with the certificate from `kibubu feed certificate NAME` instead of an operator's.",
+)  # fmt: skip
+@click.option("--metrics", "metrics_address", metavar="HOST:PORT", help="Serve Prometheus metrics at this address.")
 @click.option("--tls", is_flag=True, help="Connect with TLS. The next three options imply it.")
 @click.option("--ca-file", type=_FILE, help="The broker's certificate authority, if the system does not trust it.")
 @click.option("--cert-file", type=_FILE, help="The client certificate, if the broker requires one.")
@@ -54,8 +90,9 @@ _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
     show_default=True, help="How Kafka checks the password.",
 )  # fmt: skip
 def publish(
-    state_file: Path, first_position: int, *, transfers: bool, personal_data: bool, once: bool, **broker_options: Any
-) -> None:
+    state_file: Path, first_position: int, auditor: str | None, metrics_address: str | None, *, transfers: bool,
+    personal_data: bool, once: bool, **broker_options: Any,
+) -> None:  # fmt: skip
     """Copy the change feed to Kafka or NATS JetStream.
 
     Events are CloudEvents, ordered for each account and delivered at least once. After a stop or a crash, run the same
@@ -63,7 +100,10 @@ def publish(
     """
     import asyncio
 
-    from cluster.publishing.broker import PublishingError
+    from prometheus_client import CollectorRegistry
+
+    from cluster.publishing.broker import Outage, PublishingError
+    from cluster.publishing.metrics import PublisherMetrics
     from cluster.publishing.publisher import Task
     from kibubu_client import KibubuError
     from kibubu_process.config import ConfigError
@@ -74,9 +114,44 @@ def publish(
         kind, connection = _connection(**broker_options)
         task = Task(state_file, f"{kind}:{connection.topic}", first_position, transfers, personal_data, once)
         begin_log("publisher", as_json=output.is_json())
+        tls, metrics = _own_certificate(layout, auditor), PublisherMetrics(registry := CollectorRegistry())
+        if metrics_address is not None:
+            _serve_metrics(metrics_address, tls, registry)
+        broker = _broker(kind, connection, Outage(metrics.broker_errors.inc))
         with progress.paused():
-            count = asyncio.run(_publish(layout, _broker(kind, connection), task))
+            count = asyncio.run(_publish(layout, tls, broker, task, metrics))
         output.result(f"Published {count:,} messages.", published=count)
+
+
+def _own_certificate(layout: Layout, auditor: str | None) -> TlsFiles:
+    from kibubu_admin.access.certificates import tls_paths
+    from kibubu_admin.calls import operator_tls
+    from kibubu_client import TlsFiles
+
+    paths = operator_tls(layout) if auditor is None else tls_paths(layout.certificates, _AUDITOR, auditor)
+    if auditor and (missing := [path for path in (paths.cert, paths.key) if not path.exists()]):
+        raise CommandError(f"--auditor: {missing[0]} is missing; `kibubu feed certificate {auditor}` creates it")
+    return TlsFiles(paths.ca, paths.cert, paths.key)
+
+
+def _serve_metrics(address: str, tls: TlsFiles, registry: CollectorRegistry) -> None:
+    from kibubu_client.tls_source import source_of
+    from kibubu_process.certificates import note_certificate
+    from kibubu_process.start import serve_metrics
+
+    if not _is_address(address):
+        raise click.UsageError("--metrics: must be HOST:PORT")
+    note_certificate(source_of(tls), registry)
+    host, _, port = address.rpartition(":")
+    try:
+        serve_metrics((host.strip("[]"), int(port)), registry)
+    except OSError as error:
+        raise CommandError(f"--metrics: cannot listen on {address}: {error.strerror}") from error
+
+
+def _is_address(text: str) -> bool:
+    found = _SERVER.fullmatch(text)
+    return found is not None and 0 < int(found[1]) < 1 << 16
 
 
 def _connection(
@@ -90,7 +165,7 @@ def _connection(
     if (kafka is None) == (nats is None):
         raise click.UsageError("use exactly one of --kafka and --nats")
     kind, servers = "nats" if kafka is None else "kafka", [one.strip() for one in (kafka or nats or "").split(",")]
-    if not all((found := _SERVER.fullmatch(one)) and 0 < int(found[1]) < 1 << 16 for one in servers):
+    if not all(map(_is_address, servers)):
         raise click.UsageError(f"--{kind}: must be HOST:PORT, or several with commas between them")
     if not _TOPIC.fullmatch(topic):
         raise click.UsageError("--topic: must be at most 200 letters, digits, - and _, with single dots between them")
@@ -109,23 +184,23 @@ def _connection(
     )
 
 
-def _broker(kind: str, connection: Connection) -> Broker:
+def _broker(kind: str, connection: Connection, outage: Outage) -> Broker:
     if kind == "kafka":
         from cluster.publishing.kafka import KafkaBroker
 
-        return KafkaBroker(connection)
+        return KafkaBroker(connection, outage)
     from cluster.publishing.jetstream import JetStreamBroker
 
-    return JetStreamBroker(connection)
+    return JetStreamBroker(connection, outage)
 
 
-async def _publish(layout: Layout, broker: Broker, task: Task) -> int:
-    from cluster.clients import operator_client
+async def _publish(layout: Layout, tls: TlsFiles, broker: Broker, task: Task, metrics: PublisherMetrics) -> int:
     from cluster.publishing.publisher import Publisher
+    from kibubu_client import Client
 
     try:
-        async with operator_client(layout) as client:
-            publisher = Publisher(client, broker, task)
+        async with Client(layout.api_addresses, tls) as client:
+            publisher = Publisher(client, broker, task, metrics)
             await publisher.run()
             return publisher.published
     finally:

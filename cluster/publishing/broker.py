@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import ssl
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
@@ -67,10 +67,12 @@ class Connection:
 class Outage:
     """Logs why a broker takes no messages, without flooding the log, and when it has recovered."""
 
-    def __init__(self) -> None:
+    def __init__(self, count_error: Callable[[], None]) -> None:
+        self._count_error = count_error
         self._warned_s: float | None = None
 
     def report(self, reason: object) -> None:
+        self._count_error()
         if self._warned_s is None or time.monotonic() - self._warned_s >= _WARN_EVERY_S:
             self._warned_s = time.monotonic()
             _log.warning("waiting for the broker: %s", reason)

@@ -29,6 +29,7 @@ _KINDS: dict[int, str | None] = {
 class EventWriter:
     source: str
     has_personal_data: bool = False
+    restore_count: int = 0  # keeps JetStream from dropping an event that a restore has brought back as a repeat
 
     def messages_of(self, event: feed_pb2.Event) -> list[Message]:
         """Return an event's messages. A repeated request and most notices have none."""
@@ -54,7 +55,7 @@ class EventWriter:
         ]  # fmt: skip
 
     def restore_message(self, first_position: int, last_position: int) -> Message:
-        """Return the message that withdraws the events of these log positions. They are never used again."""
+        """Return the message that withdraws the events of these log positions."""
         data = {"first_position": first_position, "last_position": last_position}
         return self._message(f"restored-{first_position}-{last_position}", "ledger", "restored", "", 0, data)
 
@@ -65,7 +66,7 @@ class EventWriter:
             "data": data,
         }  # fmt: skip
         body = msgspec.json.encode({name: value for name, value in envelope.items() if value})
-        return Message(f"{self.source}/{own_id}", category, key, body)
+        return Message(f"{self.source}/{self.restore_count}/{own_id}", category, key, body)
 
     def _payment(self, details: feed_pb2.PaymentEvent) -> tuple[str, _Data]:
         payment, outcome = details.payment, details.outcome

@@ -23,10 +23,10 @@ _FAILURES = (NatsError, OSError, EOFError)
 
 
 class JetStreamBroker:
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, outage: Outage) -> None:
         """Connect when the first message is published. Raises PublishingError for unusable settings."""
         self._connection, self._tls = connection, connection.tls_context()
-        self._servers, self._outage = itertools.cycle(connection.servers), Outage()
+        self._servers, self._outage = itertools.cycle(connection.servers), outage
         self._client: Client | None = None
         self._cause: Exception | None = None  # the client raises general errors, and reports their cause separately
 

@@ -40,9 +40,9 @@ def producer_settings(connection: Connection) -> dict[str, Any]:
 
 
 class KafkaBroker:
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, outage: Outage) -> None:
         """Begin to connect in the background. Raises PublishingError for unusable settings."""
-        self._topic, self._outage, self._failures = connection.topic, Outage(), list[KafkaError]()
+        self._topic, self._outage, self._failures = connection.topic, outage, list[KafkaError]()
         connection.tls_context()  # its errors name the option
         # The client reports connection errors to `error_cb`, so its log would repeat them.
         own = {"error_cb": self._note_error, "on_delivery": self._note_delivery, "logger": _log, "log_level": 2}

@@ -8,22 +8,30 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import logging
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, aclosing, contextmanager
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 from kibubu.feed.v1 import feed_pb2
 from msgspec.structs import replace
 
-from cluster.publishing.broker import Broker, PublishingError
+from cluster.publishing.broker import Broker, Message, PublishingError
 from cluster.publishing.cloud_events import EventWriter
+from cluster.publishing.metrics import PublisherMetrics
 from kibubu_admin.access.certificate_authority import write_atomically
 from kibubu_client import AheadOfLogError, Client
 
-Place = tuple[int, int]  # a log position, and an offset within it
+POSITION_MAX = 1 << 46
+GAP_POSITIONS_MIN = 8_192  # a restore skips this many positions for each second since the previous restore
+GAPS_MAX = 100
+_Position = Annotated[int, msgspec.Meta(ge=0, le=POSITION_MAX)]
+Place = tuple[_Position, Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]]  # a log position, and an offset within it
+Gap = tuple[_Position, _Position]  # the first position without events, and the position of the next event
 _log = logging.getLogger("kibubu.publisher")
 
 
@@ -35,6 +43,10 @@ class Progress(msgspec.Struct, frozen=True):
     destination: str
     stored_to: Place  # the broker has every event before this place
     sent_to: Place  # it has no event from this place on; a restore must withdraw even unconfirmed events
+    # The longest ranges of positions from which the broker has no event. Each restore leaves one, and restoring a
+    # newer backup afterwards brings events back into it.
+    gaps: tuple[Gap, ...] = ()
+    restore_count: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +60,8 @@ class Task:
 
 
 class Publisher:
-    def __init__(self, client: Client, broker: Broker, task: Task) -> None:
-        self._client, self._broker, self._task = client, broker, task
+    def __init__(self, client: Client, broker: Broker, task: Task, metrics: PublisherMetrics) -> None:
+        self._client, self._broker, self._task, self._metrics = client, broker, task, metrics
         self._progress: Progress
         self.published = 0
 
@@ -60,9 +72,9 @@ class Publisher:
             if (source := await self._source()) is None:
                 return None
             self._progress = self._resumed(saved, source)
-            writer = EventWriter(source, self._task.has_personal_data)
             _log.info("publishing to %s from position %d", self._task.destination, self._progress.stored_to[0])
             while True:
+                writer = EventWriter(source, self._task.has_personal_data, self._progress.restore_count)
                 try:
                     return await self._copy(writer)
                 except AheadOfLogError as error:
@@ -80,6 +92,7 @@ class Publisher:
             async for page in pages:
                 if page.events:
                     return f"/kibubu/{page.events[0].timestamp_ns}"
+                self._note_progress(page)
         return None
 
     def _resumed(self, saved: Progress | None, source: str) -> Progress:
@@ -100,32 +113,59 @@ class Publisher:
         wanted = {"transfers": self._task.has_transfers, "notices": True, "only_stored": self._task.only_stored}
         async with self._pages(self._progress.stored_to, **wanted) as pages:
             async for page in pages:
-                if messages := [one for event in page.events for one in writer.messages_of(event)]:
-                    end = page.next_position, page.next_offset
-                    await self._save(sent_to=max(end, self._progress.sent_to))
-                    await self._broker.publish(messages)
-                    await self._save(stored_to=end)
-                    self.published += len(messages)
+                await self._publish_page(writer, page)
+                self._note_progress(page)
+
+    async def _publish_page(self, writer: EventWriter, page: feed_pb2.FollowResponse) -> None:
+        found = [(event.position, one) for event in page.events for one in writer.messages_of(event)]
+        if not found:
+            return
+        end, before = (page.next_position, page.next_offset), self._progress
+        gaps = _with_new_gaps(before.gaps, before.stored_to, [position for position, _ in found])
+        await self._save(sent_to=max(end, before.sent_to), gaps=gaps)
+        await self._publish([message for _, message in found])
+        await self._save(stored_to=end)
+
+    async def _publish(self, messages: list[Message]) -> None:
+        await self._broker.publish(messages)
+        self.published += len(messages)
+        self._metrics.messages.inc(len(messages))
+
+    def _note_progress(self, page: feed_pb2.FollowResponse) -> None:
+        if page.next_position > page.applied_position:
+            self._metrics.complete_until_s = time.time()
+        elif page.events:
+            self._metrics.complete_until_s = page.events[-1].timestamp_ns / 1e9
 
     async def _withdraw_lost_events(self, writer: EventWriter, error: AheadOfLogError) -> None:
         if not error.next_position:
             raise PublishingError(f"{error}; check --from, or use a new state file") from error
-        resume_at, (position, offset) = (error.next_position, 0), self._progress.sent_to
-        if (position, offset) > resume_at:
+        before, kept_to = self._progress, error.next_position
+        position, offset = before.sent_to
+        if (position, offset) > (kept_to, 0):
             last = position if offset else position - 1
-            _log.warning("the ledger was restored: withdrawing the events of positions %d to %d", resume_at[0], last)
-            await self._broker.publish([writer.restore_message(resume_at[0], last)])
-            self.published += 1
+            _log.warning("the ledger was restored: withdrawing the events of positions %d to %d", kept_to, last)
+            await self._publish([writer.restore_message(kept_to, last)])
+        # A backup that ends within a gap has events there that an earlier restore had removed.
+        resume_at = (min((first for first, end in before.gaps if first < kept_to <= end), default=kept_to), 0)
         await self._save(
-            stored_to=min(self._progress.stored_to, resume_at), sent_to=min(self._progress.sent_to, resume_at)
-        )
+            stored_to=min(before.stored_to, resume_at), sent_to=min(before.sent_to, resume_at),
+            gaps=tuple(gap for gap in before.gaps if gap[1] < kept_to), restore_count=before.restore_count + 1,
+        )  # fmt: skip
 
-    async def _save(self, **places: Place) -> None:
-        self._progress, path = replace(self._progress, **places), self._task.state_file
+    async def _save(self, **changes: Any) -> None:
+        self._progress, path = replace(self._progress, **changes), self._task.state_file
         try:
             await asyncio.to_thread(write_atomically, path, msgspec.json.encode(self._progress), 0o600)
         except OSError as error:
             raise PublishingError(f"--state: {path}: {error.strerror}") from error
+
+
+def _with_new_gaps(gaps: tuple[Gap, ...], start: Place, positions: list[int]) -> tuple[Gap, ...]:
+    """Add the long gaps between `start` and the events that follow it at these positions."""
+    previous = start[0] if start[1] else start[0] - 1
+    new = {(one + 1, later) for one, later in pairwise([previous, *positions]) if later - one > GAP_POSITIONS_MIN}
+    return tuple(sorted({*gaps, *new}, key=lambda gap: gap[0] - gap[1])[:GAPS_MAX])
 
 
 def _read(path: Path) -> Progress | None:
@@ -133,8 +173,12 @@ def _read(path: Path) -> Progress | None:
         return msgspec.json.decode(path.read_bytes(), type=Progress)
     except FileNotFoundError:
         return None
-    except (OSError, msgspec.DecodeError) as error:
-        raise PublishingError(f"--state: {path} is not a state file of this release: {error}") from error
+    except OSError as error:
+        raise PublishingError(f"--state: {path}: {error.strerror}") from error
+    except msgspec.DecodeError as error:
+        raise PublishingError(
+            f"--state: {path} is not a state file of this release ({error}); use a new file"
+        ) from error
 
 
 @contextmanager

@@ -17,6 +17,7 @@ _PROCESSES = {
     "connectors": "Connector",
     "fraud": "Fraud sidecar",
     "console": "Console",
+    "cluster/publishing": "Publisher of the change feed",
     "kibubu_process": "All processes",
 }
 _CONSTRUCTOR = re.compile(r"(counter|gauge|histogram)(?:metricfamily)?", re.IGNORECASE)

@@ -123,6 +123,7 @@ WITHOUT_A_QUESTION = {
     "console": "backup import invite people verify-audit-log",
     "customer": "export",
     "document": "list show",
+    "feed": "certificate publish",
     "fraud": "bands evaluate impact import-labels label labels queue show simulate train trial",
     "fraud thresholds": "show",
     "host": "accept begin check install keys make master-key use",

@@ -38,8 +38,12 @@ WITHOUT_A_RULE = {
     "kibubu_fraud_score_seconds", "kibubu_held_transfers", "kibubu_payment_queue_length", "kibubu_queue_length",
     "kibubu_raft_commit_position", "kibubu_raft_durable_position", "kibubu_raft_lag_entries",
     "kibubu_raft_peers_connected", "kibubu_fraud_refused_calls",
+    # the operator installs the publisher, and adds the rule in docs/integrate/brokers.md
+    "kibubu_publisher_lag_seconds", "kibubu_publisher_messages", "kibubu_publisher_broker_errors",
     # for `kibubu host keys` and `authority`
-    "kibubu_authority_info", "kibubu_caller_info",
+    "kibubu_authority_info", "kibubu_caller_info", "kibubu_master_key_info",
+    # for `kibubu doctor`, and for following an upgrade
+    "kibubu_personal_data_encrypted", "kibubu_personal_data_migrated",
     # for who compares models, counts work or asks why
     "kibubu_rules_version", "kibubu_connector_call_seconds", "kibubu_connector_callbacks", "kibubu_connector_results",
     "kibubu_fraud_answers", "kibubu_fraud_decisions", "kibubu_fraud_missing_share", "kibubu_fraud_watched",
@@ -223,7 +227,16 @@ def test_the_manual_lists_every_metric_that_we_serve() -> None:
 
 
 def served_metrics() -> set[str]:
-    folders = ("node", "fraud", "ussd_edge", "api_edge", "connectors", "console", "kibubu_process")
+    folders = (
+        "node",
+        "fraud",
+        "ussd_edge",
+        "api_edge",
+        "connectors",
+        "console",
+        "kibubu_process",
+        "cluster/publishing",
+    )
     files = [path for folder in folders for path in (RULES.parents[2] / folder).rglob("*.py")]
     metric = re.compile(r'(?:(?:Counter|[Gg]auge|Histogram|Family)\(\s*|\n +\()"(kibubu_[a-z_]+)"')
     return {name for path in files for name in metric.findall(path.read_text(encoding="utf-8"))}

@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import re
+import shlex
 import shutil
 import ssl
 import sys
@@ -11,12 +13,16 @@ from contextlib import asynccontextmanager
 import pytest
 from click.testing import CliRunner
 from confluent_kafka import Producer
+from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.cli import main
+from cluster.host.releases import metrics_at
 from cluster.publishing.broker import Connection
 from cluster.publishing.kafka import producer_settings
+from kibubu_admin.layout import PROJECT_ROOT
 from tests.cluster.publishing.brokers import Kafka, running_nats
 from tests.service.books import open_books
+from tests.ussd_edge.redis_servers import held_port
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]  # the first payment of a machine waits for the compiler
 PHONES = ("254712000001", "254712000002", "254712000003")
@@ -151,6 +157,68 @@ async def test_a_restore_withdraws_even_the_events_that_were_not_confirmed(site,
         assert all(event["data"]["position"] > behind + 4 for event in events[at + 1 :])
 
 
+@pytest.mark.parametrize("was_sent", [True, False])
+async def test_events_that_a_second_restore_brings_back_are_published(site, broker, tmp_path, was_sent):
+    """The ledger has six payments. A backup with three is restored, and later one with all six."""
+    (tmp_path / "older").mkdir()
+    async with open_books(tmp_path / "older") as books:
+        older = Site(books, tmp_path / "older")
+        older.words[-1] = str(site.state)
+        await older.pay(3)
+        await site.pay(6)
+        if was_sent:
+            await site.once(broker)
+        books.restored()
+        await older.pay(1)
+        await older.once(broker)
+    site.books.now_ns += 60 * 10**9
+    site.books.restored()
+    await site.pay(1)
+    await site.once(broker)
+    partitions = []
+    for events in await broker.partitions():
+        partitions.append(kept := [])
+        for event in events:
+            if event["type"] == "kibubu.ledger.restored":
+                lost = range(event["data"]["first_position"], event["data"]["last_position"] + 1)
+                kept[:] = [one for one in kept if one["data"]["position"] not in lost]
+            else:
+                kept.append(event)
+    assert by_account(partitions) == site.expected
+
+
+async def test_the_manuals_service_needs_no_operator_and_reports_its_lag(site, tmp_path):
+    async def metrics_once(holds):
+        while True:
+            page, _ = await asyncio.to_thread(metrics_at, address) or ("", "")
+            found = {one.name: one.value for family in text_string_to_metric_families(page) for one in family.samples}
+            if found and holds(found):
+                return found
+            assert process.returncode is None
+            await asyncio.sleep(0.05)
+
+    own = site.books.authority.issue("auditor", "publisher")
+    (tmp_path / "own" / "operator-amina.key").unlink()
+    for source, name in ((own.cert, "auditor-publisher.crt"), (own.key, "auditor-publisher.key")):
+        shutil.copy(source, tmp_path / "own" / name)
+    manual = (PROJECT_ROOT / "docs/integrate/brokers.md").read_text().replace("\\\n", "")
+    command = re.search(r"^ExecStart=.* -m cluster (.*)", manual, re.MULTILINE)[1]
+    command = re.sub(r"/(etc|var/lib)/kibubu-publisher|--nats \S+", lambda one: str(tmp_path) * bool(one[1]), command)
+    await site.pay(2)
+    with held_port() as port:
+        address = f"127.0.0.1:{port}"
+        site.words = shlex.split(re.sub(r"(?<=--metrics )\S+", address, command))
+        async with running_nats(tmp_path) as server, site.publisher(server) as process:
+            waiting = await metrics_once(lambda found: found["kibubu_publisher_broker_errors_total"] >= 4)
+            assert waiting["kibubu_publisher_messages_total"] == 0
+            assert waiting["kibubu_certificate_expires_timestamp_seconds"] > 0
+            assert waiting["kibubu_publisher_lag_seconds"] > 1
+            await server.add_stream()
+            await metrics_once(lambda found: found["kibubu_publisher_messages_total"] == 4)
+            await metrics_once(lambda found: found["kibubu_publisher_lag_seconds"] < 1)
+            assert "--metrics: cannot listen on" in await site.once(server, exit_code=1)
+
+
 async def test_it_waits_for_a_stream_and_for_a_server_that_was_killed(site, tmp_path):
     await site.pay(5)
     async with running_nats(tmp_path) as server, site.publisher(server) as process:
@@ -219,10 +287,16 @@ async def test_bad_options_and_state_files_are_refused(site, tmp_path):
             (("--nats", f"nats://a:b@{server.address}"), "--nats: must be HOST:PORT"),
             ((*nats, "--topic", "a.>"), "--topic: must be"), ((*nats, "--user", "a"), "needs --password-file"),
             ((*nats, "--password-file", text), "chmod 600"), ((*nats, "--ca-file", text), "--ca-file: must be"),
+            ((*nats, "--metrics", "7197"), "--metrics: must be"), ((*nats, "--auditor", "../x"), "must be 1 to 20"),
+            ((*nats, "--auditor", "x"), "`kibubu feed certificate x` creates it"),
             ((*nats, "--topic", "other"), "belongs to nats:kibubu.events"),
             ((*nats, "--state", text), "is not a state file"), ((*nats, "--state", text / "x"), "--state: "),
         ):  # fmt: skip
             assert problem in await refusal(*words)
-        site.state.write_text(site.state.read_text().replace("/kibubu/", "/kibubu/1"))
+        saved = json.loads(site.state.read_text())
+        for place in ([-1, 0], [1 << 47, 0], [1, 1 << 32]):
+            site.state.write_text(json.dumps(saved | {"stored_to": place}))
+            assert "$.stored_to" in await refusal(*nats)
+        site.state.write_text(json.dumps(saved).replace("/kibubu/", "/kibubu/1"))
         assert "belongs to another ledger" in await refusal(*nats)
         assert (text.read_text(), len((await server.partitions())[0])) == ("secret", 2)
