@@ -49,7 +49,8 @@ def holder_alert(secret: bytes, holder: AccountHolder, match: Match) -> Alert:
 def payment_alert(db: sa.Connection, secret: bytes, payment: OutsidePayment, match: Match) -> Alert | None:
     """Return an alert for this payment, or None if this customer's match with the party was only ever cleared."""
     party = _key(payment.account_number, _hashed(secret, payment.name, payment.number, payment.institution), match)
-    of_party = case_alerts.c.key.between(f"{party}:", f"{party};")
+    # PostgreSQL does not accept BETWEEN with the collation that text parameters carry.
+    of_party = (case_alerts.c.key >= f"{party}:") & (case_alerts.c.key < f"{party};")
     if set(db.scalars(sa.select(case_alerts.c.decision).where(of_party).distinct())) - {""} == {CLEAR}:
         return None
     return Alert(
