@@ -30,7 +30,10 @@ def logs(services: tuple[str, ...], count: int, *, follow: bool) -> None:
     """
     names = [_ALIASES.get(name, name) for name in services]
     with expected(LayoutError, OSError), contextlib.suppress(KeyboardInterrupt, BrokenPipeError):
-        (_of_host if is_on_host() else _of_local_cluster)(names, count, follow=follow)
+        if is_on_host():
+            _of_host(names, count, follow=follow)
+        else:
+            _of_local_cluster(names, count, follow=follow)
 
 
 def _chosen(wanted: Sequence[str], known: Sequence[str]) -> Sequence[str]:

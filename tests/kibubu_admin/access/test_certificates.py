@@ -19,6 +19,7 @@ WANTED = [
     ("node", "n1"), ("edge", "edge"), ("operator", "anna"), ("fraud", "fraud"), ("prometheus", "prometheus"),
     ("auditor", "auditor"), ("outbox", "sms"), ("review", "review"), ("analyst", "amina"), ("api", "api"),
     ("care", "zuri"), ("finance", "zuri"), ("operations", "zuri"), ("business", "zuri"), ("connector", "one"),
+    ("compliance", "zuri"),
 ]  # fmt: skip
 
 

@@ -10,14 +10,17 @@ import pytest
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.business.v1 import operations_pb2
 from kibubu.config.v1 import config_pb2 as pb
+from kibubu.customers.v1 import personal_data_pb2
 from kibubu.rails.v1 import rails_pb2
 from kibubu.review.v1 import review_pb2
 
+from node.ledger.columns import AccountFlag
 from node.service.approvals.proposals import ProposalPolicy, Proposals
 from node.service.approvals.summaries import Summary
 from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
+from node.service.products.customers.personal_data_servicer import PersonalDataServicer
 from node.service.products.rails.bank_accounts import BANK_ACCOUNT
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.staff_servicer import RailsServicer
@@ -33,6 +36,7 @@ from tests.service.api_keys.made import put_key
 from tests.service.leader import holding
 from tests.service.one_node import PIN
 from tests.service.operations.shop import pay
+from tests.service.products.customers.counter import SETTINGS
 from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
 from tests.service.staff.desk import DAY_S, Desk
 from tests.service.street import AbortedError
@@ -58,6 +62,7 @@ SUMMARIES = {
     "outgoing": "Refund ",
     "allocation": "Move KES 0.01 from the suspense account to Customer",
     "bank-account": "Till ",
+    "erasure": "Erase the personal data of account #",
 }
 each_policy = pytest.mark.parametrize("policy", SUMMARIES)
 
@@ -72,6 +77,7 @@ class Bank(Desk):
         self.business = BusinessApi(leader.view, leader.pipeline, *parts)
         self._servicers[operations_pb2] = self.business.servicer
         self._servicers[rails_pb2] = RailsServicer(self.business.parts)
+        self._servicers[personal_data_pb2] = PersonalDataServicer(self.business.parts)
         self._servicers[pb] = ConfigServicer(
             self.store, *parts, TariffsInForce(self.store, self.town.tariffs), leader.view.time_ns,
             policies=[*APPROVAL_POLICIES, PRODUCT_POLICY],
@@ -85,6 +91,8 @@ class Bank(Desk):
             self.payment_id = await purchase_in_review(self, self.business.parts)
         if policy == "allocation":
             self.incoming_id = await payment_in_suspense(self, self.business.parts)
+        if policy == "erasure":
+            self.former = await self._former_customer()
         self.before = self.effects()
         await getattr(self, f"_request_{policy.replace('-', '_')}")()
         (approval,) = await self.pending()
@@ -146,6 +154,17 @@ class Bank(Desk):
     async def _request_bank_account(self) -> None:
         await self.call("ProposeBankAccount", MAKER, account_number=self.shop.account)
 
+    async def _former_customer(self) -> int:
+        self.town.node.encrypt()
+        self.town.document("customers", "KES", SETTINGS.replace(b"retention_years = 7", b"retention_years = 0"))
+        account = self.town.node.account("msisdn", "254799000002", name="Zawadi Mwangi")
+        closing = {"request_id": self.new_id(), "account_number": account, "change_flags": {"add": AccountFlag.CLOSED}}
+        await self.call("UpdateAccounts", MAKER, updates=[closing])
+        return account
+
+    async def _request_erasure(self) -> None:
+        await self.call("ProposeErasure", MAKER, person={"account_number": self.former})
+
     async def answer(self, who: str, *, approve: bool = True, reason: str = "") -> None:
         """The policies refuse in different ways, so the tests look at the result instead of the response."""
         if self.policy == "fraud" and not approve:
@@ -188,6 +207,7 @@ class Bank(Desk):
             bank_account,
             self.store.document("fraud_rules", "all") or self.store.document("rates", "KES/UGX"),
             MOTTO.read(self.store, "all"),
+            self.store.personal.is_erased(self.store.accounts_total),
         )
 
 

@@ -145,8 +145,8 @@ async def test_who_comes_alone_after_a_crowd_waits_a_few_times_only(
     waited = 0
     for n in range(CROWD_ENTRIES + 2):
         alone = asyncio.ensure_future(admission.submit(transfers=packed(n)))
-        await settle()
-        waited += not engine.proposals
+        await asyncio.sleep(0)  # On a busy machine, a longer pause could outlast the timer.
+        waited += admission._lingering is not None
         async with asyncio.timeout(30):
             while not engine.proposals:
                 await asyncio.sleep(0)
