@@ -84,7 +84,8 @@ def store(config: ConsoleConfig) -> dict[str, Any]:
             _restic("backup", "--stdin", f"--stdin-filename={FILE_NAME}", f"--tag={_TAG}", stdin=file)
     if may_delete:
         _restic("unlock")  # removes only the locks of processes that have died
-        _restic("forget", f"--tag={_TAG}", "--prune", *_KEPT)
+        # By default restic keeps the newest backups of each host name, and every container has a new name.
+        _restic("forget", f"--tag={_TAG}", "--group-by=tags", "--prune", *_KEPT)
     return done
 
 

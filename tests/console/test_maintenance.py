@@ -138,6 +138,25 @@ def test_the_timed_backup_is_restored_from_restic(run, released, place, tmp_path
     assert contents(restored) == contents(place)
 
 
+@pytest.mark.long
+@pytest.mark.skipif(shutil.which("restic") is None, reason="restic is not installed")
+def test_the_timed_backup_expires_the_backups_of_earlier_containers(run, released, tmp_path, monkeypatch):
+    def restic(*words):
+        return subprocess.run(["restic", "--no-cache", *words], input=b"old", check=True, capture_output=True).stdout
+
+    monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "repository"))
+    monkeypatch.setenv("RESTIC_PASSWORD", "password")
+    run("import", released)
+    restic("init")
+    options = ("--stdin", "--stdin-filename=console.sqlite", "--tag=kibubu-console")
+    for minute, host in enumerate(("oldest", "replaced", "last-of-its-hour")):
+        restic("backup", *options, f"--host={host}", f"--time=2020-01-01 00:0{minute}:00")
+    run("store")
+    hosts = {snapshot["hostname"] for snapshot in json.loads(restic("snapshots", "--json"))}
+    assert "last-of-its-hour" in hosts
+    assert "replaced" not in hosts
+
+
 def test_the_timed_backup_deletes_nothing_from_an_append_only_repository(run, released, monkeypatch):
     commands = []
     monkeypatch.setattr(maintenance, "_restic", lambda command, *_, **__: commands.append(command))
