@@ -15,6 +15,7 @@ from pathlib import Path
 
 DEBIAN_PACKAGES = {"prometheus": "prometheus"}  # Maps each program to its package.
 EDGE_TEST_PACKAGES = {"redis-server": "redis-server", "chromium": "chromium", "chromedriver": "chromium-driver"}
+NETAVARK = "/usr/lib/podman/netavark"
 TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose tools are missing.
     "curl": "curl",
     "debootstrap": "debootstrap",  # Builds the root file system of the test hosts.
@@ -24,6 +25,7 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
     "kill": "procps",
     "mkfs.ext4": "e2fsprogs",
     "nats-server": "nats-server",
+    NETAVARK: "netavark",  # buildah needs it even when a container has no network of its own.
     "nft": "nftables",
     "npm": "npm",  # Installs axe-core, which checks the console's accessibility.
     "nsenter": "util-linux",
@@ -41,6 +43,10 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
 CONDA_PACKAGES = {  # Debian lacks these programs, or has versions that are too old.
     "docker-compose": "docker-compose",
     "helm": "kubernetes-helm=4",
+    "buildah": "buildah",
+    "etcd": "etcd",
+    "kube-apiserver": "kubernetes-server",
+    "kubectl": "kubernetes-client",
 }
 TEST_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kibubu-tests"
 CONDA_PREFIX = TEST_CACHE / "conda"

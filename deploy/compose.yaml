@@ -1,6 +1,6 @@
 # The whole platform on one machine: docs/operate/hosts/containers.md. The nodes, the fraud sidecar, the USSD edge,
-# Prometheus and Grafana always start. Each other service has a profile, and the profile `all` starts them all.
-# compose.backups.yaml adds the ledger's backups.
+# Prometheus and Grafana always start. Each other service has a profile, and the profile `all` starts them all
+# except the SMPP bridge. compose.backups.yaml adds the ledger's backups.
 name: kibubu
 
 x-confined: &confined
@@ -39,7 +39,7 @@ services:
   fraud:
     <<: *confined
     image: kibubu-fraud:0.2.0
-    build: {context: .., dockerfile: deploy/Dockerfile, args: {EXTRAS: fraud}}
+    build: {context: .., dockerfile: deploy/Dockerfile, args: {EXTRAS: "fraud,pdf"}}
     command: [python, -m, fraud.serve, --config, /etc/kibubu/fraud/config.toml]
     volumes: ["fraud-config:/config", "fraud-data:/var/lib/kibubu"]
 
@@ -76,6 +76,14 @@ services:
     command: [python, -m, connectors, --config, /etc/kibubu/connectors/config.toml]
     volumes: ["connectors-config:/config"]
     ports: ["127.0.0.1:7145:7145"]
+
+  # Only for a mobile operator that delivers USSD over SMPP (plan-smpp.toml).
+  smpp:
+    <<: *confined
+    image: kibubu-edge:0.2.0
+    profiles: [smpp]
+    command: [python, -m, ussd_edge.smpp, --config, /etc/kibubu/smpp/config.toml]
+    volumes: ["smpp-config:/config"]
 
   # The console, which also runs compliance monitoring.
   review:
@@ -143,6 +151,7 @@ volumes:
   sms-data:
   api-config:
   connectors-config:
+  smpp-config:
   review-config:
   review-data:
   prometheus:

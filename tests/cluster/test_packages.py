@@ -26,6 +26,7 @@ def test_on_a_machine_without_apt_one_line_says_what_is_left_out(tmp_path: Path)
     assert of_apt == [
         f"{program} is not installed, and installing it needs root and apt: continuing without it"
         for program in {**packages.DEBIAN_PACKAGES, **packages.TEST_PACKAGES}
+        if program != packages.NETAVARK or not Path(program).exists()  # An empty PATH does not hide this one.
     ]
 
 

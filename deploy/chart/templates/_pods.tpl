@@ -126,13 +126,3 @@ ports:
   - {name: {{ $name }}, port: {{ $port }}}
   {{- end }}
 {{- end }}
-
-{{/* Takes the service's name. */}}
-{{- define "kibubu.disruptionBudget" -}}
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: {{ . }}}
-spec:
-  maxUnavailable: 1
-  selector: {matchLabels: {app: {{ . }}}}
-{{- end }}

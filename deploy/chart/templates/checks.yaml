@@ -39,14 +39,20 @@
   {{- $problems = append $problems "prometheus.enabled: the Prometheus Operator is not installed; install it, or set this to false. For `helm template`, pass --api-versions monitoring.coreos.com/v1" }}
 {{- end }}
 
-{{- /* Another layout or count would replace running nodes by empty ones. `lookup` finds nothing in `helm template`. */}}
-{{- $single := lookup "apps/v1" "StatefulSet" .Release.Namespace "node" }}
-{{- $separate := lookup "apps/v1" "StatefulSet" .Release.Namespace "node-0" }}
+{{- /*
+Another layout or count would replace the nodes by empty ones. The volume claims outlive `helm uninstall`, so they count
+too. `lookup` finds nothing in `helm template`.
+*/}}
+{{- $namespace := .Release.Namespace }}
+{{- $claim := "PersistentVolumeClaim" }}
+{{- $single := or (lookup "apps/v1" "StatefulSet" $namespace "node") (lookup "v1" $claim $namespace "data-node-0") }}
+{{- $separate := or (lookup "apps/v1" "StatefulSet" $namespace "node-0") (lookup "v1" $claim $namespace "data-node-0-0") }}
 {{- if or $single $separate }}
   {{- if ne (not $separate) .Values.node.singleStatefulSet }}
     {{- $problems = append $problems (printf "node.singleStatefulSet: must be %t for the nodes in this namespace, or they would lose their volumes" (not $separate)) }}
   {{- end }}
-  {{- $count := ternary 3 5 (not (lookup "v1" "Service" .Release.Namespace "node-4")) }}
+  {{- $fifth := or (lookup "v1" "Service" $namespace "node-4") (lookup "v1" $claim $namespace (ternary "data-node-4" "data-node-4-0" (not $separate))) }}
+  {{- $count := ternary 3 5 (not $fifth) }}
   {{- if ne $count (int .Values.node.count) }}
     {{- $problems = append $problems (printf "node.count: must be %d, because the number of a cluster's nodes cannot change" $count) }}
   {{- end }}

@@ -91,7 +91,17 @@ spec:
       spec: {{- include "kibubu.claim" $values.storage | nindent 8 }}
 {{- end }}
 ---
-{{ include "kibubu.disruptionBudget" "node" }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: node}
+spec:
+  {{- if $single }}
+  maxUnavailable: 1
+  {{- else }}
+  # maxUnavailable counts only the StatefulSets that have a pod, so it would overlook a node whose pod is missing.
+  minAvailable: {{ sub $values.count 1 }}
+  {{- end }}
+  selector: {matchLabels: {app: node}}
 ---
 apiVersion: v1
 kind: Service

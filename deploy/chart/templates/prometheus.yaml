@@ -20,4 +20,20 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata: {name: kibubu, labels: {{ toJson .Values.prometheus.labels }}}
 spec: {{- .Files.Get "kibubu.rules.yml" | fromYaml | toYaml | nindent 2 }}
+---
+# A pod that cannot be scheduled has no address. Prometheus drops its `up` series, so KibubuNodeDown does not fire.
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata: {name: kibubu-pods, labels: {{ toJson .Values.prometheus.labels }}}
+spec:
+  groups:
+    - name: kibubu-pods
+      rules:
+        - alert: KibubuNodeHasNoPod
+          expr: count(count by (node) (up{job="node", namespace="{{ .Release.Namespace }}"})) < {{ .Values.node.count }}
+          for: 2m
+          labels: {severity: warning}
+          annotations:
+            summary: "A node has no running pod. Payments continue while a majority of the nodes is up."
+            runbook: "Run `kubectl describe pod -l app=node`. Each node needs a machine of its own that can mount its volume."
 {{- end }}

@@ -62,7 +62,12 @@ spec:
         - {name: data, emptyDir: {}}
         {{- end }}
 ---
-{{ include "kibubu.disruptionBudget" $name }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: {{ $name }}}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: {{ $name }}}}
 ---
 apiVersion: v1
 kind: Service

@@ -1,6 +1,7 @@
 """Renders the Helm chart. `python -m tests.install.deploy.chart` writes the manifests in deploy/kubernetes from it."""
 
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from tests.install.environments import OUTSIDE, ROOT, scratch
 DEPLOY = ROOT / "deploy"
 CHART = DEPLOY / "chart"
 KUSTOMIZE = DEPLOY / "kubernetes"
+MANUAL = ROOT / "docs/operate/hosts/containers.md"
 REGISTRY, REDIS, POSTGRESQL = "registry.example.org", "redis.example.org", "db.example.org"
 REQUIRED = (f"image.registry={REGISTRY}", f"redis.host={REDIS}", f"postgresql.host={POSTGRESQL}")
 _HEAD = "# Generated from deploy/chart by `python -m tests.install.deploy.chart`.\n"
@@ -57,14 +59,27 @@ def command_of(container: dict) -> list[str]:
     return [*container.get("command", ()), *container.get("args", ())]
 
 
-def make_plan(folder: Path, *parts: str, more: str = "") -> Plan:
-    """Join these files of deploy/ into a plan, as the manual does, and make its bundles."""
-    (folder / "plan.toml").write_text("".join((DEPLOY / part).read_text() for part in parts) + more)
-    for name in ("gateway", "provider", "redis", "database"):
+def write_plan(folder: Path, *parts: str) -> Path:
+    """Join these files of deploy/ into a plan, as the manual does, and write the secrets that it names."""
+    (folder / "plan.toml").write_text("".join((DEPLOY / part).read_text() for part in parts))
+    for name in ("gateway", "provider", "redis", "database", "bridge"):
         (folder / f"{name}.secret").write_text(name * 8)
-    plan = read_plan(folder / "plan.toml")
+    (folder / "centre.secret").write_text("centre")
+    return folder / "plan.toml"
+
+
+def make_plan(folder: Path, *parts: str) -> Plan:
+    """Write a plan and make its bundles."""
+    plan = read_plan(write_plan(folder, *parts))
     generation.make(plan, is_new=True)
     return plan
+
+
+def manual_block(containing: str) -> str:
+    """Return the only code block of the container guide that contains this text."""
+    blocks = re.findall(r"^```\w+\n(.*?)^```", MANUAL.read_text(), re.DOTALL | re.MULTILINE)
+    [block] = [one for one in blocks if containing in one]
+    return block
 
 
 def kustomize_manifests() -> dict[Path, str]:

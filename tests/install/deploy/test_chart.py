@@ -2,6 +2,7 @@
 
 import functools
 import re
+import shutil
 import subprocess
 import sys
 
@@ -71,7 +72,7 @@ def test_nodes_never_share_a_machine_and_never_restart_together():
         assert spec["template"]["metadata"]["labels"]["app"] == "node"
         assert spec["template"]["spec"]["shareProcessNamespace"]
     budget = named(objects, "node", "PodDisruptionBudget")["spec"]
-    assert budget == {"maxUnavailable": 1, "selector": {"matchLabels": {"app": "node"}}}
+    assert budget == {"minAvailable": 4, "selector": {"matchLabels": {"app": "node"}}}
     schedules = [one["spec"]["schedule"] for one in objects if one["kind"] == "CronJob"]
     assert schedules == [f"{minute} * * * *" for minute in (0, 12, 24, 36, 48, 55)]
 
@@ -154,6 +155,27 @@ def test_prometheus_gets_the_alert_rules_and_the_labels_that_they_need():
     assert [re.fullmatch(label["regex"], pod)[1] for pod in ("node-0-0", "node-0", "node-4-0")] == ["node-0"] * 2 + [
         "node-4"
     ]
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
+def test_an_alert_fires_when_a_nodes_pod_disappears(tmp_path):
+    (tmp_path / "rules.yml").write_text(yaml.safe_dump(named(render(), "kibubu-pods", "PrometheusRule")["spec"]))
+    targets = {("kibubu", 0): "1x20", ("kibubu", 1): "1x20", ("kibubu", 2): "1x10 stale", ("other", 2): "1x20"}
+    series = [
+        {"series": f'up{{job="node", namespace="{namespace}", node="node-{index}"}}', "values": values}
+        for (namespace, index), values in targets.items()
+    ]
+    checks = [
+        {
+            "expr": 'count(ALERTS{alertstate="firing"}) or vector(0)',
+            "eval_time": time,
+            "exp_samples": [{"value": count}],
+        }
+        for time, count in (("10m", 0), ("15m", 1))
+    ]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    (tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": ["rules.yml"], "tests": [test]}))
+    run("promtool", "test", "rules", tmp_path / "test.yml")
 
 
 def test_the_nodes_can_have_a_newer_image_than_the_other_services():

@@ -6,6 +6,7 @@ import re
 import signal
 import subprocess
 import sys
+import tomllib
 
 import pytest
 import yaml
@@ -57,7 +58,7 @@ def test_the_chart_knows_every_service_and_gives_it_an_image_with_its_libraries(
         assert set(LIBRARIES[OF_SERVICE[name]]) <= set(LIBRARIES[one["image"]])
 
 
-@pytest.mark.parametrize("parts", [(), ("plan-services.toml",)], ids=["core", "all"])
+@pytest.mark.parametrize("parts", [(), ("plan-services.toml", "plan-smpp.toml")], ids=["core", "all"])
 def test_each_host_of_the_plan_has_a_compose_service_and_a_valid_bundle_that_fits_a_secret(tmp_path, parts):
     plan = make_plan(tmp_path, "plan.toml", *parts)
     for host, service in plan.processes():
@@ -91,7 +92,7 @@ def test_compose_starts_the_released_services_unless_it_is_asked_for_more(tmp_pa
     for name in ("backup", "console-backup"):
         (tmp_path / f"{name}.env").write_text(f"RESTIC_PASSWORD={name}\n")
     everything = compose_services(tmp_path, "all", "compose.backups.yaml")
-    assert set(everything) == set(COMPOSE) - {"desk"}
+    assert set(everything) == set(COMPOSE) - {"desk", "smpp"}
     assert everything["console-backup"]["environment"] == {"RESTIC_PASSWORD": "console-backup"}
     for name in ("node-0", "node-1", "node-2"):
         node = everything[name]
@@ -119,8 +120,8 @@ def test_a_node_in_compose_repeats_the_backup_of_the_chart_after_a_failure(tmp_p
 
 
 def test_compose_runs_the_images_and_commands_of_the_chart():
-    """Only the chart's containers are run by a test, so Compose must not differ from them."""
-    objects = render()
+    """test_images.py starts only the chart's services, so Compose must not differ from them."""
+    objects = render("smpp.replicas=1")
     for name, template in pod_templates(objects).items():
         container = template["spec"]["containers"][0]
         if not name.startswith(("backup-node-", "desk")):
@@ -141,5 +142,7 @@ def test_the_images_are_of_this_version_and_get_their_files():
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     assert chart["version"] == chart["appVersion"] == PROJECT["version"]
     taken = set((DEPLOY / "Dockerfile.dockerignore").read_text().splitlines())
-    assert {f"!{path.parent.name}" for path in ROOT.glob("*/__init__.py")} <= taken
+    wheel = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]
+    for path in (*wheel["packages"], *wheel["force-include"]):
+        assert {f"!{path}", f"!{path.partition('/')[0]}"} & taken
     assert all((DEPLOY / volume.partition(":")[0]).is_file() for volume in COMPOSE["grafana"]["volumes"])
