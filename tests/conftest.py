@@ -19,7 +19,11 @@ _ONLY_COMPUTE = (
     "tests/service/test_warm_up.py", "tests/kibubu_client/test_phones.py", "tests/ussd_edge/test_catalogues.py",
     "tests/ussd_edge/gateways/test_formats.py",
 )  # fmt: skip
-_INSTALLING = ("tests/install/test_application.py", "tests/install/test_extras.py")
+_INSTALLING = (
+    "tests/install/test_application.py",
+    "tests/install/test_extras.py",
+    "tests/install/deploy/test_images.py",
+)
 _UNHURRIED = [HealthCheck.too_slow, HealthCheck.function_scoped_fixture]
 settings.register_profile("default", max_examples=150, deadline=None, suppress_health_check=_UNHURRIED)
 settings.register_profile("thorough", max_examples=5_000, deadline=None, suppress_health_check=_UNHURRIED)

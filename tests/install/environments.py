@@ -60,12 +60,12 @@ def once(name: str, make) -> Path:
 
 
 @functools.cache
-def _uv_variables() -> dict[str, str]:
+def uv_variables() -> dict[str, str]:
     return OUTSIDE | runpy.run_path(str(ROOT / "packaging" / "uv_as_pip.py"))["variables"]()
 
 
 def uv(*arguments) -> str:
-    return run(find_uv_bin(), *arguments, env=_uv_variables())
+    return run(find_uv_bin(), *arguments, env=uv_variables())
 
 
 def build_wheel(source: Path, into: Path) -> Path:
