@@ -106,7 +106,7 @@ from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.books.scrub import Scrubber
 from node.storage.damage import DamagedFolderError
-from node.storage.data_folder import keep_first_release_out, open_data_folder
+from node.storage.data_folder import keep_earlier_releases_out, open_data_folder
 from node.storage.disk.free_space import FreeSpaceMonitor, map_bytes_for
 from node.storage.journal.raft_log import RaftLogError
 from node.storage.snapshot_files import SnapshotError
@@ -238,7 +238,7 @@ class Node:
             await asyncio.to_thread(scrub.stop)
         for end in (metrics_page.close, days_thread.stop, self._admin.close, self._reports.close):
             await asyncio.to_thread(end)
-        await asyncio.to_thread(keep_first_release_out, self._config.data_dir, self._store.rules)
+        await asyncio.to_thread(keep_earlier_releases_out, self._config.data_dir, self._store.rules)
         await asyncio.to_thread(self._engine.stop)
         await asyncio.to_thread(self._snapshots.close)
         await asyncio.to_thread(self._store.close)

@@ -32,7 +32,7 @@ from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.divergence import divergence_reason
 from node.storage.disk.files import sync_path
 from node.storage.disk.folder import SystemFolder
-from node.storage.journal.identity import mark_later_rules
+from node.storage.journal.identity import SINCE_SECOND_RELEASE, SINCE_THIRD_RELEASE, raise_format
 from node.storage.journal.raft_log import RaftLog
 from node.storage.manifest import DATA, crashes_its_reader, has_all_pages
 from node.storage.snapshot_files import Mark, SnapshotError, SnapshotFiles, install_if_marked
@@ -76,16 +76,17 @@ def open_data_folder(folder: Path, config: StoreConfig, *, alone: bool) -> DataF
     return _open(folder, config, alone=alone)
 
 
-def keep_first_release_out(folder: Path, rules: int) -> None:
-    """Mark the journal as unusable for release 0.1.0 if newer rules are in force. Call this when the node stops.
+def keep_earlier_releases_out(folder: Path, rules: int) -> None:
+    """Mark the journal as unusable for the releases that lack the rules in force. Call this when the node stops.
 
-    That release counts its start in the journal before it opens the ledger. Once it cannot read the ledger, the journal
-    must refuse it too.
+    A node counts its start in the journal before it opens the ledger. Once a release cannot read the ledger, the
+    journal must refuse it too.
     """
     if rules > ruleset.FIRST:
+        name = SINCE_THIRD_RELEASE if rules >= ruleset.SAFEGUARDS else SINCE_SECOND_RELEASE
         try:
-            mark_later_rules(SystemFolder(folder / "raft"))
-        except (OSError, *DAMAGE) as error:  # The ledger still refuses that release.
+            raise_format(SystemFolder(folder / "raft"), name)
+        except (OSError, *DAMAGE) as error:  # The ledger still refuses those releases.
             _log.warning("the journal's format version could not be raised: %s", error)
 
 

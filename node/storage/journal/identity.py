@@ -19,8 +19,10 @@ from node.storage.journal.errors import RaftLogCorruptError, RaftLogIdentityErro
 IDENTITY = "identity"
 NOTE = "synced"
 _FORMAT = b"kibubu-journal-2"
-# The same layout. Release 0.1.0 prints this name when it refuses the folder.
-_FORMAT_OF_LATER_RULES = b"kibubu-journal-3, a format that needs release 0.2.0 or later"
+# These formats have the same layout. An earlier release prints the name when it refuses the folder.
+SINCE_SECOND_RELEASE = b"kibubu-journal-3, a format that needs release 0.2.0 or later"
+SINCE_THIRD_RELEASE = b"kibubu-journal-4, a format that needs release 0.3.0 or later"
+_FORMATS = (_FORMAT, SINCE_SECOND_RELEASE, SINCE_THIRD_RELEASE)  # oldest first
 _KEY_BYTES = 32
 _CRC = struct.Struct("<I")
 _NOTE = struct.Struct("<QI")
@@ -40,20 +42,21 @@ def key_of(folder: Folder, cluster_id: str, node_id: str, where: str, random_byt
             raise RaftLogCorruptError(f"{where} has segments of a journal, but no {IDENTITY}")
         return _make(folder, random_bytes(_KEY_BYTES), mine)
     body = _checked_body(folder)
-    if body[_KEY_BYTES:] not in (mine, _of_later_rules(mine)):
+    if body[_KEY_BYTES:] not in [_in_format(mine, name) for name in _FORMATS]:
         raise RaftLogIdentityError(f"{where} belongs to {body[_KEY_BYTES:]!r}, this node is {mine!r}")
     return body[:_KEY_BYTES]
 
 
-def mark_later_rules(folder: Folder) -> None:
+def raise_format(folder: Folder, name: bytes) -> None:
+    """Give the journal this format, unless it already has this format or a later one."""
     body = _checked_body(folder)
     key, owner = body[:_KEY_BYTES], body[_KEY_BYTES:]
-    if owner != _of_later_rules(owner):
-        _make(folder, key, _of_later_rules(owner))
+    if owner.partition(b"\0")[0] in _FORMATS[: _FORMATS.index(name)]:
+        _make(folder, key, _in_format(owner, name))
 
 
-def _of_later_rules(owner: bytes) -> bytes:
-    return _FORMAT_OF_LATER_RULES + owner[owner.index(b"\0") :]
+def _in_format(owner: bytes, name: bytes) -> bytes:
+    return name + owner[owner.index(b"\0") :]
 
 
 def read_key(folder: Folder) -> bytes:
