@@ -1,7 +1,8 @@
 """Keeps test hosts up, to try a page without the whole test. As root:
 
 python -m tests.hosts up [release]      prints ROOM, and holds its machines until it is ended
-python -m tests.hosts ROOM STEP...      install, watching, replace, keys, growth, backups; by_hand, upgrade;
+python -m tests.hosts ROOM STEP...      install, watching, replace, keys, growth, backups;
+                                        install_release, upgrade, services;
                                         PAGE.md, or 'PAGE.md#A heading', without load or checks;
                                         sync: copies this checkout's code over the installed one
 python -m tests.hosts ROOM on host1 'journalctl -u kibubu-node -n 20'
@@ -14,6 +15,7 @@ import sys
 from pathlib import Path
 
 from tests.hosts import software, upgrading, years
+from tests.hosts.inside.installer import environment_name
 from tests.hosts.machines import Machine, machine_room, why_impossible
 from tests.hosts.sites import Site
 from tests.install.environments import ROOT, WARM_UP, kernels, run
@@ -24,15 +26,17 @@ def up(*, with_release: bool) -> None:
         site = Site(room)
         site.power_on()
         if with_release:
-            upgrading.compile_release(site)
+            software.prepare_release(site.shelf)
         software.prepare_this_version(site.shelf)
         print(room, flush=True)
         signal.pause()
 
 
 def sync(site: Site) -> None:
-    places = ("environments/*", "host?/opt/kibubu/*", "workstation/home/*/.local/opt/*")
-    installed = [one.parent for place in places for one in site.room.glob(f"{place}/lib/*/*/kibubu_host-*")]
+    (wheel,) = site.shelf.glob("checkout/*.whl")
+    folders = [*site.shelf.glob(f"{environment_name(wheel, '')}*"), *site.home.glob(".local/opt/*")]
+    folders += [host.path("/opt/kibubu/current") for host in site.hosts]
+    installed = [one.parent for folder in folders for one in folder.glob("lib/*/*/kibubu_host-*")]
     for name in run("git", "ls-files", "--cached", "--others", "--exclude-standard", cwd=ROOT).splitlines():
         inside = Path(name.removeprefix("proto/gen/"))
         for target in (folder / inside for folder in installed if (folder / inside.parts[0]).is_dir()):
@@ -55,7 +59,10 @@ def main(room: str = "", *words: str) -> int | str | None:
         print(output, end="")
         return code
     site = Site(Path(room))
-    steps = {step.__name__: step for step in (*years.PAGES, upgrading.by_hand, upgrading.upgrade, sync)}
+    steps = {
+        step.__name__: step
+        for step in (*years.PAGES, years.services, upgrading.install_release, upgrading.upgrade, sync)
+    }
     for word in words:
         name, _, section = word.partition("#")
         if word in steps:

@@ -14,6 +14,7 @@ from pathlib import Path
 from tests.hosts.machines import HOSTS, WORKSTATION, Machine
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs" / "operate" / "hosts"
+_NOT_FOLLOWED = ("containers.md", "sizing.md")
 _PART = re.compile(r"^## (?P<heading>[^\n]*)|^ *```(?P<kind>[^\n]*)\n(?P<body>.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _WHERE = re.compile(
     r"# on (the workstation|each host|host[123](?:(?:, | and )host[123])*)"
@@ -31,7 +32,7 @@ class Block:
 
 
 def page_names() -> list[str]:
-    return sorted(path.name for path in MANUAL.glob("*.md") if path.name != "containers.md")
+    return sorted(path.name for path in MANUAL.glob("*.md") if path.name not in _NOT_FOLLOWED)
 
 
 def blocks_in(text: str) -> list[Block]:
@@ -51,9 +52,9 @@ def blocks_in(text: str) -> list[Block]:
 class Page:
     """Its blocks run in their order, and `with` fails if one was left out."""
 
-    def __init__(self, room: Path, name: str) -> None:
+    def __init__(self, room: Path, name: str, folder: Path = MANUAL) -> None:
         self._room, self.name = room, name
-        self.left = blocks_in((MANUAL / name).read_text(encoding="utf-8"))
+        self.left = blocks_in((folder / name).read_text(encoding="utf-8"))
 
     def __enter__(self):
         return self

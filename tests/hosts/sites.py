@@ -1,6 +1,7 @@
 """An operator's site: three hosts, the engineer's workstation, the providers, and customers who pay."""
 
 import json
+import os
 import re
 import time
 from collections import Counter
@@ -16,6 +17,7 @@ from tests.hosts.manual import Page
 WAIT_S_MAX = 180
 _CUSTOMERS = "~/.local/opt/kibubu/bin/python /media/test/customers.py"
 _BY_THE_FRAUD_CHECK = ("payment_challenged", "held_for_review")
+_LAST_LINES = 'for unit in /etc/systemd/system/kibubu-*.service; do journalctl -q -n 25 -u "${unit##*/}"; done'
 
 
 def until(condition, what: str):
@@ -36,15 +38,21 @@ class Site:
         self.room, self.shelf = room, room / "environments"
         self.services, self.workstation = Machine(room, SERVICES), Machine(room, WORKSTATION)
         self.hosts = self.host1, self.host2, self.host3 = [Machine(room, name) for name in HOSTS]
-        self.home = self.workstation.path("/home/engineer")
+
+    @property
+    def home(self) -> Path:
+        return self.workstation.path("/home/engineer")
 
     def power_on(self) -> None:
-        for machine in (self.services, self.workstation, *self.hosts):
-            machine.power_on()
-        self.services.run("python3 /media/test/providers.py &> /dev/null &")
+        self.services.power_on()  # It has the network's switch.
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Machine.power_on, (self.workstation, *self.hosts)))
+        self.services.run("/usr/bin/python3 /media/test/providers.py &> /dev/null &")
 
-    def bring_wheels(self) -> None:
-        self.workstation.run("mkdir ~/dist; cp /media/environments/*.whl ~/dist")
+    def bring_wheel(self, source: str, page: Page) -> None:
+        """Put the wheel of the `checkout` or the `release` on the workstation, under the name that the page uses."""
+        name = re.search(r"dist/(\S+\.whl)", "".join(block.script for block in page.left))[1]
+        self.workstation.run(f"mkdir -p ~/dist; cp /media/environments/{source}/*.whl ~/dist/{name}")
 
     def page(self, name: str) -> Page:
         return Page(self.room, name)
@@ -52,6 +60,20 @@ class Site:
     def on_each_host(self, script: str) -> list[str]:
         with ThreadPoolExecutor() as pool:
             return list(pool.map(lambda host: host.run(script), self.hosts))
+
+    def check_sandboxes(self) -> None:
+        """Assert that every service runs without privileges, has never crashed, and can write only to its folders."""
+        for host in self.hosts:
+            for service in host.run("ls -d /etc/kibubu/*/ | cut -d/ -f4").split():
+                shown = host.run(f"systemctl show kibubu-{service} -p ActiveState,MainPID,NRestarts")
+                unit = dict(line.split("=") for line in shown.splitlines())
+                assert (unit["ActiveState"], unit["NRestarts"]) == ("active", "0"), (host.name, service, unit)
+                process = host.path(f"/proc/{unit['MainPID']}")
+                status = set((process / "status").read_text().splitlines())
+                assert {"NoNewPrivs:\t1", "Seccomp:\t2", f"CapBnd:\t{0:016}"} <= status, (host.name, service)
+                assert (process / "ns/user").readlink() != host.path("/proc/1/ns/user").readlink()
+                assert os.statvfs(process / "root/var/lib").f_flag & os.ST_RDONLY
+                assert not os.statvfs(process / f"root/var/lib/kibubu/{service}").f_flag & os.ST_RDONLY
 
     def metric(self, host: Machine, port: int, name: str) -> float | None:
         _, page = self.workstation.call(f"curl -sm 5 http://{host.name}.example.org:{port}/metrics")
@@ -144,5 +166,4 @@ class Site:
 
     def print_journals(self) -> None:
         for host in self.hosts:
-            for path in sorted(host.path("/var/log/journal").glob("*")):
-                print(f"=== {host.name} {path.name}", *path.read_text().splitlines()[-25:], sep="\n")
+            print(f"=== {host.name}", host.call(_LAST_LINES)[1], sep="\n")

@@ -1,15 +1,16 @@
-"""The wheels that the engineer starts with, each really installed once, for the hosts' pip to lay down."""
+"""Builds the engineer's wheels, and really installs each of them once, so that the hosts' pip can copy the result."""
 
-import re
 import shutil
 import subprocess
 from pathlib import Path
 
-from tests.hosts.inside.programs import environment_name
-from tests.hosts.manual import MANUAL, page_names
+from cluster.packages import TEST_CACHE
+from tests.hosts.inside.installer import environment_name
 from tests.install import environments as built
 
-RELEASE = "115e40f"
+RELEASE = "575af78"
+RELEASE_GUIDE = "release-install.md"  # The release's own installation guide, beside its wheel.
+_EXTRAS = ("", "[node,edge,fraud]")  # What the guides install on the workstation and on the hosts.
 
 
 def has_release() -> bool:
@@ -17,28 +18,21 @@ def has_release() -> bool:
     return bool(shutil.which("git")) and subprocess.run(command, capture_output=True).returncode == 0
 
 
-def prepare_release(shelf: Path) -> Path:
+def prepare_release(shelf: Path) -> None:
+    """Build the release from its commit. Its kernels take minutes to compile, so the tests' cache keeps them."""
     source = shelf / "source"
     source.mkdir()
     built.run("git", "-C", built.ROOT, "archive", "--output", source / "release.tar", RELEASE)
     built.run("tar", "-xf", "release.tar", cwd=source)
-    wheel = Path(shutil.copy(built.build_wheel(source, source / "dist"), shelf))
+    wheel = built.build_wheel(source / "packaging" / "host", shelf / "release")
+    shutil.copy(source / "docs" / "hosts" / "install.md", shelf / RELEASE_GUIDE)
     shutil.rmtree(source)
-    _install(shelf, wheel, "")
-    return wheel
+    _install(shelf, wheel, TEST_CACHE / f"kernels-of-{RELEASE}")
 
 
 def prepare_this_version(shelf: Path) -> None:
-    """With each set of extras that a page installs."""
-    wheel = Path(shutil.copy(built.wheel("kibubu-host"), shelf))
-    manual = "".join((MANUAL / name).read_text(encoding="utf-8") for name in page_names())
-    for extras in set(re.findall(rf"pip install \S*{re.escape(wheel.name)}(\[[a-z,]+\])?", manual)):
-        folder = _install(shelf, wheel, extras)
-        for place, script in built.WARM_UP.items():
-            if place.partition("/")[0] in extras:
-                cache = built.site_packages(folder) / place / "__pycache__"
-                shutil.copytree(built.kernels(), cache, dirs_exist_ok=True)
-                built.run(folder / "bin" / "python", "-c", script, env={"KIBUBU_CACHE": str(cache)})
+    (shelf / "checkout").mkdir()
+    _install(shelf, Path(shutil.copy(built.wheel("kibubu-host"), shelf / "checkout")), built.kernels())
 
 
 def own_packages(site: Path) -> list[Path]:
@@ -46,8 +40,11 @@ def own_packages(site: Path) -> list[Path]:
     return [path for pattern in patterns for path in site.glob(pattern)]
 
 
-def _install(shelf: Path, wheel: Path, extras: str) -> Path:
-    folder = built.make_environment(shelf / environment_name(wheel, extras), f"{wheel}{extras}")
-    own = own_packages(built.site_packages(folder))
-    built.run(folder / "bin" / "python", "-m", "compileall", "-q", *own)  # as pip does; no service may write there
-    return folder
+def _install(shelf: Path, wheel: Path, kernels: Path) -> None:
+    for extras in _EXTRAS:
+        folder = built.make_environment(shelf / environment_name(wheel, extras), f"{wheel}{extras}")
+        site, python = built.site_packages(folder), folder / "bin" / "python"
+        built.run(python, "-m", "compileall", "-q", *own_packages(site))  # As pip does; no service may write there.
+        for place, script in built.WARM_UP.items() if extras else ():
+            built.run(python, "-c", script, env={"KIBUBU_CACHE": str(kernels)})
+            shutil.copytree(kernels, site / place / "__pycache__", dirs_exist_ok=True)

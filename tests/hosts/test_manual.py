@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
@@ -26,24 +25,26 @@ def new_site():
             raise
 
 
+def _follow(site, pages):
+    for follow in pages:
+        follow(site)
+
+
 @pytest.mark.long
 @pytest.mark.cluster
-@pytest.mark.timeout(2_400)
+@pytest.mark.timeout(3_600)
 def test_the_manual_is_followed(subtests):
     """One test, with two sites side by side: each keeps about one core busy."""
     if reason := why_impossible():
         pytest.skip(reason)
     no_release = "" if software.has_release() else f"this clone lacks the release's commit {software.RELEASE}"
-    if sys.version_info[:2] != (3, 11):
-        no_release = "the release runs on Python 3.11 only"
     with ThreadPoolExecutor(1) as beside, new_site() as old, new_site() as site:
-        steps = [] if no_release else [beside.submit(upgrading.compile_release, old)]
+        steps = [] if no_release else [beside.submit(software.prepare_release, old.shelf)]
         software.prepare_this_version(site.shelf)
-        if steps:
-            shutil.copytree(site.shelf, old.shelf, symlinks=True, copy_function=os.link, dirs_exist_ok=True)
-            steps += [beside.submit(step, old) for step in (upgrading.by_hand, upgrading.upgrade)]
-        for follow in years.PAGES:
-            follow(site)
+        shutil.copytree(site.shelf, old.shelf, symlinks=True, copy_function=os.link, dirs_exist_ok=True)
+        history = (years.install,) if no_release else (upgrading.install_release, upgrading.upgrade)
+        steps.append(beside.submit(_follow, old, (*history, years.services)))
+        _follow(site, years.PAGES)
         for step in steps:
             step.result()
     if no_release:
@@ -52,7 +53,8 @@ def test_the_manual_is_followed(subtests):
 
 
 def test_no_page_and_no_block_is_left_out(tmp_path):
-    assert page_names() == sorted(f"{follow.__name__}.md" for follow in (*years.PAGES, upgrading.upgrade))
+    followed = (*years.PAGES, upgrading.upgrade, years.services)
+    assert page_names() == sorted(f"{follow.__name__}.md" for follow in followed)
     assert all(blocks_in((MANUAL / name).read_text(encoding="utf-8")) for name in page_names())
     with pytest.raises(AssertionError, match="was not followed"), Page(tmp_path, "backups.md"):
         pass

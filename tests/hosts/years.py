@@ -1,6 +1,7 @@
 """The years of one cluster: a function for each page of the manual, which follows it and looks at what it did."""
 
 import json
+import time
 
 from tests.hosts.inside.customers import PHONES
 from tests.hosts.inside.providers import SMS_PORT, TRACES_PORT
@@ -10,8 +11,8 @@ from tests.install.environments import ROOT
 
 
 def install(site: Site) -> None:
-    site.bring_wheels()
     with site.page("install.md") as page:
+        site.bring_wheel("checkout", page)
         page.follow("Initialise the cluster")
         site.open_accounts()
         shown = page.follow()
@@ -24,7 +25,7 @@ def install(site: Site) -> None:
         assert "Permission denied" in host.call("cat /etc/kibubu/node/pin.key", "kibubu-edge")[1]
         assert host.run("stat -c %U /var/lib/kibubu/node/ledger/data.mdb") == "kibubu-node\n"
         assert "127.0.0.1" not in host.run("ss -Htn state established")
-        assert "Main process exited" not in host.journal()
+    site.check_sandboxes()
 
 
 def watching(site: Site) -> None:
@@ -34,7 +35,9 @@ def watching(site: Site) -> None:
 
     def logged_by_node_and_sidecar() -> bool:
         payment_id = site.paid()[-1]["id"]
-        return all(any(payment_id in host.journal(unit) for host in site.hosts) for unit in ("*-node", "*-fraud"))
+        return all(
+            any(payment_id in host.journal(unit) for host in site.hosts) for unit in ("kibubu-node", "kibubu-fraud")
+        )
 
     options = "--config.file=kibubu/prometheus/prometheus.yml --storage.tsdb.path=/tmp/prometheus"
     prometheus = site.workstation.run(f"prometheus {options} &> /dev/null & echo $!")
@@ -45,7 +48,8 @@ def watching(site: Site) -> None:
         until(lambda: any(trace_id in post["body"] for post in site.posts(TRACES_PORT)), "its trace")
     assert shown.count("kibubu_sms_sending_info 1") == 1
     assert json.loads((site.home / "kibubu/grafana/kibubu.json").read_text())["panels"]
-    assert not [phone for host in site.hosts for phone in PHONES if phone[3:] in host.journal()]
+    journals = "".join(host.journal() for host in site.hosts)
+    assert not [phone for phone in PHONES if phone[3:] in journals]
     until(lambda: targets_up() >= len(_files(site, "*/config.toml")), "Prometheus to reach every service")
     site.workstation.run(f"kill {prometheus}")
 
@@ -147,7 +151,7 @@ def _restore_on_new_hosts(site: Site) -> None:
 
 _S3_SERVER = """
 export PYTHONPATH=/media/libraries S3_IGNORE_SUBDOMAIN_BUCKETNAME=true
-python3 -m moto.server -H services -p 9000 &> /srv/s3.log &
+/usr/bin/python3 -m moto.server -H services -p 9000 &> /srv/s3.log &
 until curl -s http://services:9000/moto-api/ > /dev/null; do kill -0 $!; sleep 0.2; done
 """
 
@@ -168,6 +172,43 @@ def _pay_a_while(site: Site) -> None:
     with site.load():
         pass
     site.await_texts(site.paid()[before:])
+
+
+_BREAKER = 'kibubu_connector_breaker_open{partner="africastalking"}'
+_STORES = """
+redis-server --bind services --requirepass password-of-your-redis --save '' --daemonize yes
+useradd --create-home postgres
+runuser -u postgres -- bash -es <<'END'
+cd; PATH=$(ls -d /usr/lib/postgresql/*/bin | tail -1):$PATH
+initdb --no-sync data
+echo 'host all all samenet scram-sha-256' >> data/pg_hba.conf
+pg_ctl -D data -l log -o '-h services -k /tmp -c fsync=off' start
+psql -h /tmp -c "CREATE USER console PASSWORD 'password-of-your-database'" -c 'CREATE DATABASE console OWNER console'
+END
+"""
+
+
+def services(site: Site) -> None:
+    """Afterwards, the host with the new services is killed. All its services must return when it boots."""
+
+    def monitored_until_s() -> float:
+        return min(site.metric(host, 7173, "kibubu_review_compliance_timestamp_seconds") or 0 for host in consoles)
+
+    consoles = (site.host2, site.host3)
+    site.services.run(_STORES)
+    with site.load(dials_may_fail=True), site.page("services.md") as page:
+        page.follow()
+        site.host2.power_off()
+        site.host2.power_on()
+        until(monitored_until_s, "the consoles")
+        started_s = time.time()  # Until a worker has run, the metric is the time at which its console started.
+        until(lambda: monitored_until_s() > started_s, "the compliance worker")
+        until(lambda: site.metric(site.host2, 7146, _BREAKER) == 0, "the connector")
+    site.check_sandboxes()
+    site.audit()
+    assert int(site.services.run("redis-cli -h services -a password-of-your-redis --no-auth-warning dbsize"))
+    stored = site.host3.run("set -a; . /etc/kibubu/console-backup.env; restic --no-cache --no-lock ls latest")
+    assert "/console.sqlite" in stored
 
 
 PAGES = (install, watching, replace, keys, growth, backups)

@@ -24,13 +24,12 @@ RECORD, PAYING = Path("customers.jsonl"), Path("paying")
 
 
 def open_accounts(demo, caller):
-    """`demo` is that module of whichever release runs."""
     terms = {"kind": demo.AccountKind.CUSTOMER, "pin": PIN, "opening_minor": OPENING_MINOR}
     demo.create_accounts(caller, [demo.DemoAccount("Achieng", "msisdn", phone, **terms) for phone in PHONES])
 
 
 def open_with_approval(demo, caller):
-    """On a cluster that `host begin` created, the opening balances wait for a second approver."""
+    """The opening balances wait for a second approver."""
     try:
         open_accounts(demo, caller)
     except demo.SeedError as error:
