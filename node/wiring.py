@@ -167,6 +167,10 @@ class Node:
         self._metrics = NodeMetrics(self._registry)
         rules = Gauge("kibubu_rules_version", "Version of the active ledger rules", registry=self._registry)
         rules.set_function(lambda: self._store.rules)
+        unused = Gauge(
+            "kibubu_ledger_unused_bytes", "Space in the ledger's file that holds no data", registry=self._registry
+        )
+        unused.set_function(data.store.database.unused_bytes)
         self._reports = ReportThreads(self._metrics.queue_full)
         self._applied = AppliedSignal(lambda: self._store.applied_position)
         self._room = FreeSpaceMonitor(

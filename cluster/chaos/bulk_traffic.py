@@ -23,7 +23,7 @@ from kibubu_client.errors import KibubuError
 PAYBILL = "777001"
 OPENING_MINOR = 500_000_000
 ROWS, BATCHES_MAX = 20, 500
-PAUSE_S = 2.0
+PAUSE_S_MIN = 2.0
 _MAKER, _CHECKER = "chaos-maker", "chaos-checker"
 _CALL_S = 8.0
 
@@ -36,10 +36,14 @@ def employer(caller: Caller) -> dict[str, int]:
 
 
 class BulkTraffic:
-    """Submits and pays batches in its own thread. `numbers` maps the payees' phone numbers to account numbers."""
+    """Submits and pays batches in its own thread, spread over a run of `seconds`.
 
-    def __init__(self, layout: Layout, numbers: dict[str, int]) -> None:
+    `numbers` maps the payees' phone numbers to account numbers.
+    """
+
+    def __init__(self, layout: Layout, numbers: dict[str, int], seconds: float) -> None:
         self._layout = layout
+        self._pause_s = max(PAUSE_S_MIN, seconds / BATCHES_MAX)
         self._numbers = numbers
         self._stopping = threading.Event()
         self._batches: list[bulk_pb2.SubmitBatchRequest] = []
@@ -54,7 +58,7 @@ class BulkTraffic:
                 batch = self._next(len(self._batches) + 1)
                 self._batches.append(batch)
                 self._pay(maker, checker, batch)
-                self._stopping.wait(PAUSE_S)
+                self._stopping.wait(self._pause_s)
 
     def finish(self) -> list[Row]:
         """Finish paying every batch and return all rows. Raises KibubuError or BatchStoppedError."""

@@ -52,7 +52,7 @@ def configure_cancellations(caller: Caller, never_challenged: Sequence[str]) -> 
 
 def _put(caller: Caller, kind: str, body: str) -> None:
     request = config_pb2.PutDocumentRequest(
-        request_id=fixed_id(f"chaos {kind}"), kind=kind, body=body.encode(), author="chaos", replaces_version=0
+        request_id=fixed_id(f"chaos {kind}"), kind=kind, body=body.encode(), author="chaos"
     )
     answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
     if answer.status not in (COMMAND_OK, COMMAND_EXISTS):

@@ -65,7 +65,7 @@ def chaos(
         return
     from cluster.chaos import report as reports
     from cluster.chaos.run import run_chaos
-    from cluster.chaos.scenarios import FaultPlan, chosen
+    from cluster.chaos.scenarios import SOAK, FaultPlan, chosen
     from cluster.chaos.testbed import open_testbed
     from cluster.chaos.traffic import THINK_S
 
@@ -76,6 +76,8 @@ def chaos(
         choice = chosen(names or (("leader-killed",) if kills is not None else ()))
     except KeyError as error:
         raise click.ClickException(f"--scenario {error}: not one of those that --list shows") from error
+    if SOAK in names and (len(names) > 1 or kills is not None):
+        raise click.ClickException(f"--scenario {SOAK}: cannot be combined with --kills or with another scenario")
     for fault, reason in choice.skipped.items():
         click.secho(f"SKIPPED {fault}: {reason}", fg="yellow")
     if not choice.faults:

@@ -39,7 +39,9 @@ USSD_TRIES_MAX = 8
 _USSD_TIMEOUT_S = 4.0
 _PAGE = 1_000
 _PENDING = 2
-_UNKNOWN, _BUSY = "We do not know yet", "The service is busy"  # Screens after which to retry.
+_UNKNOWN, _BUSY = "do not know", "The service is busy"  # Screens after which to retry.
+_SESSION_ENDED = "END The session has ended"  # It does not say whether an unanswered request was paid.
+_PAID = ("END Sent", "END Already paid")
 _QUESTION = "0 Do not pay"
 _DIGITS_OF_PAYEE, _DIGITS_OF_ANOTHER = "number you are paying.", "number you paid long ago"
 Moved = tuple[str, str, int]  # payer, payee, amount in minor units
@@ -150,8 +152,10 @@ class CustomerTraffic:
         text = f"1*{paid.payee}*{paid.amount_minor // 100}*{demo.DEMO_PIN}"
         for _ in range(USSD_TRIES_MAX):
             screen = await asyncio.to_thread(_post, self._layout.edge_address, paid.payer, session, text)
+            if screen.startswith(_SESSION_ENDED):
+                return
             if screen.startswith("END") and _UNKNOWN not in screen and _BUSY not in screen:
-                paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, screen.startswith("END Sent")
+                paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, screen.startswith(_PAID)
                 return
             if screen.startswith("CON") and _QUESTION in screen and text.endswith(demo.DEMO_PIN):
                 if self._gives_up(paid):

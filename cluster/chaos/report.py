@@ -45,6 +45,8 @@ class ChaosReport:
     states_compared: int = 0  # Positions at which the running nodes' state hashes were compared.
     payments: dict[str, int] = field(default_factory=dict)  # By channel and outcome.
     trade: dict[str, int] = field(default_factory=dict)  # the other kinds of payment, by answer
+    soak: dict[str, int] = field(default_factory=dict)  # the soak's own payments, by kind and outcome
+    levels: list[str] = field(default_factory=list)  # the soak's use of memory, files and disk
     calm_rate: float = 0.0
     faulted_rate: float = 0.0
     calm_waits: Latencies = field(default_factory=lambda: waits_of(()))
@@ -96,6 +98,7 @@ class ChaosReport:
             "payments: " + "; ".join(f"{name} {count:,}" for name, count in sorted(self.payments.items())),
             "payments waited: " + "; ".join(f"{way} {waits}" for way, waits in self.payment_waits.items()),
             "trade: " + "; ".join(f"{name} {count:,}" for name, count in sorted(self.trade.items())),
+            *(["soak: " + "; ".join(f"{name} {n:,}" for name, n in sorted(self.soak.items()))] if self.soak else []),
             f"unanswered but applied: {self.unanswered_but_applied:,}; unanswered and never applied: "
             f"{self.unanswered_never_applied:,}; all known {self.resolved_s:.2f} s after the end (target: "
             f"{RESOLVED_S_MAX:g})",
@@ -104,6 +107,7 @@ class ChaosReport:
             f"acknowledged a second: {self.calm_rate:,.0f} without faults, {self.faulted_rate:,.0f} under them: "
             f"goodput {self.goodput:.2f}; answers without faults {self.calm_waits}",
             *(_memory_line(name, memory) for name, memory in self.memory.items()),
+            *self.levels,
             f"states of running nodes compared at {self.states_compared:,} positions",
             *self.verify_lines,
             self.checked_line,

@@ -88,6 +88,7 @@ _PROBES: dict[Need, Callable[[], str]] = {
     "volumes": _volumes,
     "faketime": _faketime,
     "cgroup": memory.problem,
+    "platform": lambda: "",
 }
 
 

@@ -6,6 +6,7 @@ import asyncio
 import datetime
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import numpy as np
@@ -27,7 +28,9 @@ from cluster.chaos.observe_payments import read_holdings, read_payments, read_re
 from cluster.chaos.preload import Preload
 from cluster.chaos.report import ChaosReport
 from cluster.chaos.saved_run import SavedRun
-from cluster.chaos.scenarios import HARMLESS, FaultPlan, inject_faults
+from cluster.chaos.scenarios import HARMLESS, SOAK, FaultPlan, inject_faults
+from cluster.chaos.soak.scenario import Soak
+from cluster.chaos.soak.traffic import PHONES, BusinessTraffic
 from cluster.chaos.state_comparison import Comparison
 from cluster.chaos.testbed import ChaosTestbed
 from cluster.chaos.trade import Trade
@@ -76,10 +79,12 @@ class ChaosLoad:
     trade: Trade
     salaries: BulkTraffic
     comparison: Comparison
+    business: BusinessTraffic | None = None  # only in a soak
 
     async def run(self) -> None:
         salaries = asyncio.to_thread(self.salaries.run)
-        await asyncio.gather(self.traffic.run(), self.people.run(), self.trade.run(), salaries, self.comparison.run())
+        running = [self.traffic.run(), self.people.run(), self.trade.run(), salaries, self.comparison.run()]
+        await asyncio.gather(*running, *([self.business.run()] if self.business else []))
 
     def stop(self) -> None:
         self.traffic.stop()
@@ -87,21 +92,25 @@ class ChaosLoad:
         self.trade.stop()
         self.salaries.stop()
         self.comparison.stop()
+        if self.business:
+            self.business.stop()
 
 
 async def _chaos_run(
     testbed: ChaosTestbed, report: ChaosReport, plan: FaultPlan, say: Say, stored: int, think_s: float
 ) -> tuple[ChaosReport, SavedRun]:
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(people.PEOPLE))  # Each USSD call needs one.
     history, layout = History(), testbed.layout
-    preload = Preload(layout, say)
+    preload, soak = Preload(layout, say), Soak(layout, plan.seconds) if report.scenario == SOAK else None
     if stored:
         await asyncio.to_thread(preload.store, stored)
     with operator_caller(layout, deadline_s=30.0) as caller:
         numbers = await asyncio.to_thread(customers, caller)
         traders, payer = await asyncio.to_thread(create_groups, caller), await asyncio.to_thread(employer, caller)
-        await asyncio.to_thread(
-            cancellations.configure_cancellations, caller, [*never_challenged(), *people.never_challenged()]
-        )
+        allowed = [*never_challenged(), *people.never_challenged(), *(PHONES if soak else ())]
+        await asyncio.to_thread(cancellations.configure_cancellations, caller, allowed)
+        if soak:
+            await asyncio.to_thread(soak.prepare, caller)
         before = await asyncio.to_thread(read_holdings, caller, [*traders.values(), *payer.values()])
         async with operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
             issuance, accounts = await _accounts(client)
@@ -109,10 +118,15 @@ async def _chaos_run(
             traffic = Traffic(client, accounts, history, report.seed, think_s)
             load = ChaosLoad(
                 history, traffic, CustomerTraffic(layout, client, numbers), Trade(client, report.seed),
-                BulkTraffic(layout, {one: traders[one] for group in groups() for one in group.customers}),
-                Comparison(layout, caller),
+                BulkTraffic(layout, {one: traders[one] for group in groups() for one in group.customers}, plan.seconds),
+                Comparison(layout, caller), soak.start(client) if soak else None,
             )  # fmt: skip
-            await _storm(testbed, load, report, plan, say, preload)
+            try:
+                await _storm(testbed, load, report, plan, say, preload, soak)
+            finally:
+                load.stop()  # An interrupted run would otherwise wait forever for the threads of its traffic.
+        if soak:
+            await soak.finish(caller)
         operations = history.operations()
         await asyncio.to_thread(_resolve, caller, operations, report)
         rows = await asyncio.to_thread(_finish, load.salaries, report)
@@ -126,6 +140,9 @@ async def _chaos_run(
         seen = await asyncio.to_thread(read_payments, caller, layout, report.problems)
         holds = await asyncio.to_thread(read_holdings, caller, before)
         reserved = await asyncio.to_thread(read_reserved, caller, [traders[one] for one in senders])
+    if soak and seen:
+        soak.check(next(iter(seen.values())), report)
+        seen = {node_id: [one for one in events if not soak.is_own(one)] for node_id, events in seen.items()}
     report.states_compared = load.comparison.positions
     report.problems += load.comparison.problems
     report.note_trade(load.trade.done, len(rows))
@@ -172,8 +189,9 @@ def _gather(
 
 
 async def _storm(
-    testbed: ChaosTestbed, load: ChaosLoad, report: ChaosReport, plan: FaultPlan, say: Say, preload: Preload
-) -> None:
+    testbed: ChaosTestbed, load: ChaosLoad, report: ChaosReport, plan: FaultPlan, say: Say, preload: Preload,
+    soak: Soak | None,
+) -> None:  # fmt: skip
     """Run the load throughout, first without faults as a baseline and then with them."""
     running = asyncio.create_task(load.run())
     with open_cluster(testbed, say, report.seed, preload) as cluster:
@@ -183,7 +201,8 @@ async def _storm(
         psutil.cpu_times_percent()  # Starts the interval that the next call reports.
         await asyncio.sleep(min(max(CALM_S_MIN, plan.seconds / 4), CALM_S_MAX))
         faulted_from_ns = time.monotonic_ns()
-        report.problems += await asyncio.to_thread(inject_faults, plan, cluster)
+        faults = soak.steps(cluster) if soak else plan
+        report.problems += await asyncio.to_thread(inject_faults, faults, cluster)
         faulted_to_ns = time.monotonic_ns()
         await asyncio.sleep(AFTER_S)
         report.events = cluster.events

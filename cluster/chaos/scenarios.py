@@ -13,7 +13,7 @@ from cluster.chaos.faults.kinds import FAULTS, Fault
 from cluster.chaos.requirements import forbidden
 from cluster.chaos.testbed import Need
 
-DEFAULT = "mix"
+DEFAULT, SOAK = "mix", "soak"
 TOUR = (  # one of every kind, for a few minutes on a small machine
     "leader-killed", "killed-in-checkpoint", "leader-stopped", "leader-isolated", "leader-deaf", "bridge",
     "ragged-network", "slow-disk-follower", "sync-fails-strace", "disk-full", "disk-lost", "power-cut-all",
@@ -22,6 +22,10 @@ TOUR = (  # one of every kind, for a few minutes on a small machine
 SIDECAR = "sidecar-"
 HARMLESS = (SIDECAR, "rolling", "calm")  # Faults with these prefixes must not leave any client unanswered.
 _CALM_S = (0.3, 1.0)  # The pause between two faults of a mix.
+_SOAK = Fault(  # It only declares the soak's needs. The steps come from cluster/chaos/soak.
+    SOAK, "all processes and all kinds of traffic, with backups, verification and random kills", ("shim", "platform"),
+    lambda cluster: None, in_mix=False, is_canary=False,
+)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +43,7 @@ def scenarios() -> dict[str, Scenario]:
     mixes = [
         Scenario(DEFAULT, "every fault, in the seed's order", mixed),
         Scenario("tour", "one of every kind", tour),
+        Scenario(SOAK, _SOAK.description, (_SOAK,)),
         Scenario("sidecar", "the fraud sidecar dies and hangs: every transfer is still answered", sidecar),
     ]
     return {scenario.name: scenario for scenario in (*mixes, *alone)}
@@ -76,13 +81,18 @@ class FaultPlan:
     strikes: int = 0
 
 
-def inject_faults(plan: FaultPlan, cluster: ClusterUnderTest) -> list[str]:
-    """Inject the plan's faults and return the problems.
+def _scheduled(plan: FaultPlan, cluster: ClusterUnderTest) -> Iterator[Fault]:
+    """Yield each of the plan's faults when it is due."""
+    return _evenly(plan, cluster) if plan.strikes else _one_after_the_other(plan, cluster)
+
+
+def inject_faults(plan: FaultPlan | Iterator[Fault], cluster: ClusterUnderTest) -> list[str]:
+    """Inject a plan's faults, or those that a schedule yields when they are due, and return the problems.
 
     A fault that itself fails is a problem too, as it proves nothing.
     """
     try:
-        for fault in _evenly(plan, cluster) if plan.strikes else _one_after_the_other(plan, cluster):
+        for fault in _scheduled(plan, cluster) if isinstance(plan, FaultPlan) else plan:
             fault.strike(cluster)
     except NotRecoveredError as error:
         return [str(error)]

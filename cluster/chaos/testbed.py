@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import secrets
 import shutil
 from collections.abc import Collection, Iterator
@@ -16,10 +17,24 @@ from cluster.chaos.network import Network, open_network
 from cluster.chaos.shim import Shim
 from cluster.chaos.volumes import Volume, open_volume
 from cluster.operations import lifecycle
-from kibubu_admin.layout import NODE_IDS, Launch, Layout, free_port_base
+from cluster.setup import simulator
+from kibubu_admin.layout import (
+    API,
+    CONNECTORS,
+    EDGE,
+    FRAUD,
+    NODE_IDS,
+    REVIEW,
+    SIMULATOR,
+    SMS,
+    Launch,
+    Layout,
+    free_port_base,
+)
+from kibubu_admin.nodes.services import process_environment
 from kibubu_admin.progress import Say
 
-Need = Literal["prometheus", "network", "hub", "shim", "strace", "volumes", "faketime", "cgroup"]
+Need = Literal["prometheus", "network", "hub", "shim", "strace", "volumes", "faketime", "cgroup", "platform"]
 
 
 @dataclass(slots=True)
@@ -41,7 +56,9 @@ def open_testbed(beside: Layout, needs: Collection[Need], say: Say, *, keep: boo
             prepared = _prepare(stack, beside, home, needs)
             prepared.keep = keep
             stack.callback(lifecycle.down, prepared.layout, lambda _: None)
-            lifecycle.up(prepared.layout, lambda _: None, with_prometheus="prometheus" in needs, with_sms=False)
+            if is_whole := "platform" in needs:
+                simulator.switch_on(prepared.layout)
+            lifecycle.up(prepared.layout, lambda _: None, with_prometheus="prometheus" in needs, with_sms=is_whole)
             yield prepared
             keep = prepared.keep
             if keep:
@@ -72,15 +89,20 @@ def _prepare(stack: contextlib.ExitStack, beside: Layout, home: Path, needs: Col
         python=beside.python,
         fraud_model_dir=beside.fraud_model_dir,
         hosts=testbed.network.hosts if testbed.network else {},
-        launches=_launches(testbed),
+        launches=_launches(testbed, shares_clock="platform" in needs),
     )
     return testbed
 
 
-def _launches(testbed: ChaosTestbed) -> dict[str, Launch]:
+def _launches(testbed: ChaosTestbed, *, shares_clock: bool) -> dict[str, Launch]:
     launches = testbed.network.launches() if testbed.network else {}
     for node_id, one in testbed.shims.items():
         launches[node_id] = Launch(launches.get(node_id, Launch()).prefix, one.environment())
+    if shares_clock:
+        path = os.pathsep.join((str(shim.STARTUP_FOLDER), process_environment()["PYTHONPATH"]))
+        for name in (*NODE_IDS, FRAUD, EDGE, SMS, REVIEW, API, CONNECTORS, SIMULATOR):
+            launch = launches.get(name, launches[NODE_IDS[0]])
+            launches[name] = Launch(launch.prefix, {**launch.environment, "PYTHONPATH": path})
     return launches
 
 

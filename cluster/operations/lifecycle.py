@@ -40,6 +40,7 @@ from kibubu_client.errors import KibubuError
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
 SEED_DEADLINE_S = 30.0
 WELL_TIMEOUT_S = 10.0  # The cluster already works by then, so remaining problems are only reported.
+_LEDGER_FOLDERS = ("ledger", "snapshots")  # a restored ledger is in the second until its node starts
 
 
 def up(
@@ -61,13 +62,13 @@ def up(
     """
     if advice := extras.lacking(*extras.OF_LOCAL_CLUSTER):
         raise ClusterError(advice)
-    is_new = not any(layout.data_dir(node_id).exists() for node_id in NODE_IDS)
+    has_ledger = any((layout.data_dir(node_id) / name).exists() for node_id in NODE_IDS for name in _LEDGER_FOLDERS)
     is_new_demo = seed and not empty and not layout.data_dir(NODE_IDS[0]).exists()
     if not running(layout):
         with contextlib.suppress(CertificateError):  # There is no CA yet, or its key is kept elsewhere.
             renew_authority(layout.certificates)
     # Only a cluster without any data changes its provider. A single node may just have lost its disk.
-    if is_new:
+    if not any(layout.data_dir(node_id).exists() for node_id in NODE_IDS):
         layout.simulator_secret_file.unlink(missing_ok=True)
         if is_new_demo and with_simulator:
             simulator.switch_on(layout)
@@ -88,7 +89,7 @@ def up(
         raise ClusterError(f"{node_id} is paused: `{command_name()} resume {node_id}`")
     with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
         _wait(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
-        if is_new and not wait_until_encrypting(caller):
+        if not has_ledger and not wait_until_encrypting(caller):
             say("personal data is not encrypted yet, because the nodes do not all have the same master key")
         if seed:
             begin_ledger(caller, empty=empty)

@@ -11,6 +11,7 @@ import tempfile
 from pathlib import Path
 
 SOURCE = Path(__file__).with_name("disk.c")
+STARTUP_FOLDER = Path(__file__).with_name("startup")
 _MAGIC = 0x314D4853
 _BUILD_TIMEOUT_S = 120
 

@@ -339,6 +339,10 @@ class LedgerDb:
         kinds = ("branch_pages", "leaf_pages", "overflow_pages")
         return {name: stat["psize"] * sum(stat[kind] for kind in kinds) for name, stat in stats.items()}
 
+    def unused_bytes(self) -> int:
+        """Return the size of the pages that hold no data, whether or not a long read keeps them from being reused."""
+        return max(self.size_bytes() - sum(self.bytes_by_table().values()), 0)
+
     def reusable_bytes(self) -> int:
         """Estimate the free space inside the file that new data can use. Call this from only one thread.
 

@@ -1,0 +1,1 @@
+"""The soak scenario: every kind of traffic at once, with backups, verification and random kills."""

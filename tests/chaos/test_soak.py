@@ -1,0 +1,31 @@
+"""A short soak: every process and every kind of traffic, with kills, backups and verification."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.chaos.run import run_chaos
+from cluster.chaos.scenarios import SOAK, FaultPlan, chosen
+from cluster.chaos.soak.resources import MEMORY, OPEN_FILES, UNUSED_SPACE
+from cluster.chaos.soak.scenario import SERVICES
+from cluster.chaos.soak.traffic import STANDING_PAYERS
+from cluster.chaos.testbed import open_testbed
+from kibubu_admin.layout import Layout
+
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(900)]
+
+
+def test_nothing_is_lost_or_doubled_when_everything_runs_at_once(tmp_path) -> None:
+    choice = chosen((SOAK,))
+    if choice.skipped:
+        pytest.skip(choice.skipped[SOAK])
+    with open_testbed(Layout(home=tmp_path, port_base=0), choice.needs, print) as testbed:
+        report, _ = run_chaos(testbed, SOAK, FaultPlan(choice.faults, seconds=10.0), 1, print, think_s=0.2)
+    assert report.problems == []
+    killed = {f"{name}-killed" for name in ("node", *SERVICES)}
+    assert {event.fault for event in report.events} == {*killed, "next-day", "backup", "verify"}
+    assert report.soak["standing orders paid"] >= len(STANDING_PAYERS)
+    assert min(report.soak[kind] for kind in ("payouts completed", "bills paid", "bills returned")) > 0
+    assert min(report.payments["ussd moved"], report.payments["api moved"]) > 0
+    for resource in (MEMORY, OPEN_FILES, UNUSED_SPACE):
+        assert any(line.startswith(f"n1, {resource}") for line in report.levels)

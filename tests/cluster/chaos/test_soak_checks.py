@@ -1,0 +1,79 @@
+"""The soak's checks accept a correct history, and find each planted fault."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.chaos.checker.payment_evidence import PaymentEvent, State
+from cluster.chaos.soak import evidence
+from cluster.chaos.soak.evidence import Payout, UtilityBill
+from cluster.chaos.soak.resources import MEMORY, OPEN_FILES, UNUSED_SPACE, level_of
+
+PAYER, PAYEE, AMOUNT, FEE = 1, 2, 1_000, 50
+
+
+def event(state: State = State.DONE, payment_id: int = 7, *, repeated: bool = False) -> PaymentEvent:
+    return PaymentEvent(1, 0, payment_id, 1, state, "ok", AMOUNT, FEE, 0, 0, AMOUNT, "R", 0, PAYER, PAYEE, repeated)
+
+
+@pytest.mark.parametrize(
+    ("status", "events", "is_right"),
+    [
+        ("completed", [event(), event(repeated=True)], True),
+        ("failed", [event(State.REFUSED)], True),
+        ("completed", [], False),
+        ("completed", [event(), event(payment_id=8)], False),
+        ("failed", [event()], False),
+        ("pending", [], False),
+    ],
+)
+def test_a_payout_is_paid_once_exactly_if_it_completed(status, events, is_right) -> None:
+    problems = list(evidence.check_payouts([Payout("id", PAYEE, AMOUNT, status)], events, [PAYEE]))
+    assert len(problems) == (not is_right)
+
+
+def test_a_payout_that_nobody_asked_for_is_found() -> None:
+    assert "nobody paid out" in next(evidence.check_payouts([], [event()], [PAYEE]))
+
+
+@pytest.mark.parametrize(
+    ("states", "orders", "is_right"),
+    [
+        ([State.HELD, State.RELEASED], ["delivered"], True),
+        ([State.HELD, State.CANCELLED], ["failed"], True),
+        ([State.HELD], [], True),
+        ([State.HELD, State.RELEASED], [], False),
+        ([State.HELD, State.RELEASED], ["failed"], False),
+        ([State.HELD, State.CANCELLED], ["delivered"], False),
+        ([State.HELD], ["delivered", "delivered"], False),
+        ([], [], False),
+    ],
+)
+def test_a_bill_is_charged_exactly_if_it_was_delivered_once(states, orders, is_right) -> None:
+    bill, taken = UtilityBill(7, "meter", was_answered=True), [("meter", status) for status in orders]
+    assert len(list(evidence.check_bills([bill], [*map(event, states)], taken))) == (not is_right)
+
+
+def test_an_order_without_a_payment_is_found() -> None:
+    assert "nobody paid for" in next(evidence.check_bills([], [], [("meter", "delivered")]))
+
+
+@pytest.mark.parametrize("times", [1, 2, 3])
+def test_a_standing_order_is_paid_once_a_day(times) -> None:
+    events = [event(payment_id=number) for number in range(times)]
+    assert len(list(evidence.check_instalments([PAYER], events, days=2))) == (times != 2)
+
+
+@pytest.mark.parametrize("error_minor", [0, 1])
+def test_balances_follow_from_the_payments(error_minor) -> None:
+    before, after = {PAYER: 5_000, PAYEE: 0}, {PAYER: 5_000 - AMOUNT - FEE, PAYEE: AMOUNT + error_minor}
+    problems = evidence.check_balances(before, after, [event(State.HELD), event(State.RELEASED)])
+    assert len(list(problems)) == error_minor
+
+
+@pytest.mark.parametrize("resource", [MEMORY, OPEN_FILES, UNUSED_SPACE])
+def test_a_leak_is_found_and_a_cache_that_fills_is_not(resource) -> None:
+    leak = [(at_s, 100 + at_s / 30) for at_s in range(3_600)]
+    cache = [(at_s, 100 + min(at_s, 900)) for at_s in range(3_600)]
+    assert level_of("edge", resource, leak, 0, 3_600).keeps_growing
+    assert not level_of("edge", resource, cache, 0, 3_600).keeps_growing
