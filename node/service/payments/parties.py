@@ -30,6 +30,7 @@ class PaymentParties:
         self._bearers_version = (-1, -1)
         self._handles: dict[tuple[int, str, str], int] = {}  # Valid until any handle is removed.
         self._handles_version = -1
+        self._listed: tuple[Sequence[Listed], object, dict[int, list[Listed]]] = (), None, {}
 
     def account(self, ledger: int, key: str, value: str) -> int:
         """Return the account with this handle, or 0."""
@@ -110,13 +111,21 @@ class PaymentParties:
         return self.system(ledger, "commissions") > 0
 
     def listed(self, lists: Sequence[Listed]) -> dict[int, list[Listed]]:
-        """Group fraud list entries by account, in every currency that has a tariff."""
-        found: dict[int, list[Listed]] = {}
-        for entry in lists:
-            for ledger in self._tariffs.ledgers:
-                account = self.by_phone(ledger, entry.msisdn)
-                if account:
-                    found.setdefault(account, []).append(entry)
+        """Group fraud list entries by account, in every currency that has a tariff. Do not change the result.
+
+        Every batch of payments needs this, so it is cached. A profile changes whenever one of its handles does.
+        """
+        if not lists:
+            return {}
+        version = self._store.profiles_version, self._tariffs.ledgers
+        known_lists, known_version, found = self._listed
+        if known_lists is not lists or known_version != version:
+            found = {}
+            for entry in lists:
+                for ledger in self._tariffs.ledgers:
+                    if account := self.by_phone(ledger, entry.msisdn):
+                        found.setdefault(account, []).append(entry)
+            self._listed = lists, version, found
         return found
 
     def kind_of(self, account: int) -> int:
