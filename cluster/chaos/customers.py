@@ -150,9 +150,10 @@ class CustomerTraffic:
         """
         session = new_id().hex()
         text = f"1*{paid.payee}*{paid.amount_minor // 100}*{demo.DEMO_PIN}"
+        is_repeat = False
         for _ in range(USSD_TRIES_MAX):
             screen = await asyncio.to_thread(_post, self._layout.edge_address, paid.payer, session, text)
-            if screen.startswith(_SESSION_ENDED):
+            if is_repeat and screen.startswith(_SESSION_ENDED):
                 return
             if screen.startswith("END") and _UNKNOWN not in screen and _BUSY not in screen:
                 paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, screen.startswith(_PAID)
@@ -163,6 +164,7 @@ class CustomerTraffic:
                     return
                 text = f"{text}*{self._typed(screen, paid)}"
                 continue
+            is_repeat = True
             await asyncio.sleep(AGAIN_S)
 
     def _gives_up(self, paid: CustomerPayment) -> bool:

@@ -16,7 +16,7 @@ import msgspec
 
 from node.backups.catalog import Catalog, Copy, Retention
 from node.backups.damage import check_store, is_check_due, record_check
-from node.backups.restic import Snapshot
+from node.backups.restic import UNREADABLE, Snapshot
 from node.backups.storing import BackupSite
 from node.storage.disk.files import write_durably
 from node.storage.manifest import BackupError
@@ -77,6 +77,9 @@ def record_arrivals(site: BackupSite, now_s: int) -> list[tuple[Snapshot, Arriva
             )
         snapshots, new = site.store.snapshots(), Arrival(known.last_run_s, now_s)
         arrivals = {one.full_id: known.snapshots.get(one.full_id, new) for one in snapshots}
+        # An unreadable snapshot is listed by its short ID only. It keeps its arrival in case it can be read again.
+        unreadable = tuple(one.id for one in snapshots if one.tag == UNREADABLE)
+        arrivals |= {full_id: one for full_id, one in known.snapshots.items() if full_id.startswith(unreadable)}
         write_durably(path, msgspec.json.encode(_Arrivals(1, now_s, arrivals)))
     return sorted(((one, arrivals[one.full_id]) for one in snapshots), key=lambda pair: (pair[1].seen_s, pair[0].id))
 

@@ -19,7 +19,7 @@ from node.backups.__main__ import run_pruning, run_timed_backup
 from node.backups.catalog import Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.damage import check_store, repair_store
 from node.backups.pruning import ARRIVALS, Protection, prune, record_arrivals
-from node.backups.restic import Restic
+from node.backups.restic import UNREADABLE, Restic, Snapshot
 from node.storage.manifest import BackupError
 from tests.backups.sites import FolderStore, empty_site, go_on, running, site_with_people
 from tests.ussd_edge.redis_servers import HOST, held_port
@@ -90,6 +90,14 @@ def test_a_forged_snapshot_with_a_real_ones_short_id_does_not_get_its_arrival_ti
     pruner.store.tags[f"{real}ffff"] = tag_of(Upload("test", "n1"))
     seen = {one.full_id: arrival.seen_s for one, arrival in record_arrivals(pruner, BEGIN_S + DAY_S)}
     assert (seen[real], seen[f"{real}ffff"]) == (BEGIN_S, BEGIN_S + DAY_S)
+
+
+def test_a_snapshot_that_was_unreadable_once_keeps_its_arrival_time(pruner, monkeypatch):
+    readable, unreadable = Snapshot("0123abcd", "tag", "0123abcdffff"), Snapshot("0123abcd", UNREADABLE, "0123abcd")
+    for day, snapshot in enumerate((readable, unreadable, readable)):
+        monkeypatch.setattr(pruner.store, "snapshots", [snapshot].copy)
+        ((_, arrival),) = record_arrivals(pruner, BEGIN_S + day * DAY_S)
+    assert arrival.seen_s == BEGIN_S
 
 
 def test_a_mistyped_cluster_id_is_not_taken_for_a_store_with_nothing_to_remove(pruner):

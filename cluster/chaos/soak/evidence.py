@@ -46,7 +46,7 @@ def check_bills(
 ) -> Iterator[str]:
     """Yield a problem unless the ledger agrees with the provider's `orders`, each a meter and a status.
 
-    A bill may still be reserved, because an outcome that the provider cannot confirm awaits review by staff.
+    Some bills may still be reserved, because an outcome that the provider cannot confirm awaits review by staff.
     """
     states = last_states(events)
     by_meter: dict[str, list[str]] = {}
@@ -62,6 +62,14 @@ def check_bills(
             in_ledger = state.name.lower() if state is not None else "absent"
             yield f"meter {bill.meter}: the payment is {in_ledger}, but the provider has {taken or 'no order'}"
     yield from (f"meter {meter}: the provider has an order that nobody paid for" for meter in by_meter)
+
+
+def check_progress(bills: Sequence[UtilityBill], events: Sequence[PaymentEvent]) -> Iterator[str]:
+    """Yield a problem if most bills are still reserved, which means that the connector has stalled."""
+    states = last_states(events)
+    reserved = sum(states.get(one.payment_id) is State.HELD for one in bills)
+    if reserved * 2 > len(bills):
+        yield f"{reserved} of {len(bills)} bills are still reserved"
 
 
 def check_instalments(payers: Iterable[int], events: Sequence[PaymentEvent], days: int) -> Iterator[str]:

@@ -6,7 +6,7 @@ import contextlib
 import re
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import psutil
@@ -53,11 +53,19 @@ def level_of(process: str, resource: str, series: Series, start_s: float, end_s:
     return Level(process, resource, highest(1), highest(2))
 
 
+def check_restarts(pids: Mapping[str, set[int]], kills: Mapping[str, int]) -> Iterator[str]:
+    """Yield a problem for each process that was restarted more often than it was killed, which means a crash."""
+    for name, seen in pids.items():
+        if len(seen) - 1 > kills.get(name, 0):
+            yield f"{name} was restarted {len(seen) - 1} times, but killed only {kills.get(name, 0)} times"
+
+
 class ResourceMonitor(Monitor):
     def __init__(self, layout: Layout, names: Sequence[str]) -> None:
         super().__init__("resource-watch", SAMPLE_EVERY_S)
         self._layout, self._names = layout, names
         self._series: dict[tuple[str, str], Series] = defaultdict(list)
+        self.pids: dict[str, set[int]] = defaultdict(set)  # every process that has run under each name
 
     def levels(self, start_s: float, end_s: float) -> list[Level]:
         return [level_of(*name, series, start_s, end_s) for name, series in sorted(self._series.items())]
@@ -71,6 +79,7 @@ class ResourceMonitor(Monitor):
     def _sample(self, name: str) -> Iterable[tuple[str, float]]:
         if (process := processes.find_process(self._layout.pid_file(name))) is None:
             return
+        self.pids[name].add(process.pid)
         yield MEMORY, memory_bytes(self._layout, name) / 2**20
         yield OPEN_FILES, process.num_fds()
         if name in NODE_IDS:

@@ -20,7 +20,7 @@ from cluster.chaos.faults.kinds import Fault
 from cluster.chaos.observe_payments import read_holdings, read_reserved
 from cluster.chaos.report import ChaosReport
 from cluster.chaos.soak import evidence, traffic
-from cluster.chaos.soak.resources import JUDGED_FROM_S, ResourceMonitor
+from cluster.chaos.soak.resources import JUDGED_FROM_S, ResourceMonitor, check_restarts
 from cluster.operations import inspection
 from kibubu_admin.calls import Caller
 from kibubu_admin.layout import API, CONNECTORS, CURRENCY, EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, REVIEW, SMS, Layout
@@ -128,6 +128,8 @@ class Soak:
             self._problems.append(str(error))
         payers = [self._numbers[phone] for phone in traffic.BILL_PAYERS]
         await asyncio.to_thread(wait_for, lambda: not any(read_reserved(caller, payers).values()), BILLS_END_S)
+        stopped = [name for name in SERVICES if processes.find_process(self._layout.pid_file(name)) is None]
+        self._problems += [f"{name} has stopped by itself" for name in stopped]
         await asyncio.to_thread(processes.stop, self._layout.pid_file(CONNECTORS))  # so that nothing changes
         await self._traffic.read_last_orders()
         self._after = await asyncio.to_thread(read_holdings, caller, self._own)
@@ -139,10 +141,13 @@ class Soak:
         """Check the soak's own payments among one node's events, and the resources. Add the results to the report."""
         own, sent, days = [*filter(self.is_own, events)], self._traffic, max(self._day - self._first_day + 1, 0)
         payees, payers = ([self._numbers[one] for one in some] for some in (traffic.PAYEES, traffic.STANDING_PAYERS))
+        kills = Counter(one.target for one in report.events if one.fault.endswith(("-killed", "next-day")))
         report.problems += [
             *self._problems,
+            *check_restarts(self._monitor.pids, kills),
             *evidence.check_payouts(sent.payouts, own, payees),
             *evidence.check_bills(sent.bills, own, sent.orders.values()),
+            *evidence.check_progress(sent.bills, own),
             *evidence.check_instalments(payers, own, days),
             *evidence.check_balances(self._before, self._after, own),
         ]

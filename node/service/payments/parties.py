@@ -117,7 +117,7 @@ class PaymentParties:
         """
         if not lists:
             return {}
-        version = self._store.profiles_version, self._tariffs.ledgers
+        version = self._store.settled_profiles_version(), self._tariffs.ledgers
         known_lists, known_version, found = self._listed
         if known_lists is not lists or known_version != version:
             found = {}

@@ -190,6 +190,11 @@ class LedgerStore(LedgerReader):
         """Return a counter that changes whenever a profile may have changed, for invalidating caches."""
         return self._profiles_version
 
+    def settled_profiles_version(self) -> int:
+        """Return `profiles_version` once the entry that is being applied has counted its changes."""
+        with self._applying:
+            return self._profiles_version
+
     @property
     def handles_version(self) -> int:
         """Return a counter that changes whenever a handle is removed from an account, for invalidating caches."""

@@ -7,7 +7,7 @@ import pytest
 from cluster.chaos.checker.payment_evidence import PaymentEvent, State
 from cluster.chaos.soak import evidence
 from cluster.chaos.soak.evidence import Payout, UtilityBill
-from cluster.chaos.soak.resources import MEMORY, OPEN_FILES, UNUSED_SPACE, level_of
+from cluster.chaos.soak.resources import MEMORY, OPEN_FILES, UNUSED_SPACE, check_restarts, level_of
 
 PAYER, PAYEE, AMOUNT, FEE = 1, 2, 1_000, 50
 
@@ -77,3 +77,15 @@ def test_a_leak_is_found_and_a_cache_that_fills_is_not(resource) -> None:
     cache = [(at_s, 100 + min(at_s, 900)) for at_s in range(3_600)]
     assert level_of("edge", resource, leak, 0, 3_600).keeps_growing
     assert not level_of("edge", resource, cache, 0, 3_600).keeps_growing
+
+
+def test_a_crash_is_found_although_the_process_was_restarted() -> None:
+    (problem,) = check_restarts({"n1": {1, 2}, "n2": {3, 4}, "sms": {5}}, {"n2": 1})
+    assert problem.startswith("n1 was restarted")
+
+
+@pytest.mark.parametrize("reserved", [1, 2])
+def test_a_stalled_connector_is_found(reserved) -> None:
+    bills = [UtilityBill(number, "meter") for number in range(3)]
+    events = [event(State.HELD if number < reserved else State.RELEASED, number) for number in range(3)]
+    assert len(list(evidence.check_progress(bills, events))) == (reserved == 2)
