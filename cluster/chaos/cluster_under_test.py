@@ -180,16 +180,24 @@ class ClusterUnderTest:
 
     def recover(self) -> None:
         """Restart any node that has exited, and wait until every node serves."""
-        for node_id in NODE_IDS:
-            if not self.runs(node_id):
-                self.start(node_id)
+        restarted = [node_id for node_id in NODE_IDS if not self.runs(node_id)]
+        for node_id in restarted:
+            self.start(node_id)
         end_s = time.monotonic() + RECOVERY_WAIT_S
         for node_id in NODE_IDS:
-            address = self.layout.api_address(node_id)
-            left_s = max(end_s - time.monotonic(), 1.0)
-            if not wait_for(lambda address=address: is_serving(self.caller, address), left_s):  # type: ignore[misc]
-                tail = processes.log_tail(self.layout.log_file(node_id))
-                raise NotRecoveredError(f"{node_id} did not come back within {RECOVERY_WAIT_S:g} s:\n{tail}")
+            self._wait_serving(node_id, max(end_s - time.monotonic(), 1.0), may_restart=node_id not in restarted)
+
+    def _wait_serving(self, node_id: str, timeout_s: float, *, may_restart: bool) -> None:
+        """Wait until a node serves. A fault may have caused an exit that was still in progress, so restart it once."""
+        address = self.layout.api_address(node_id)
+        if not wait_for(
+            lambda: is_serving(self.caller, address) or (may_restart and not self.runs(node_id)), timeout_s
+        ):
+            tail = processes.log_tail(self.layout.log_file(node_id))
+            raise NotRecoveredError(f"{node_id} did not come back within {RECOVERY_WAIT_S:g} s:\n{tail}")
+        if may_restart and not self.runs(node_id):
+            self.start(node_id)
+            self._wait_serving(node_id, timeout_s, may_restart=False)
 
 
 def _is_traced(pid: int, tracer_pid: int) -> bool:
