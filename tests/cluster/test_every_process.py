@@ -37,6 +37,7 @@ SERVICES = {
     | {"kibubu.business.v1.AccountsService", "kibubu.consents.v1.ConsentsService"}
     | {"kibubu.overdraft.v1.OverdraftService", "kibubu.qr.v1.QrService"}
     | {"kibubu.savings.v1.SavingsService"}
+    | {"kibubu.compliance.v1.ComplianceService", "kibubu.customers.v1.PersonalDataService"}
     | {"kibubu.standing_orders.v1.StandingOrdersService"}
     | {"kibubu.payments.v1.PayRequestsService", "kibubu.feed.v1.OutboxService"}
     | {"kibubu.rails.v1.ConnectorService", "kibubu.rails.v1.DestinationsService", "kibubu.rails.v1.RailsService"}
@@ -122,7 +123,7 @@ OF_THE_REVIEW_PAGE = ("kibubu_review_answers_total{", "kibubu_fraud_matured_rows
 UNITS = (
     "seconds", "bytes", "total", "entries", "position", "transfers", "rows", "length", "term", "role", "info",
     "connected", "accounts", "psi", "share", "room", "voter", "differs", "refused", "problems", "version", "damaged",
-    "payments", "minor",
+    "payments", "minor", "encrypted", "migrated",
 )  # fmt: skip
 
 
