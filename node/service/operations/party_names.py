@@ -42,6 +42,11 @@ def without_names(store: LedgerStore, record: N) -> N:
     return copy
 
 
+def current_name(view: LedgerView, party: Party) -> str:
+    """Return the name of a party in a stored record."""
+    return view.parties.name_of(party.account_number) if is_looked_up(view.store, party.account_number) else party.name
+
+
 def add_names(view: LedgerView, record: N) -> N:
     """Put the customers' current names into a record, and return it. They replace any that were stored."""
     for party in _parties(record):

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS, KindTerms, terms_for_payee
 from node.payments.plan import content_hash
+from node.service.operations.party_names import current_name
 from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.long_references import beginning
 from node.service.payments.order import Order, Posting, Request
@@ -48,7 +49,7 @@ def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order |
         signer_account=payer_account,
         payer_account=payer_account,
         payee_account=payee.account_number,
-        payee_name=payee.name,
+        payee_name=current_name(view, payee),
         amount_minor=transaction.amount_minor,
         reference=beginning(transaction.reference).encode(),
         posting=Posting(first_id=first_id),

@@ -15,6 +15,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 from node.payments.plan import content_hash, derived_id
 from node.service.operations.draft import Draft
 from node.service.operations.operations import Operations
+from node.service.operations.party_names import current_name
 from node.service.operations.refusals import refused_by
 from node.service.payments import long_references
 from node.service.payments.long_references import LONG_REFERENCE
@@ -48,7 +49,7 @@ class PartPayer:
     async def pay(self, operation: Operation, number: int, part: StoredBatchPart) -> None:
         """Pay a part and store its outcomes. A repeated call gets each row's original outcome from the pipeline."""
         key, currency = part_key(operation, number), operation.batch.currency
-        due = {at: _payout(f"{key}/{at}", row) for at, row in enumerate(part.rows) if not row.end_time_ns}
+        due = {at: _payout(self._view, f"{key}/{at}", row) for at, row in enumerate(part.rows) if not row.end_time_ns}
         accepted, ledger = len(due), self._view.tariffs.ledger_of(currency)
 
         async def orders(numbers: Sequence[int]) -> dict[int, Order]:
@@ -72,14 +73,14 @@ class PartPayer:
         await self._operations.write(partial(_finish, operation, number, part, accepted))
 
 
-def _payout(place: str, row: BatchRow) -> Payout:
+def _payout(view: LedgerView, place: str, row: BatchRow) -> Payout:
     """Return a row's payout. Its ID is derived from a secret hash in `place`, so that no caller can use it up.
 
     The payee's account was fixed when the batch was submitted.
     """
     return Payout(
-        derived_id(0, f"batch row {place}"), row.payer.account_number, row.payee.account_number, row.payee.name,
-        row.amount_minor, row.reference, _content_hash(row),
+        derived_id(0, f"batch row {place}"), row.payer.account_number, row.payee.account_number,
+        current_name(view, row.payee), row.amount_minor, row.reference, _content_hash(row),
     )  # fmt: skip
 
 
