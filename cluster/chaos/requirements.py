@@ -53,7 +53,7 @@ def _shim() -> str:
 def _volumes() -> str:
     if os.geteuid() != 0:
         return "loop file systems need root"
-    missing = _missing_programs("mkfs.ext4", "mount")
+    missing = _missing_programs("mkfs.ext4", "mount", "losetup")
     if missing:
         return missing
     try:

@@ -202,7 +202,9 @@ async def _storm(
         await asyncio.sleep(min(max(CALM_S_MIN, plan.seconds / 4), CALM_S_MAX))
         faulted_from_ns = time.monotonic_ns()
         faults = soak.steps(cluster) if soak else plan
-        report.problems += await asyncio.to_thread(inject_faults, faults, cluster)
+        for problem in await asyncio.to_thread(inject_faults, faults, cluster):
+            say(f"PROBLEM {problem}")  # If the cluster stays down, the run fails before it has a report.
+            report.problems.append(problem)
         faulted_to_ns = time.monotonic_ns()
         await asyncio.sleep(AFTER_S)
         report.events = cluster.events

@@ -30,13 +30,14 @@ class VolumeError(Exception):
     """
 
 
-def _run(*command: str) -> None:
+def _run(*command: str) -> str:
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise VolumeError(f"{' '.join(command)}: {error}") from error
     if done.returncode:
         raise VolumeError(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
+    return done.stdout
 
 
 class Volume:
@@ -73,12 +74,25 @@ class Volume:
             time.sleep(0.05)
 
     def cut_power(self) -> None:
-        """Make every further write and sync fail. Unmount and mount again to see what reached the disk."""
+        """Make every further write and sync fail. Call `restore_power` to see what reached the disk."""
         descriptor = os.open(self.folder, os.O_RDONLY)
         try:
             fcntl.ioctl(descriptor, _SHUTDOWN, _WITHOUT_LOG_FLUSH)
         finally:
             os.close(descriptor)
+
+    def restore_power(self) -> None:
+        """Mount what had reached the disk when the power was cut.
+
+        A container that started while the volume was mounted keeps the dead file system alive, and mounting the same
+        image would return that file system. The image is then replaced by a copy, which gets a new loop device.
+        """
+        self.unmount()
+        if _run("losetup", "--associated", str(self._image)):
+            copy = self._image.with_suffix(".copy")
+            _run("cp", "--sparse=always", str(self._image), str(copy))
+            copy.replace(self._image)
+        self.mount()
 
     def fill(self) -> int:
         """Use up all free space, and return the number of bytes taken."""

@@ -39,6 +39,7 @@ def tour(tmp_path_factory: pytest.TempPathFactory) -> Tour:
         [*command, "--output", home / "results"], cwd=ROOT, capture_output=True, text=True, check=False,
         env={"KIBUBU_HOME": str(home), "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
     )  # fmt: skip
+    assert (home / "results").is_dir(), done.stdout + done.stderr
     (folder,) = (home / "results").iterdir()
     report = json.loads((folder / "report.json").read_text(encoding="utf-8"))
     return Tour(folder, report, done.stdout + done.stderr, done.returncode)

@@ -238,8 +238,7 @@ def _lose_power(cluster: ClusterUnderTest, nodes: Sequence[str]) -> None:
     for node_id in nodes:
         cluster.kill(node_id)
     for node_id in nodes:
-        cluster.volumes[node_id].unmount()
-        cluster.volumes[node_id].mount()
+        cluster.volumes[node_id].restore_power()
 
 
 @fault("lying-disks", needs=("shim", "volumes"), is_canary=True)
