@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
@@ -25,6 +26,7 @@ from console.records import Records
 from kibubu_admin.calls import operator_caller
 from kibubu_admin.ids import new_id
 from kibubu_admin.layout import NODE_IDS, REVIEW, SMS, Layout, free_port_base
+from kibubu_admin.nodes.health import node_status
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.phone import dial, wait_for
 
@@ -93,6 +95,18 @@ class Operator:
 
     def pay(self, kind: str, payer: str, payee: str, amount: int, *more: str, pin: str = OWN_PIN) -> None:
         assert self.json("pay", kind, payer, payee, amount, *more, "--pin", pin, "--yes")
+
+    def back_up(self, folder: Path) -> Path:
+        """Take a backup that holds everything committed so far. A running node's backup ends at its last checkpoint."""
+        with operator_caller(self.layout) as caller:
+            committed = max(node_status(caller, address).commit_position for address in self.layout.api_addresses)
+
+        def is_complete() -> bool:
+            shutil.rmtree(folder, ignore_errors=True)
+            return self.json("backup", folder)["position"] >= committed
+
+        wait_for(is_complete, 60)
+        return folder
 
     def table(self, text: str) -> Path:
         (path := self.folder / f"{uuid.uuid4().hex}.csv").write_text(text, encoding="utf-8")
@@ -258,10 +272,10 @@ def test_details_are_in_no_file_and_an_erasure_survives_a_restore(operator: Oper
     check_export(operator)
     assert shown_by_interfaces(operator, f"#{number}") == {*BY_API.details, AT_THE_BANK}
     assert found_in(readers, BY_API.details) == set(BY_API.name.split())
-    operator.run("backup", backups / "before-archiving")
+    operator.back_up(backups / "before-archiving")
     assert found_in([*nodes, backups, layout.log_file(NODE_IDS[0]).parent]) == set()
     operator.run("archive", "move", "--all", "--yes")
-    operator.run("backup", backups / "after-archiving")
+    operator.back_up(backups / "after-archiving")
     assert found_in([*nodes, backups]) == set()
     close_and_erase(operator, f"#{number}")
     for is_restored in (False, True):
@@ -285,6 +299,6 @@ def test_the_search_finds_the_details_without_a_master_key(operator: Operator, m
     operator.run("up", "--no-prometheus")
     register_by_every_entry_point(operator)
     pay_in_every_way(operator)
-    operator.run("backup", backup := operator.folder / "backup")
+    backup = operator.back_up(operator.folder / "backup")
     assert found_in([backup]) == found_in([operator.layout.data_dir(NODE_IDS[0])]) == EVERYTHING
     assert "until the cluster encrypts" in operator.run("customer", "erase", BY_API.phone, fails=True)

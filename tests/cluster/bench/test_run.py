@@ -29,7 +29,7 @@ from cluster.setup.first_accounts import look_up
 from kibubu_admin.calls import operator_caller
 from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
 from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_admin.nodes.health import find_leader, is_serving, node_status
 from kibubu_admin.nodes.services import start_service
 from tests.cluster.bench.stand_in import StandIn
 from tests.cluster.phone import wait_for
@@ -165,6 +165,7 @@ def test_books_that_cannot_be_checked_on_every_node_fail_the_run(layout: Layout)
         with pytest.raises(WrongBooksError, match="n2: does not answer"):
             check_books(layout, caller, lambda _: None)
         start_service(layout, "n2")
+        wait_for(lambda: is_serving(caller, layout.api_address("n2")), 60)  # The other tests share this cluster.
 
 
 def test_without_node_or_npm_the_row_is_left_out_with_a_reason(monkeypatch: pytest.MonkeyPatch) -> None:
