@@ -78,3 +78,16 @@ def renew() -> None:
 
 certificate.add_command(alias(revoke, "withdraw"))
 certificates = alias(certificate, "certificates")
+
+
+def issue_and_show(role: str, name: str) -> None:
+    """Issue the certificate ROLE/NAME, or renew it if it expires soon, and print the paths of its files."""
+    from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+
+    with cluster_errors():
+        folder = existing_layout().certificates
+        ensure_certificates(folder, [(role, name)])
+    paths = tls_paths(folder, role, name)
+    output.result(
+        f"ca    {paths.ca}\ncert  {paths.cert}\nkey   {paths.key}", ca=paths.ca, cert=paths.cert, key=paths.key
+    )

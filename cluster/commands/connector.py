@@ -7,6 +7,7 @@ import re
 import click
 
 from cluster import output
+from cluster.commands.certificate import issue_and_show
 from cluster.commands.shared_options import AS, caller_as, cluster_errors
 from cluster.environment import existing_layout
 from kibubu_client.currencies import CURRENCIES
@@ -65,12 +66,5 @@ def certificate(name: str) -> None:
 
     An existing one is renewed if it expires soon. This needs the CA's key."""
     from cluster.setup.simulator import CONNECTOR_ROLE
-    from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 
-    with cluster_errors():
-        folder = existing_layout().certificates
-        ensure_certificates(folder, [(CONNECTOR_ROLE, name)])
-    paths = tls_paths(folder, CONNECTOR_ROLE, name)
-    output.result(
-        f"ca    {paths.ca}\ncert  {paths.cert}\nkey   {paths.key}", ca=paths.ca, cert=paths.cert, key=paths.key
-    )
+    issue_and_show(CONNECTOR_ROLE, name)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
+from cluster.commands.certificate import issue_and_show
 from cluster.commands.shared_options import cluster_errors
 from cluster.environment import existing_layout
 from cluster.errors import CommandError
@@ -44,15 +45,7 @@ def certificate(name: str) -> None:
 
     An existing one is renewed if it expires soon. This needs the CA's key.
     """
-    from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-
-    with cluster_errors():
-        folder = existing_layout().certificates
-        ensure_certificates(folder, [(_AUDITOR, name)])
-    paths = tls_paths(folder, _AUDITOR, name)
-    output.result(
-        f"ca    {paths.ca}\ncert  {paths.cert}\nkey   {paths.key}", ca=paths.ca, cert=paths.cert, key=paths.key
-    )
+    issue_and_show(_AUDITOR, name)
 
 
 @click.command()
