@@ -112,5 +112,6 @@ def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:
             marker.unlink()
             sync_path(marker.parent)
         snapshots = SnapshotFiles(folder / "snapshots", store.database.image, reserve_bytes=config.reserve_bytes)
+        snapshots.delete_abandoned(store.durable_position)
         undo.pop_all()
     return DataFolder(log, store, snapshots, installed)

@@ -139,6 +139,13 @@ def forget(folder: Folder) -> None:
         folder.remove(name)
 
 
+def forget_if_passed(folder: Folder, position: int) -> None:
+    """Delete a partly received snapshot unless it is newer than `position`."""
+    info, _ = _read_note(folder)
+    if info is None or info.position <= position:
+        forget(folder)
+
+
 def _read_note(folder: Folder) -> tuple[SnapshotInfo | None, int]:
     """Return which snapshot is being received and how many bytes are synced, or (None, 0)."""
     with contextlib.suppress(FileNotFoundError, SnapshotError):

@@ -35,6 +35,7 @@ from node.storage.incoming import (
     bytes_in,
     checksummed,
     forget,
+    forget_if_passed,
     unchecked,
 )
 
@@ -252,6 +253,14 @@ class SnapshotFiles:
         self._files.sync()
         mark_to_install(self._folder, Mark(info.position, term), self._host)
         return True
+
+    def delete_abandoned(self, position: int) -> None:
+        """Delete the remains of a transfer that a ledger at `position` no longer needs. Call this at start-up.
+
+        The node may have caught up from another leader's log instead. The remains can hold erased customers' keys.
+        """
+        if "incoming" in self._files.names():
+            forget_if_passed(self._incoming_folder(), position)
 
     def _receiving(self) -> Incoming:
         if self._incoming is None:

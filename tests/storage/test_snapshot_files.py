@@ -403,3 +403,23 @@ def test_journal_goes_on_behind_an_installed_state(tmp_path: Path, term: int, ke
 def test_digest_names_the_bytes(files: SnapshotFiles) -> None:
     info = made(files)
     assert hashlib.blake2b(files.read(info, 0, info.size), digest_size=32).digest() == info.digest
+
+
+@pytest.mark.parametrize(("newer_by", "is_kept"), [(0, False), (1, True)])
+def test_a_start_deletes_a_partly_received_snapshot_that_the_ledger_has_passed(
+    files: SnapshotFiles, tmp_path: Path, newer_by: int, is_kept: bool
+) -> None:
+    def start_and_stop() -> None:
+        data = open_data_folder(tmp_path / "n2", config(), alone=False)
+        data.store.close()
+        data.log.close()
+
+    info = staged(files, tmp_path / "n2")
+    start_and_stop()
+    partial = replace(info, position=info.position + newer_by)
+    target = SnapshotFiles(tmp_path / "n2" / "snapshots", nothing)
+    target.received(partial)
+    target.write(partial, 0, files.read(info, 0, 4_096))
+    target.close()
+    start_and_stop()
+    assert (tmp_path / "n2" / "snapshots" / "incoming" / "data.mdb").exists() == is_kept
