@@ -14,7 +14,7 @@ import sqlalchemy as sa
 
 from console.database.engine import Database, UnusableDatabaseError, is_postgres
 from console.database.schema import migrate
-from console.database.tables import access, metadata, monitoring
+from console.database.tables import access, cases, metadata, monitoring, sanctions
 
 _ROWS_AT_ONCE = 1_000
 _FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
@@ -23,6 +23,10 @@ _TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_
 _REPLACED = (access.secret, monitoring.compliance_cursor, monitoring.monitoring_state)
 # The beginnings of the names of the tables whose sizes would reveal compliance cases.
 _SECRET = ("case", "compliance", "goaml", "monitor", "sanction", "trail_details")
+# The columns that identify a change. Alerts and imports of sanctions lists are in neither audit log.
+_CHANGE_RECORDS = (
+    access.trail.c.hash, cases.compliance_trail.c.hash, cases.case_alerts.c.key, sanctions.sanctions_imports.c.time_ns,
+)  # fmt: skip
 Counts = dict[str, int]  # rows, by table, without the secret tables
 
 
@@ -76,11 +80,14 @@ def _duplicate(path: Path, duplicate: Path) -> None:
 
 
 def _was_imported(source: sa.Connection, target: sa.Connection) -> bool:
-    """Return whether the target has the source's secret and its whole audit log, which records every change."""
-    secret, trail = sa.select(access.secret.c.value), access.trail
-    head = source.execute(sa.select(trail.c.number, trail.c.hash).order_by(trail.c.number.desc()).limit(1)).first()
-    has_head = head is None or target.scalar(sa.select(trail.c.hash).where(trail.c.number == head.number)) == head.hash
-    return bool(has_head and source.scalar(secret) == target.scalar(secret))
+    """Return whether the target has the source's secret and the newest row of each table that records changes."""
+    for identity in _CHANGE_RECORDS:
+        number = identity.table.c.number
+        newest = source.execute(sa.select(number, identity).order_by(number.desc()).limit(1)).first()
+        if newest is not None and target.scalar(sa.select(identity).where(number == newest[0])) != newest[1]:
+            return False
+    secret = sa.select(access.secret.c.value)
+    return bool(source.scalar(secret) == target.scalar(secret))
 
 
 def _tables() -> list[sa.Table]:

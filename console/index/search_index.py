@@ -80,7 +80,10 @@ class SearchIndex:
             if not found:
                 self._create(db, "")
             elif found != FORMAT:
-                raise UnusableDatabaseError(f"the search index has the format {found}, and this release needs {FORMAT}")
+                remedy = f"; stop all consoles, and run DROP SCHEMA {SCHEMA} CASCADE" if is_postgres(db) else ""
+                raise UnusableDatabaseError(
+                    f"the search index has the format {found}, and this release needs {FORMAT}{remedy}"
+                )
             db.execute(sa.select(cursor.c.as_of_ns)).one()
 
     def _create(self, db: sa.Connection, follower: str) -> None:

@@ -13,7 +13,8 @@ from console import maintenance
 from console.access.audit_anchors import verify
 from console.access.audit_log import AuditLog
 from console.database import transfer
-from console.database.tables import bank, metadata
+from console.database.columns import Text
+from console.database.tables import bank, cases, metadata, sanctions
 from console.records import Records
 from tests.console.access.invited import is_inside
 from tests.console.conftest import database_table
@@ -166,6 +167,15 @@ def test_the_timed_backup_deletes_nothing_from_an_append_only_repository(run, re
     monkeypatch.setenv("KIBUBU_APPEND_ONLY", "true")
     run("store")
     assert commands == ["backup"]
+
+
+@pytest.mark.parametrize("table", [cases.compliance_trail, cases.case_alerts, sanctions.sanctions_imports], ids=str)
+def test_a_backup_with_newer_compliance_work_does_not_count_as_imported(run, released, table):
+    run("import", released)
+    row = {one.name: "text" if isinstance(one.type, Text) else b"1" if one.name == "hash" else 1 for one in table.c}
+    with closing(Records(released.parent)) as records, records.transaction() as db:
+        db.execute(table.insert(), row)
+    assert "already has other records" in run("import", released)
 
 
 @pytest.mark.long
