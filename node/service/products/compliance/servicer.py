@@ -71,7 +71,8 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
     async def GetOutsidePayment(
         self, request: pb.GetOutsidePaymentRequest, context: Any
     ) -> pb.GetOutsidePaymentResponse:
-        async with self._guard.call("GetOutsidePayment", context):
+        # Only work on a case makes this call, so a count under its own name would reveal that a case exists.
+        async with self._guard.call("LookupPayment", context):
             payment_id = id_from_bytes(request.payment_id, "payment_id")
             await self._barrier()
             stored = await asyncio.to_thread(self._store.lookup_payment, payment_id)

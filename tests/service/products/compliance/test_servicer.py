@@ -121,6 +121,8 @@ async def test_the_feed_reports_the_outside_party_of_a_payment(bank: Bank) -> No
     assert (found.name, found.number, found.receipt) == ("Tesfaye Bekele", "0011", receipt)
     assert (found.account_number, found.is_incoming, found.amount_minor) == (bank.me.account, True, 700)
     assert (await bank.call("GetOutsidePayment", CONSOLE, payment_id=found.payment_id)).payment == found
+    counted = {sample.labels["method"] for family in bank.leader.metrics.calls.collect() for sample in family.samples}
+    assert counted & {"GetOutsidePayment", "LookupPayment"} == {"LookupPayment"}, "no metric may reveal a case"
 
 
 async def test_no_money_enters_or_leaves_an_account_with_a_legal_freeze(bank: Bank) -> None:
