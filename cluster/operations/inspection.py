@@ -19,7 +19,8 @@ from kibubu_admin.nodes.diagnosis import has_not_begun
 from kibubu_admin.nodes.health import node_status
 from kibubu_client.errors import KibubuError
 
-VERIFY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 50e-6, 500e-6  # About ten times the usual duration.
+# A node is given about ten times the usual duration to verify its ledger.
+VERIFY_S, VERIFY_ENTRY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 10e-3, 50e-6, 500e-6
 CATCH_UP_S = 10.0  # Enough for a node that has just started, but not for one that is far behind.
 _POLL_S = 0.05
 _HASH_DIGITS = 12
@@ -142,6 +143,12 @@ def verify(
     return verdict
 
 
+def verify_timeout_s(size: admin_pb2.GetStatusResponse) -> float:
+    """Return how long a node may take to verify. At low rates the log entries cost more than their few transfers."""
+    history_s = size.applied_position * VERIFY_ENTRY_S + size.transfers_total * VERIFY_TRANSFER_S
+    return float(VERIFY_S + history_s + size.accounts_total * VERIFY_ACCOUNT_S)
+
+
 def _verified(caller: Caller, address: str) -> _Verified:
     size = node_status(caller, address) or admin_pb2.GetStatusResponse()
     try:
@@ -149,7 +156,7 @@ def _verified(caller: Caller, address: str) -> _Verified:
             address,
             lambda c: admin_pb2_grpc.AdminServiceStub(c).Verify,
             admin_pb2.VerifyRequest(),
-            timeout_s=VERIFY_S + size.transfers_total * VERIFY_TRANSFER_S + size.accounts_total * VERIFY_ACCOUNT_S,
+            timeout_s=verify_timeout_s(size),
         )
     except KibubuError as error:
         return error

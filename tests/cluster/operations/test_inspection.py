@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kibubu.admin.v1 import admin_pb2
 
-from cluster.operations.inspection import Verification, hash_problems, with_history
+from cluster.operations.inspection import Verification, hash_problems, verify_timeout_s, with_history
 
 
 def test_equal_hashes_are_no_problem() -> None:
@@ -30,3 +30,10 @@ def test_of_a_node_that_has_applied_nothing_yet_nothing_is_proven() -> None:
     assert verdict.problems == ["n2: has applied nothing yet, so nothing could be verified"]
     assert with_history({"n1": empty, "n2": empty}, verdict) == {}
     assert len(verdict.problems) == 1
+
+
+def test_a_ledger_with_one_payment_in_each_entry_has_time_to_verify() -> None:
+    """A busy node verifies about a thousand small entries a second."""
+    entries = 10_000_000
+    size = admin_pb2.GetStatusResponse(applied_position=entries, transfers_total=3 * entries, accounts_total=1_000)
+    assert verify_timeout_s(size) > 2 * entries / 1_000
