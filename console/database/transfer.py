@@ -58,9 +58,10 @@ def import_file(path: Path, records: Database) -> Counts | None:
                 if _was_imported(source, target):
                     return None
                 if used := [table.name for table in _tables() if table not in _REPLACED and _count(target, table)]:
+                    shown = ", ".join(name for name in used if not name.startswith(_SECRET))
                     raise UnusableDatabaseError(
-                        f"the console's database already has other records (in {', '.join(used)}), so nothing was "
-                        "imported; configure an empty database"
+                        f"the console's database already has other records{f' (in {shown})' if shown else ''}, so "
+                        "nothing was imported; configure an empty database"
                     )
                 for table in (*_REPLACED, *_TRANSIENT):
                     target.execute(table.delete())

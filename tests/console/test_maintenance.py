@@ -171,11 +171,18 @@ def test_the_timed_backup_deletes_nothing_from_an_append_only_repository(run, re
 
 @pytest.mark.parametrize("table", [cases.compliance_trail, cases.case_alerts, sanctions.sanctions_imports], ids=str)
 def test_a_backup_with_newer_compliance_work_does_not_count_as_imported(run, released, table):
+    add_row(released, table, 1)
     run("import", released)
-    row = {one.name: "text" if isinstance(one.type, Text) else b"1" if one.name == "hash" else 1 for one in table.c}
-    with closing(Records(released.parent)) as records, records.transaction() as db:
-        db.execute(table.insert(), row)
-    assert "already has other records" in run("import", released)
+    add_row(released, table, 2)
+    refusal = run("import", released)
+    assert "already has other records" in refusal
+    assert table.name not in refusal, "no command may reveal a case"
+
+
+def add_row(file, table, number):
+    row = {one.name: str(number) if isinstance(one.type, Text) else number for one in table.c}
+    with closing(Records(file.parent)) as records, records.transaction() as db:
+        db.execute(table.insert(), row | ({"hash": bytes([number])} if "hash" in row else {}))
 
 
 @pytest.mark.long

@@ -79,7 +79,8 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
             return pb.GetOutsidePaymentResponse(payment=outside_payment(self._store, stored) if stored else None)
 
     async def SetLegalFreeze(self, request: pb.SetLegalFreezeRequest, context: Any) -> pb.SetLegalFreezeResponse:
-        async with self._guard.call("SetLegalFreeze", context, leader_only=True), self._freezing:
+        # This too is counted as an ordinary call, because it follows only from a confirmed sanctions case.
+        async with self._guard.call("UpdateAccounts", context, leader_only=True), self._freezing:
             await self._barrier()
             account = request.account_number
             if kind_of(self._store, account) not in _HOLDERS:
