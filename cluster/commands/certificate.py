@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from cluster import confirmation, output
@@ -80,14 +82,13 @@ certificate.add_command(alias(revoke, "withdraw"))
 certificates = alias(certificate, "certificates")
 
 
-def issue_and_show(role: str, name: str) -> None:
-    """Issue the certificate ROLE/NAME, or renew it if it expires soon, and print the paths of its files."""
+def issue(role: str, name: str) -> tuple[str, dict[str, Any]]:
+    """Issue the certificate ROLE/NAME, or renew it if it expires soon. Return its paths as text and as fields."""
     from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 
     with cluster_errors():
         folder = existing_layout().certificates
         ensure_certificates(folder, [(role, name)])
     paths = tls_paths(folder, role, name)
-    output.result(
-        f"ca    {paths.ca}\ncert  {paths.cert}\nkey   {paths.key}", ca=paths.ca, cert=paths.cert, key=paths.key
-    )
+    fields = {"ca": paths.ca, "cert": paths.cert, "key": paths.key}
+    return "\n".join(f"{label:6}{path}" for label, path in fields.items()), fields

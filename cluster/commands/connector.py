@@ -7,7 +7,7 @@ import re
 import click
 
 from cluster import output
-from cluster.commands.certificate import issue_and_show
+from cluster.commands.certificate import issue
 from cluster.commands.shared_options import AS, caller_as, cluster_errors
 from cluster.environment import existing_layout
 from kibubu_client.currencies import CURRENCIES
@@ -67,4 +67,5 @@ def certificate(name: str) -> None:
     An existing one is renewed if it expires soon. This needs the CA's key."""
     from cluster.setup.simulator import CONNECTOR_ROLE
 
-    issue_and_show(CONNECTOR_ROLE, name)
+    text, fields = issue(CONNECTOR_ROLE, name)
+    output.result(text, **fields)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.certificate import issue_and_show
+from cluster.commands.certificate import issue
 from cluster.commands.shared_options import cluster_errors
 from cluster.environment import existing_layout
 from cluster.errors import CommandError
@@ -45,7 +45,8 @@ def certificate(name: str) -> None:
 
     An existing one is renewed if it expires soon. This needs the CA's key.
     """
-    issue_and_show(_AUDITOR, name)
+    text, fields = issue(_AUDITOR, name)
+    output.result(text, **fields)
 
 
 @click.command()
