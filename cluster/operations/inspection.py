@@ -145,7 +145,8 @@ def verify(
 
 def verify_timeout_s(size: admin_pb2.GetStatusResponse) -> float:
     """Return how long a node may take to verify. At low rates the log entries cost more than their few transfers."""
-    history_s = size.applied_position * VERIFY_ENTRY_S + size.transfers_total * VERIFY_TRANSFER_S
+    entries = min(size.applied_position, size.transfers_total)  # A restore skips a great many positions.
+    history_s = entries * VERIFY_ENTRY_S + size.transfers_total * VERIFY_TRANSFER_S
     return float(VERIFY_S + history_s + size.accounts_total * VERIFY_ACCOUNT_S)
 
 

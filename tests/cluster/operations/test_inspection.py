@@ -37,3 +37,9 @@ def test_a_ledger_with_one_payment_in_each_entry_has_time_to_verify() -> None:
     entries = 10_000_000
     size = admin_pb2.GetStatusResponse(applied_position=entries, transfers_total=3 * entries, accounts_total=1_000)
     assert verify_timeout_s(size) > 2 * entries / 1_000
+
+
+def test_the_positions_that_a_restore_skips_add_no_time() -> None:
+    """gRPC treats a deadline that is centuries away as already past."""
+    size = admin_pb2.GetStatusResponse(applied_position=1 << 40, transfers_total=100, accounts_total=40)
+    assert verify_timeout_s(size) < 3_600
