@@ -7,11 +7,12 @@ length of one call, and never for a payment.
 
 from __future__ import annotations
 
+import fcntl
 import os
 import secrets
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Annotated, Any
 
 from msgspec import Meta, field
@@ -109,8 +110,11 @@ class Hsm:
             import pkcs11
         except ModuleNotFoundError as error:
             raise HsmError("an HSM needs python-pkcs11: install Kibubu with the extra [hsm]") from error
-        with _LIBRARY_LOCK:
+        with _LIBRARY_LOCK, ExitStack() as files:
             settings, pin = self._settings, self._pin()
+            # Processes on one machine take turns, because SoftHSM hides a token while another login rewrites it.
+            with suppress(OSError):  # Some file systems have no locks.
+                fcntl.flock(files.enter_context(settings.pin_file.open("rb")), fcntl.LOCK_EX)
             os.environ.update(
                 {name: text for name, text in settings.environment.items() if os.environ.get(name) != text}
             )

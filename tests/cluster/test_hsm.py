@@ -95,6 +95,25 @@ def test_running_node_needs_the_hsm_only_for_a_new_key(home: Layout) -> None:
     assert not loaded.problem
 
 
+def test_nodes_that_start_together_can_all_unwrap(home: Layout) -> None:
+    kibubu(home, "hsm", "wrap", *WRAP)
+    prepare(home)
+    program = (
+        "import pathlib, sys; from node.service.config import load_config; "
+        "from node.service.settings.key_files import hsm_of, read_master_key; "
+        "config = load_config(pathlib.Path(sys.argv[1])); print(flush=True); input(); "
+        "[read_master_key(config.master_key_file, hsm_of(config.hsm)) for _ in range(100)]"
+    )
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    nodes = [subprocess.Popen([sys.executable, "-c", program, home.config_file(one)], **pipes) for one in home.node_ids]
+    for node in nodes:
+        node.stdout.readline()
+    for node in nodes:
+        node.stdin.write(b"\n")
+        node.stdin.flush()
+    assert [node.communicate()[0] for node in nodes] == [b""] * len(nodes)
+
+
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     made = Site(tmp_path)
