@@ -51,10 +51,18 @@ def network(tmp_path):
 
 @pytest.mark.unhurried
 def test_an_image_runs_as_its_user_and_fails_a_command_that_needs_another_images_libraries(images, network):
-    edge = images.command(COMPOSE["edge"]["image"], {}, {})
-    assert network.run(*edge, "id", "-u") == f"{USER_ID}\n"
-    assert "Read-only file system" in network.run(*edge, "touch", "/var/lib/kibubu/file", status=1)
-    assert "ModuleNotFoundError" in network.run(*edge, *COMPOSE["review"]["command"], status=1)
+    (folder := network.folder / "output").mkdir()
+    folder.chmod(0o777)
+    edge = images.command(COMPOSE["edge"]["image"], {"/backup": str(folder)}, {})
+
+    def output_of(*command, status=0):
+        """On a busy machine, buildah can lose the output of a program that ends at once."""
+        network.run(*edge, "sh", "-c", 'exec "$@" > /backup/output 2>&1', "sh", *command, status=status)
+        return (folder / "output").read_text()
+
+    assert output_of("id", "-u") == f"{USER_ID}\n"
+    assert "Read-only file system" in output_of("touch", "/var/lib/kibubu/file", status=1)
+    assert "ModuleNotFoundError" in output_of(*COMPOSE["review"]["command"], status=1)
 
 
 @pytest.mark.unhurried
