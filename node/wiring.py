@@ -45,6 +45,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.tariffs import TariffError
 from node.replica import build_engine, die
 from node.service import background
+from node.service.accounts.sub_accounts import SubAccounts
 from node.service.business_wiring import BusinessApi
 from node.service.config import NodeConfig, erasure_lists
 from node.service.fraud.client import FraudClient
@@ -262,6 +263,7 @@ class Node:
             self._store, self._tariffs, self._pin_key, time_ns, airtime_waits=config.airtime_provider != "instant",
             voucher_needs_number=config.voucher_needs_number,
         )  # fmt: skip
+        view.cached(SubAccounts)  # It reads every sub-account, for which no request should wait.
         in_flight, rules = InFlight(), rules_in_force(self._store, config.fraud_rules)
         pipeline = PaymentPipeline(
             view, admission, fraud, metrics, unscored_allow_max_minor=config.unscored_allow_max_minor,

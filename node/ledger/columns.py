@@ -70,7 +70,8 @@ class AccountKind(IntEnum):
 
 
 SUB_ACCOUNT_KINDS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS, AccountKind.DEBT)
-OWNER_COLUMN = int(Column.USED_1)  # A sub-account has no KYC tier, so this column holds its owner's account number.
+OWNER_COLUMN = int(Column.USED_1)
+"""Release 0.3.0 reads a sub-account's owner here. Transfers can change the column, so use `commands.owner_in`."""
 
 
 HANDLE_KEYS = ("msisdn", "till", "paybill", "agent", "walletid", "system")

@@ -20,7 +20,7 @@ from node.ledger import encrypted_text
 from node.ledger.columns import HANDLE_KEYS, OWNER_COLUMN, SUB_ACCOUNT_KINDS, AccountFlag, AccountKind, Column
 from node.ledger.documents import put_document
 from node.ledger.history import CommandOutcome, Erasure, Facts, History, Profile, StoredCommand
-from node.ledger.ruleset import RETURNS_AND_NUMBERS, SAFEGUARDS, UnknownRulesError
+from node.ledger.ruleset import FIXED_OWNERS, RETURNS_AND_NUMBERS, SAFEGUARDS, UnknownRulesError
 from node.ledger.statuses import CommandStatus as C
 from node.ledger.tiers import Tiers
 from node.ledger.usage import BELOW_SIM, SIM_SHIFT, TIER_MASK
@@ -154,6 +154,8 @@ def _create(
         return C.LEDGER_UNKNOWN, 0
     if new.kind not in _KINDS or (new.kind > _OTHER and accounts.tiers.rules < SAFEGUARDS):
         return C.KIND_UNKNOWN, 0
+    if new.kind > _OTHER and new.tier and accounts.tiers.rules >= FIXED_OWNERS:
+        return C.KIND_TAKES_NO_TIER, 0
     if new.flags & ~_FLAGS_AT_FIRST:
         return C.FLAGS_UNKNOWN, 0
     if new.overdraft_limit_minor < 0:
@@ -202,6 +204,12 @@ def _is_too_long(accounts: Accounts, name: str) -> bool:
 
 def _owner_handle(owner: int, kind: int) -> str:
     return f"{owner}/{kind:d}"
+
+
+def owner_in(profile: Profile | None) -> int:
+    """Return the wallet for which an account was opened, or 0. Before FIXED_OWNERS, the handle could be removed."""
+    key, value = profile.handles[0] if profile is not None and profile.handles else ("", "")
+    return int(value.partition("/")[0]) if key.endswith(OWNER) else 0
 
 
 def _owner_problem(accounts: Accounts, history: History, new: raft_pb2.CreateAccount) -> C:
@@ -272,6 +280,8 @@ def _remove_handle(accounts: Accounts, history: History, facts: Facts, action: r
     profile = history.profile(number) or Profile("", ())
     if handle not in profile.handles:
         return C.HANDLE_IS_NOT_OF_THIS_ACCOUNT
+    if handle[0] == OWNER and accounts.tiers.rules >= FIXED_OWNERS:
+        return C.HANDLE_KEY_UNKNOWN
     _drop_handles(accounts, facts, number, profile, [handle])
     return C.OK
 

@@ -105,6 +105,7 @@ class CommandStatus(IntEnum):
     ACCOUNT_HAS_BALANCE = 31  # only an account with a zero balance and no reservations can be closed
     ACCOUNTS_TOO_MANY = 32
     PIN_VERIFIER_MALFORMED = 33
+    KIND_TAKES_NO_TIER = 34  # an account for savings or debt cannot have a KYC tier
     DOCUMENT_KIND_MALFORMED = 40
     DOCUMENT_KEY_MALFORMED = 41
     DOCUMENT_TOO_LARGE = 42

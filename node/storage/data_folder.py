@@ -32,12 +32,18 @@ from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.divergence import divergence_reason
 from node.storage.disk.files import sync_path
 from node.storage.disk.folder import SystemFolder
-from node.storage.journal.identity import SINCE_SECOND_RELEASE, SINCE_THIRD_RELEASE, raise_format
+from node.storage.journal.identity import SINCE_FOURTH_RELEASE, SINCE_SECOND_RELEASE, SINCE_THIRD_RELEASE, raise_format
 from node.storage.journal.raft_log import RaftLog
 from node.storage.manifest import DATA, crashes_its_reader, has_all_pages
 from node.storage.snapshot_files import Mark, SnapshotError, SnapshotFiles, install_if_marked
 
 NEW_CLUSTER, RESTORING = "new-cluster", "restoring"
+_JOURNAL_FORMATS = {
+    ruleset.RETURNS_AND_NUMBERS: SINCE_SECOND_RELEASE,
+    ruleset.RELATIONS: SINCE_SECOND_RELEASE,
+    ruleset.SAFEGUARDS: SINCE_THIRD_RELEASE,
+    ruleset.FIXED_OWNERS: SINCE_FOURTH_RELEASE,
+}
 _log = logging.getLogger("kibubu.storage")
 
 
@@ -83,7 +89,7 @@ def keep_earlier_releases_out(folder: Path, rules: int) -> None:
     journal must refuse it too.
     """
     if rules > ruleset.FIRST:
-        name = SINCE_THIRD_RELEASE if rules >= ruleset.SAFEGUARDS else SINCE_SECOND_RELEASE
+        name = _JOURNAL_FORMATS[rules]
         try:
             raise_format(SystemFolder(folder / "raft"), name)
         except (OSError, *DAMAGE) as error:  # The ledger still refuses those releases.

@@ -13,6 +13,7 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import commands as rules
+from node.ledger import ruleset
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import AMOUNT_MINOR_MAX, OUTCOME, Records, TransferFlag
 from node.ledger.statuses import CommandStatus, FraudDecision, Status, TransferCode
@@ -247,6 +248,7 @@ COMMANDS: dict[CommandStatus, raft_pb2.Command] = {
     C.ACCOUNT_HAS_BALANCE: flags_of(TWO, AccountFlag.CLOSED),
     C.ACCOUNTS_TOO_MANY: account(handles=handles(("email", ""))),
     C.PIN_VERIFIER_MALFORMED: account(pin_verifier=b"v" * 15, handles=handles(("email", ""))),
+    C.KIND_TAKES_NO_TIER: account(kind=AccountKind.SAVINGS, tier=1, flags=64),
     C.DOCUMENT_KIND_MALFORMED: document(kind="Tariff", key="no blanks"),
     C.DOCUMENT_KEY_MALFORMED: document(key="no blanks", body=bytes(65_537)),
     C.DOCUMENT_TOO_LARGE: document(body=bytes(65_537), author=""),
@@ -285,6 +287,9 @@ def test_command_statuses(status: CommandStatus, monkeypatch: pytest.MonkeyPatch
     first = command(600, set_name=raft_pb2.SetName(account_number=ONE, name="first"))
     taken = raft_pb2.CreateAccount(ledger=KES, kind=1, handles=handles(("till", "taken")))
     ledger.apply(commands_entry([first, command(create_account=taken)]))
+    if status is C.KIND_TAKES_NO_TIER:
+        newest = raft_pb2.PutDocument(kind=ruleset.KIND, key=ruleset.KEY, body=b"%d" % ruleset.NEWEST, author="kibubu")
+        ledger.apply(commands_entry([command(put_document=newest)]))
     if status is C.ACCOUNTS_TOO_MANY:
         monkeypatch.setattr(rules, "ACCOUNTS_MAX", ledger.state.accounts_total)
     before = facts_of(ledger)

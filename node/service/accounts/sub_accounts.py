@@ -11,7 +11,8 @@ import threading
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.columns import OWNER_COLUMN, AccountFlag, AccountKind, Column
+from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag, AccountKind, Column
+from node.ledger.commands import owner_in
 from node.ledger.history import Int64s
 from node.ledger.statuses import TransferCode
 from node.payments.plan import derived_id
@@ -36,13 +37,11 @@ def opening(store: LedgerStore, owner: int, kind: AccountKind, name: str) -> raf
 
 def owner_of(store: LedgerStore, account: int) -> int:
     """Return the wallet that a sub-account belongs to, or 0 for any other account."""
-    return (
-        store.columns.item(account, OWNER_COLUMN) if store.columns.item(account, Column.KIND) > AccountKind.OTHER else 0
-    )
+    return owner_in(store.stored_profile(account)) if account else 0
 
 
 class SubAccounts:
-    """An index of all sub-accounts, which reads only the rows of accounts that were opened since its last use.
+    """An index of all sub-accounts, which reads only the accounts that were opened since its last use.
 
     Get it with `view.cached(SubAccounts)`. It may be used from any thread.
     """
@@ -50,6 +49,8 @@ class SubAccounts:
     def __init__(self, store: LedgerStore) -> None:
         self._store, self._read_to, self._reading = store, 0, threading.Lock()
         self._by_owner: dict[int, Int64s] = {}  # by kind: the sub-account of each wallet, or 0
+        self._owners: Int64s = np.zeros(0, np.int64)  # the wallet of each sub-account
+        self._catch_up()
 
     def of(self, owner: int, kind: AccountKind) -> int:
         """Return a wallet's sub-account of this kind, or 0. It is cheap enough for every payment."""
@@ -75,17 +76,26 @@ class SubAccounts:
         found: Int64s = numbers[self._store.columns[numbers, Column.LEDGER] == ledger]
         return found
 
+    def owners_of(self, accounts: Int64s) -> Int64s:
+        """Return the wallets of sub-accounts that this index has returned."""
+        return self._owners[accounts]
+
     def _catch_up(self) -> None:
         with self._reading:
-            total, columns = self._store.accounts_total, self._store.columns
-            first = self._read_to + 1
-            new = first + np.flatnonzero(columns[first : total + 1, Column.KIND] > AccountKind.OTHER)
-            new = new[columns[new, OWNER_COLUMN] > 0]
-            kinds = columns[new, Column.KIND]
-            for kind in np.unique(kinds).tolist():
-                accounts, numbers = new[kinds == kind], self._by_owner.get(kind, np.zeros(0, np.int64))
-                if len(numbers) <= total:
-                    numbers = np.pad(numbers, (0, total + total // 4 + 1 - len(numbers)))
-                numbers[columns[accounts, OWNER_COLUMN]] = accounts
-                self._by_owner[kind] = numbers
+            store, first = self._store, self._read_to + 1
+            total = store.settled_accounts_total()
+            kinds = store.columns[first : total + 1, Column.KIND]
+            for kind in SUB_ACCOUNT_KINDS:
+                accounts = first + np.flatnonzero(kinds == kind)
+                owners = np.fromiter((owner_of(store, one) for one in accounts.tolist()), np.int64)
+                if owners.any():
+                    self._owners = _with_room(self._owners, total)
+                    self._owners[accounts] = owners
+                    numbers = _with_room(self._by_owner.get(kind, np.zeros(0, np.int64)), total)
+                    numbers[owners[owners > 0]] = accounts[owners > 0]
+                    self._by_owner[kind] = numbers
             self._read_to = total
+
+
+def _with_room(numbers: Int64s, last: int) -> Int64s:
+    return numbers if last < len(numbers) else np.pad(numbers, (0, last + last // 4 + 1 - len(numbers)))

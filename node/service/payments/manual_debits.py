@@ -18,7 +18,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER
-from node.ledger.columns import OWNER_COLUMN, AccountKind, Column
+from node.ledger.columns import AccountKind, Column
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
@@ -56,7 +56,9 @@ def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
     offsets = np.flatnonzero(is_manual)
     debited = entry.transfers["debit_account"][offsets].astype(np.int64)
     kinds = store.columns[debited, Column.KIND]
-    kinds[np.isin(kinds, _OF_SAVINGS) & (store.columns[debited, OWNER_COLUMN] > 0)] = AccountKind.CUSTOMER
+    for at in np.flatnonzero(np.isin(kinds, _OF_SAVINGS)).tolist():
+        if owner_of(store, debited.item(at)):
+            kinds[at] = AccountKind.CUSTOMER
     previous_ns = store.timestamp_at(store.stored_up_to(batch.position - 1))
     end = min(batch.timestamp_ns // PAYMENT_TICK_NS - previous_ns // PAYMENT_TICK_NS, BATCH_PAYMENTS_MAX)
     is_float = (codes[offsets] == TransferCode.ISSUE) & (kinds != AccountKind.CUSTOMER)  # Redeemed by MoveFloat.

@@ -173,6 +173,11 @@ class LedgerStore(LedgerReader):
     def accounts_total(self) -> int:
         return self._state.accounts_total
 
+    def settled_accounts_total(self) -> int:
+        """Return `accounts_total` between two entries, when every account has its whole row and its profile."""
+        with self._applying:
+            return self._state.accounts_total
+
     @property
     def transfers_total(self) -> int:
         return self._transfers_total

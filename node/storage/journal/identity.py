@@ -22,7 +22,8 @@ _FORMAT = b"kibubu-journal-2"
 # These formats have the same layout. An earlier release prints the name when it refuses the folder.
 SINCE_SECOND_RELEASE = b"kibubu-journal-3, a format that needs release 0.2.0 or later"
 SINCE_THIRD_RELEASE = b"kibubu-journal-4, a format that needs release 0.3.0 or later"
-_FORMATS = (_FORMAT, SINCE_SECOND_RELEASE, SINCE_THIRD_RELEASE)  # oldest first
+SINCE_FOURTH_RELEASE = b"kibubu-journal-5, a format that needs release 0.4.0 or later"
+_FORMATS = (_FORMAT, SINCE_SECOND_RELEASE, SINCE_THIRD_RELEASE, SINCE_FOURTH_RELEASE)  # oldest first
 _KEY_BYTES = 32
 _CRC = struct.Struct("<I")
 _NOTE = struct.Struct("<QI")

@@ -17,6 +17,7 @@ from node.storage.journal.raft_log import RaftLog
         ([ruleset.FIRST, ruleset.RETURNS_AND_NUMBERS, ruleset.RELATIONS], b"journal-3,"),
         ([ruleset.RELATIONS, ruleset.SAFEGUARDS, ruleset.SAFEGUARDS], b"journal-4,"),
         ([ruleset.SAFEGUARDS, ruleset.RELATIONS], b"journal-4,"),
+        ([ruleset.SAFEGUARDS, ruleset.NEWEST, ruleset.SAFEGUARDS], b"journal-5,"),
     ],
 )
 def test_the_format_follows_the_rules_and_the_entries_stay(tmp_path, rules_at_stops, name):

@@ -16,7 +16,7 @@ from kibubu.overdraft.v1 import overdraft_pb2 as pb
 
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import CURRENCIES
-from node.ledger.columns import OWNER_COLUMN, AccountKind, Column
+from node.ledger.columns import AccountKind, Column
 from node.ledger.history import Int64s
 from node.ledger.records import BATCH_TRANSFERS_MAX
 from node.ledger.statuses import TransferCode
@@ -128,7 +128,7 @@ class Collector:
         if len(unseen) > ACCOUNTS_IN_LOOK_MAX:
             self._unseen[currency] = unseen[ACCOUNTS_IN_LOOK_MAX:]
         owing, columns = self._owing(unseen[:ACCOUNTS_IN_LOOK_MAX]), self._store.columns
-        wallets, term = columns[owing, OWNER_COLUMN], self._admission.ready_term
+        wallets, term = self._index.owners_of(owing), self._admission.ready_term
         spent_minor = columns[wallets, Column.DEBITS_POSTED] + columns[wallets, Column.DEBITS_PENDING]
         has_money = columns[wallets, Column.CREDITS_POSTED] > spent_minor
         if self._view.time_ns() >= self._retry_ns:

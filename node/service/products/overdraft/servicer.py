@@ -12,7 +12,7 @@ from kibubu.overdraft.v1 import overdraft_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
-from node.ledger.columns import OWNER_COLUMN, AccountKind, Column
+from node.ledger.columns import AccountKind, Column
 from node.ledger.records import AMOUNT_MINOR_MAX
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments import pin as pin_rules
@@ -196,7 +196,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
 
     async def _page(self, request: pb.ListOverdraftsRequest, only_lender: int) -> pb.ListOverdraftsResponse:
         accounts = self._view.cached(SubAccounts).all_of(AccountKind.DEBT, CURRENCIES[request.currency].number)
-        wallets = self._store.columns[accounts, OWNER_COLUMN]
+        wallets = self._view.cached(SubAccounts).owners_of(accounts)
         first = int(wallets.searchsorted(min(request.after_account_number, self._store.accounts_total), "right"))
         end, response = first + ACCOUNTS_IN_PAGE_MAX, pb.ListOverdraftsResponse()
         for wallet, account in zip(wallets[first:end].tolist(), accounts[first:end].tolist(), strict=True):

@@ -18,7 +18,7 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu.savings.v1.savings_pb2 import SAVINGS_ACTION_RELEASE
 
 from kibubu_client.currencies import CURRENCIES
-from node.ledger.columns import OWNER_COLUMN, AccountFlag, AccountKind, Column
+from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.history import Int64s
 from node.ledger.records import TRANSFER, Records, TransferFlag
 from node.ledger.statuses import TransferCode
@@ -97,7 +97,8 @@ class _OneDay:
             return
         before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
         rows, balances_minor = await day_end.read(accounts)
-        day, release_to = self._state(rows, balances_minor, choices)
+        owners = self._index.owners_of(accounts)
+        day, release_to = self._state(rows, owners, balances_minor, choices)
         earned = earnings(self._terms, day, before)
         released_minor = np.where(release_to > 0, balances_minor + earned.interest_minor - earned.tax_minor, 0)
         transfers, places = self._transfers(accounts, earned, release_to, released_minor)
@@ -112,13 +113,15 @@ class _OneDay:
             unpaid = earnings(self._terms, day._replace(is_paid=np.zeros_like(day.is_paid)), before)
             earned.carry[refused], released_minor[refused] = unpaid.carry[refused], 0
             commands.append(PAGE.put(key, DailyPage(self._day, earned.carry)))
-        commands += [self._notice(rows, released_minor, at) for at in np.flatnonzero(released_minor > 0).tolist()]
+        commands += [self._notice(owners, released_minor, at) for at in np.flatnonzero(released_minor > 0).tolist()]
         if commands:
             await self._admission.submit(commands=commands, term=self._raft_term)
 
-    def _state(self, rows: Int64s, balances_minor: Int64s, choices: dict[int, Choices]) -> tuple[Day, Int64s]:
+    def _state(
+        self, rows: Int64s, owners: Int64s, balances_minor: Int64s, choices: dict[int, Choices]
+    ) -> tuple[Day, Int64s]:
         """Return the accounts' state, and for each lock that ends the savings account to which it is released."""
-        columns, owners, count = self._store.columns, rows[:, OWNER_COLUMN], len(rows)
+        columns, count = self._store.columns, len(rows)
         is_locked = rows[:, Column.KIND] == AccountKind.LOCKED_SAVINGS
         earns = columns[owners, Column.FLAGS] & int(AccountFlag.CLOSED) == 0
         rates_bps, is_early, release_to = np.full(count, ORDINARY), np.zeros(count, bool), np.zeros(count, np.int64)
@@ -153,7 +156,7 @@ class _OneDay:
         transfers["flags"][:-1] = np.where(places[:-1] == places[1:], int(TransferFlag.LINKED), 0)
         return transfers, places
 
-    def _notice(self, rows: Int64s, released_minor: Int64s, at: int) -> raft_pb2.Command:
-        wallet = rows.item(at, OWNER_COLUMN)
+    def _notice(self, owners: Int64s, released_minor: Int64s, at: int) -> raft_pb2.Command:
+        wallet = owners.item(at)
         notice = SavingsNotice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
         return NOTICE.put(wallet, notice, request_id=derived_id(wallet, "savings released", self._day))
