@@ -54,6 +54,7 @@ class Feed:
         in_columns: bool = False,
         spares_leader: bool = False,
         screening: bool = False,
+        all_brief: bool = False,
     ) -> None:
         """Start at `position` and `offset`. With `spares_leader`, use the leader only while no follower serves."""
         self._channels = channels
@@ -63,7 +64,7 @@ class Feed:
         self.position, self.offset = max(position, 1), offset
         self._payments, self._transfers = payments, transfers
         self._notices, self._brief, self._screening = notices, brief, screening
-        self._shard, self._in_columns = shard, in_columns
+        self._shard, self._in_columns, self._all_brief = shard, in_columns, all_brief
         self._only_stored = only_stored
         self._reload_at_s = 0.0
         self._leave_leader_at_s = 0.0 if spares_leader and len(channels) > 1 else math.inf
@@ -126,7 +127,7 @@ class Feed:
         request = feed_pb2.FollowRequest(
             from_position=self.position, from_offset=self.offset, payments=self._payments, transfers=self._transfers,
             notices=self._notices, only_stored=self._only_stored, brief=self._brief, shard=self._shard,
-            in_columns=self._in_columns, screening=self._screening,
+            in_columns=self._in_columns, screening=self._screening, all_brief=self._all_brief,
         )  # fmt: skip
         call = stub.Follow(request)
         try:

@@ -55,7 +55,7 @@ class Check:
     async def prepare(self, events: Sequence[feed_pb2.Event]) -> Write | None:
         """Examine the next payments and notices, and return what to write in the transaction that moves the cursor.
 
-        Payments are brief (see FollowRequest.brief). While the ledger is idle, `events` is empty every two seconds.
+        Payments are brief (see FollowRequest.all_brief). While the ledger is idle, `events` is empty every two seconds.
         """
         return None
 
@@ -176,7 +176,14 @@ class Worker:
         for check in checks:
             await check.start()
         feed = Feed(
-            self.leader.channels, *start, transfers=False, notices=True, first_node=turn, brief=True, spares_leader=True
+            self.leader.channels,
+            *start,
+            transfers=False,
+            notices=True,
+            first_node=turn,
+            brief=True,
+            all_brief=True,
+            spares_leader=True,
         )
         background = [asyncio.create_task(self._keep_running(check)) for check in checks]
         try:

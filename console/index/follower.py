@@ -90,7 +90,7 @@ class Follower:
         self._marks = LeaderMarks()
         self._looked_s = 0.0
         channels = self._leader.channels
-        feed = Feed(channels, *start, notices=True, first_node=turn, brief=True, spares_leader=True)
+        feed = Feed(channels, *start, notices=True, first_node=turn, brief=True, all_brief=True, spares_leader=True)
         writing: asyncio.Task[bool] | None = None
         try:
             async with reading_ahead(feed, PAGES_AT_ONCE_MAX) as ahead:

@@ -131,6 +131,19 @@ class Receipts:
         made: list[bytes] = letters.view(f"S{form.RECEIPT_LENGTH}").ravel().tolist()
         return made
 
+    def of_entries(self, positions: Int64s, offsets: Int64s, times_ns: Int64s, ledgers: Sequence[int]) -> list[bytes]:
+        """Return the receipts of one or more payments, which are in the order of the log, in ASCII."""
+        first, last, first_ns = positions.item(0), positions.item(-1), times_ns.item(0)
+        is_one_date = first_ns // QUARTER_HOUR_NS == times_ns.item(-1) // QUARTER_HOUR_NS
+        if (
+            is_one_date
+            and first >= self._keyed_from
+            and not any(first < one.position <= last for one in self._generations)
+        ):
+            ticks_later = times_ns // PAYMENT_TICK_NS - first_ns // PAYMENT_TICK_NS
+            return self.of_all(first, offsets - ticks_later, first_ns, ledgers)
+        return [one.encode() for one in map(self.of, positions.tolist(), offsets.tolist(), times_ns.tolist(), ledgers)]
+
     def tick_of(self, place: ParsedReceipt) -> int | None:
         """Return the tick that a receipt would have if it is keyed, or None if the ledger has no keyed receipts."""
         if self._keyed_from == math.inf:

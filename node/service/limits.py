@@ -65,6 +65,7 @@ OUTBOX_WAITING_MAX = 25_000  # unsent SMS messages in an outbox's progress: its 
 FEED_EVENTS_IN_PAGE_MAX = 1_000
 FEED_FOLLOWERS_MAX = 64  # subscribers per role and node; each buffers at most one page
 FEED_THREADS = 4
+FEED_GATHER_S = 0.2  # between the pages of a subscriber that has caught up; a page costs as much as a hundred events
 FEED_HEARTBEAT_S = 2.0  # the interval of the empty pages that show that the node is alive
 FEED_LEADERLESS_S = 4.0  # a node that has had no leader for this long sends its subscribers to another node
 NARRATIVE_BYTES_MAX = 32

@@ -44,7 +44,7 @@ class Office:
         """Put everything that has happened into the empty search index."""
         store, position, offset, events = self.bank.store, 1, 0, []
         while position <= store.applied_position:
-            wanted = {"payments": True, "transfers": True, "notices": True, "brief": True}
+            wanted = {"payments": True, "transfers": True, "notices": True, "all_brief": True}
             page = self.bank.feed.read(position, offset, store.applied_position, **wanted)
             position, offset, events = page.position, page.offset, [*events, *page.events]
         numbers = range(1, store.accounts_total + 1)

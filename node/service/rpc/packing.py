@@ -7,7 +7,7 @@ parses the result before it leaves the node.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import chain, pairwise
+from itertools import chain
 from typing import Any
 
 import numpy as np
@@ -21,12 +21,12 @@ _TEXT = 2  # wire type
 
 
 def packed_items(
-    number_fields: Int64s, numbers: Int64s, text_fields: Int64s, texts: Sequence[Sequence[bytes]]
+    number_fields: Int64s, numbers: Int64s, text_fields: Int64s, texts: Sequence[Sequence[bytes]], depth: int = 2
 ) -> list[bytes]:
     """Serialise each row of `numbers` as one item of `{ repeated Item items = 1; }`, with `Item { Row row = 1; }`.
 
     The concatenated items form that message. `texts` has one column per string field. Zeros and empty strings are
-    omitted.
+    omitted. With `depth` 1 the rows themselves are the items, and with 0 each row is a message of its own.
     """
     in_order = list(chain.from_iterable(zip(*texts, strict=True)))
     letters = np.frombuffer(b"".join(in_order), np.uint8)
@@ -37,7 +37,8 @@ def packed_items(
     ends = np.zeros(len(numbers) + 1, np.int64)
     _pack(number_fields, numbers, text_fields, letters, lengths, out, ends)
     whole = out[: ends[-1]].tobytes()
-    return [whole[start:end] for start, end in pairwise(ends.tolist())]
+    starts = ends[:-1] + (2 - depth) * (1 + _LENGTH_BYTES)
+    return [whole[start:end] for start, end in zip(starts.tolist(), ends[1:].tolist(), strict=True)]
 
 
 @merged

@@ -134,6 +134,13 @@ class LedgerReader:
                 return take(opened, offset)
         return self._db.from_batch(position, lambda opened: take(opened, offset))
 
+    def from_entry(self, position: int, take: Callable[[OpenBatch], T]) -> T:
+        """Return what `take` copies out of an applied entry. The entry's own arrays are valid only during the call."""
+        return self._copied(position << OFFSET_BITS, lambda opened, _: take(opened))
+
+    def payment_at(self, reference: int) -> StoredPayment:
+        return self._copied(reference, stored_payment)
+
     def first_seen(self, reference: int) -> FirstSeen:
         return self._copied(reference, first_seen_in)
 

@@ -18,7 +18,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind as Kind
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
-from node.service.outputs.feed import brief_events
+from node.service.outputs.feed import transfer_events
 from node.service.products.treasury.interest import CODE as INTEREST
 from tests.console.index.watched import DAY_S, Watched, rows, take
 from tests.service.every_kind.test_every_kind import ROWS
@@ -263,7 +263,7 @@ def test_an_account_is_found_by_its_new_name_alone(index):
 
 async def test_events_from_whole_columns_say_what_those_of_single_records_say(played, db, monkeypatch):
     town, accounts, events = played
-    monkeypatch.setattr(brief_events, "_are_plain", lambda opened: np.zeros(len(opened.batch.outcomes), dtype=bool))
+    monkeypatch.setattr(transfer_events, "are_ordinary", lambda outcomes: np.zeros(len(outcomes), dtype=bool))
     whole = town.events(brief=False)
     shortened = [(brief, one) for brief, one in zip(events, whole, strict=True) if brief != one]
     assert len({one.payment.payment.kind for _, one in shortened}) >= 8

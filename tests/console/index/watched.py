@@ -61,7 +61,7 @@ class Watched(Town):
         reader, last = FeedReader(self.node.store, self.leader().view), self.node.store.applied_position
         offset, events = 0, []
         while position <= last:
-            page = reader.read(position, offset, last, payments=True, transfers=True, notices=True, brief=brief)
+            page = reader.read(position, offset, last, payments=True, transfers=True, notices=True, all_brief=brief)
             position, offset = page.position, page.offset
             events += page.events
         return events

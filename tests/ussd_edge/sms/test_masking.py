@@ -8,7 +8,6 @@ from kibubu.feed.v1 import feed_pb2
 
 from kibubu_client.phones import national
 from node.service.outputs.feed.events import FeedReader
-from node.service.outputs.feed.full_events import as_columns
 from tests.console.index.watched import Watched
 from tests.ussd_edge.sms.events import WORDS_OF
 from ussd_edge.sms.formatting import GRAMMARS, SmsFormatters, Style
@@ -41,9 +40,9 @@ def played(tmp_path_factory):
             for party in ("payer", "payee")
         ]
         reader = FeedReader(store, town.leader().view)
-        rows = reader.read(1, 0, store.applied_position, payments=True, transfers=False, in_columns=True).rows
+        page = reader.read(1, 0, store.applied_position, payments=True, transfers=False, in_columns=True)
         pairs = [sorted((one.payer, one.payee), key=lambda party: party.kind) for one in cases]
-        return {merchant.phone: customer.phone for customer, merchant in pairs}, events, as_columns(rows)
+        return {merchant.phone: customer.phone for customer, merchant in pairs}, events, page.content.plain
 
     town = Watched(tmp_path_factory.mktemp("town"))
     with closing(town.node.store):

@@ -23,6 +23,7 @@ from node.service.records.record_type import RecordType
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.personal_data import CONVERTERS
+from node.storage.books.selections import ids_of
 
 TEXT_COPY = RecordType("text_copy", TEXT_KEY, BYTES)  # empty; the key is the SMS message's ID, position.offset.party
 Notice = StoredPayment | ManualDebit | feed_pb2.Event
@@ -30,21 +31,22 @@ Notice = StoredPayment | ManualDebit | feed_pb2.Event
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
     """Yield an entry's notifications in order, skipping commands that were refused or were retries."""
-    payments, position = opened.entry.payments, opened.batch.position
-    ids = zip(payments["id_hi"].tolist(), payments["id_lo"].tolist(), strict=True)
-    by_pin = {high << 64 | low for high, low in ids}
-    commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
+    position, section = opened.batch.position, raft_pb2.Commands.FromString(opened.entry.commands)
+    commands = [(one, kind) for one in section.commands[:] if not (kind := one.put_document.kind) or kind in _RANKS]
+    by_pin = set() if all(kind for _, kind in commands) else set(ids_of(opened.entry.payments))
     # Notifications that older nodes do not publish come last, so that all nodes give the others the same offsets.
-    for command in sorted(commands, key=lambda one: _RANKS.get(one.put_document.kind, 0)):
-        if (put := command.put_document).kind in CONVERTERS and put.kind in _NOTIFICATIONS:
-            put.body = store.personal.body(put.kind, put.key, put.body, position)
-        notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
+    for command, kind in sorted(commands, key=lambda one: _RANKS.get(one[1], 0)):
+        if kind in CONVERTERS:
+            put = command.put_document
+            put.body = store.personal.body(kind, put.key, put.body, position)
+        notice = _notice(command, view, by_owner=command.request_id in by_pin)
         if notice is not None:
             remembered = store.remembered(command.request_id)
             outcome = remembered.outcome if remembered is not None else None
             if outcome is not None and (outcome.position, outcome.status) == (position, CommandStatus.OK):
                 yield notice
-    yield from debits_in(store, opened)
+    if section.audit:
+        yield from debits_in(store, opened)
 
 
 def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:

@@ -8,6 +8,8 @@ from __future__ import annotations
 from copy import copy
 from itertools import islice
 
+from kibubu.feed.v1 import feed_pb2
+
 from node.ledger import usage
 from node.ledger.columns import Column
 from node.ledger.records import OFFSET_BITS, TransferFlag
@@ -17,6 +19,14 @@ from node.service.payments.usage import usage_of
 from node.storage.books.ledger_store import LedgerStore
 
 _COUNTED = COUNTED_CODES | {TransferCode.PAYEE_FEE}
+_PAID = (feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_RELEASED)
+
+
+def add_remaining_limit(store: LedgerStore, event: feed_pb2.Event) -> None:
+    if (payment := event.payment).state in _PAID:
+        left_minor = can_send_minor(store, payment.payer_account, event.position, event.timestamp_ns)
+        if left_minor is not None:
+            payment.payer_can_send_today_minor = left_minor
 
 
 def can_send_minor(store: LedgerStore, account: int, position: int, timestamp_ns: int) -> int | None:

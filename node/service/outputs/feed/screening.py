@@ -19,9 +19,10 @@ _CHANGES = frozenset({"set_name", "set_flags", "change_flags"})
 
 def add_screening(screening: feed_pb2.Screening, store: LedgerStore, opened: OpenBatch) -> None:
     if opened.entry.commands:
-        commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
+        commands = raft_pb2.Commands.FromString(opened.entry.commands).commands[:]
+        commands = [one for one in commands if one.put_document.kind in ("", CUSTOMER.name)]
         screening.changed_accounts.extend(sorted({_changed_account(store, one) for one in commands} - {0}))
-    if len(payments := opened.entry.payments):
+    if not PARTY_FINDERS.keys().isdisjoint((payments := opened.entry.payments)["kind"].tolist()):
         for offset in np.flatnonzero(np.isin(payments["kind"], list(PARTY_FINDERS))).tolist():
             if (payment := outside_payment(store, stored_payment(opened, offset))) is not None:
                 screening.outside_payments.append(payment)

@@ -17,9 +17,8 @@ from typing import Any
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 
 from node.consensus.contract import Consensus
-from node.service.limits import FEED_FOLLOWERS_MAX, FEED_HEARTBEAT_S, FEED_LEADERLESS_S, FEED_THREADS
+from node.service.limits import FEED_FOLLOWERS_MAX, FEED_GATHER_S, FEED_HEARTBEAT_S, FEED_LEADERLESS_S, FEED_THREADS
 from node.service.outputs.feed.events import FeedReader, Page
-from node.service.outputs.feed.full_events import as_columns
 from node.service.outputs.feed.shards import shard_of
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import role_of
@@ -81,12 +80,13 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         end = self._store.applied_position
         sent_at, led_at = -math.inf, time.monotonic()  # so that a new subscriber gets a first page at once
         while not self._is_closed:
+            began_at = time.monotonic()
             last = end if request.only_stored else self._store.applied_position
-            if position <= last:
+            if has_entries := position <= last:
                 read = partial(
                     self._reader.read, position, offset, last, payments=payments, transfers=transfers,
                     notices=request.notices, brief=request.brief, in_columns=request.in_columns, shard=shard,
-                    screening=request.screening,
+                    screening=request.screening, all_brief=request.all_brief,
                 )  # fmt: skip
                 page = await asyncio.get_running_loop().run_in_executor(self._threads, read)
                 position, offset = page.position, page.offset
@@ -96,10 +96,12 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 led_at = self._check_leader(led_at)
                 if time.monotonic() - sent_at < FEED_HEARTBEAT_S:
                     await self._signal.wait(position, FEED_HEARTBEAT_S / 2)
-                page = Page(position, offset, screening=feed_pb2.Screening() if request.screening else None)
+                page = Page(position, offset)
             if page.has_content or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
                 sent_at = time.monotonic()
-                yield self._response(page)
+                yield self._response(page, has_screening=request.screening)
+            if has_entries and position > last and not request.only_stored:
+                await asyncio.sleep(began_at + FEED_GATHER_S - time.monotonic())
         raise NotAppliedError("this node is shutting down; subscribe at another node")
 
     async def _check_place(self, position: int, offset: int) -> None:
@@ -135,14 +137,11 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
             raise NotAppliedError("this node has no leader; subscribe at another node")
         return led_at
 
-    def _response(self, page: Page) -> feed_pb2.FollowResponse:
-        return feed_pb2.FollowResponse(
-            events=page.events,
-            plain=as_columns(page.rows) if page.rows else None,
-            screening=page.screening,
-            next_position=page.position,
-            next_offset=page.offset,
-            applied_position=self._store.applied_position,
-            applied_timestamp_ns=self._store.last_timestamp_ns,
-            is_leader=self._consensus.status().role == "leader",
-        )
+    def _response(self, page: Page, *, has_screening: bool) -> feed_pb2.FollowResponse:
+        response, store = page.content, self._store
+        response.next_position, response.next_offset = page.position, page.offset
+        response.applied_position, response.applied_timestamp_ns = store.applied_position, store.last_timestamp_ns
+        response.is_leader = self._consensus.status().role == "leader"
+        if has_screening:
+            response.screening.SetInParent()
+        return response

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
 
+from node.ledger.history import Int64s
 from node.ledger.records import Records
 from node.payments.kinds import KINDS
 from node.service.limits import OUTBOX_SHARDS_MAX
@@ -45,13 +46,12 @@ class Shard:
         payers, payees = (records[name].astype(np.int64) % self.count for name in ("payer_account", "payee_account"))
         return (payers == self.index) | (payees == self.index) | _ENDS_ABROAD[records["kind"]]
 
-    def payments_in(self, records: Records, first: int) -> list[int]:
+    def payments_in(self, records: Records, first: int) -> Int64s:
         """Return the offsets of this shard's payments among the records, starting at `first`."""
         wanted = _IS_A_PAYMENT[records["kind"][first:]]
         if self.count > 1:
             wanted &= self.may_concern(records[first:])
-        offsets: list[int] = (np.flatnonzero(wanted) + first).tolist()
-        return offsets
+        return np.flatnonzero(wanted) + first
 
 
 WHOLE = Shard(0, 1)

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import repeat
 from typing import Any
 
+import numpy as np
 import pytest
 from kibubu.feed.v1 import feed_pb2
 
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
 from node.service.limits import OUTBOX_SHARDS_MAX
-from node.service.outputs.feed import full_events
+from node.service.outputs.feed import transfer_events
 from node.service.outputs.feed.events import FeedReader, Page
 from node.service.outputs.feed.shards import WHOLE, Shard, shard_of
+from node.service.outputs.feed.single_events import SingleEvents
 from node.service.rpc.errors import InvalidRequestError
 from tests.service.every_kind.circumstances import COLUMNS
 from tests.service.every_kind.test_every_kind import CELLS, _scene, town  # noqa: F401
@@ -54,11 +55,8 @@ def pages_of(town: Town, **wanted: Any) -> Iterator[Page]:  # noqa: F811
     store, page = town.node.store, Page(1, 0)
     reader, last = FeedReader(store, town.leader().view), store.applied_position
     while page.position <= last:
-        yield (
-            page := reader.read(
-                page.position, page.offset, last, payments=True, transfers=False, notices=True, **wanted
-            )
-        )
+        options = {"payments": True, "transfers": False, "notices": True} | wanted
+        yield (page := reader.read(page.position, page.offset, last, **options))
 
 
 def events_of(town: Town, **wanted: Any) -> list[feed_pb2.Event]:  # noqa: F811
@@ -67,15 +65,25 @@ def events_of(town: Town, **wanted: Any) -> list[feed_pb2.Event]:  # noqa: F811
 
 async def test_by_column_each_event_is_what_it_is_record_by_record(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     await pay_in_every_way(town)
-    made, by_column = list[feed_pb2.Event | None](), full_events.payments
-    monkeypatch.setattr(full_events, "payments", lambda *given: made.extend(own := list(by_column(*given))) or own)
-    quick = events_of(town)
-    monkeypatch.setattr(full_events, "payments", lambda view, opened, offsets: repeat(None, len(offsets)))
-    for one, slow in zip(quick, events_of(town), strict=True):
+    singly, payment = set(), SingleEvents.payment
+
+    def noting(self, opened, offset):
+        singly.add((opened.batch.position, offset))
+        return payment(self, opened, offset)
+
+    monkeypatch.setattr(SingleEvents, "payment", noting)
+    quick = events_of(town, transfers=True)
+    made = [
+        one
+        for one in quick
+        if one.payment.outcome.position == one.position and (one.position, one.offset) not in singly
+    ]
+    monkeypatch.setattr(transfer_events, "are_ordinary", lambda outcomes: np.zeros(len(outcomes), bool))
+    for one, slow in zip(quick, events_of(town, transfers=True), strict=True):
         assert one == slow
-    assert {KINDS[one.payment.payment.kind].kind.name for one in made if one is not None} == {
+    assert {KINDS[one.payment.payment.kind].kind.name for one in made} == {
         "SEND_MONEY", "PAY_TILL", "PAY_BILL", "BUY_AIRTIME", "CASH_IN", "CASH_OUT", "AGENT_FLOAT", "MERCHANT_PAYOUT",
-        "BULK_PAYOUT", "OVERDRAFT_REPAYMENT",
+        "BULK_PAYOUT", "OVERDRAFT_REPAYMENT", "PAY_REQUEST", "SAVE", "WITHDRAW_SAVINGS", "LOCK_SAVINGS",
     }  # fmt: skip
 
 
@@ -83,10 +91,9 @@ def sent_by(town: Town, index: int, count: int, style: Style) -> list[Sms]:  # n
     """As the outbox of this shard reads the feed."""
     source, texts = Source(None, WORDS_OF, style, ShardAssignment(index, count)), []
     for page in pages_of(town, shard=Shard(index, count), in_columns=True):
-        assert len(page.events) + len(page.rows) <= PAGE
+        assert len(page.events) + len(page.content.plain.position) <= PAGE
         assert not any(event.payment.HasField("payer_can_send_today_minor") for event in page.events)
-        plain = full_events.as_columns(page.rows) if page.rows else None
-        texts += source.messages_of(feed_pb2.FollowResponse(events=page.events, plain=plain))
+        texts += source.messages_of(page.content)
     return texts
 
 

@@ -312,6 +312,7 @@ class FollowRequest(_message.Message):
     BRIEF_FIELD_NUMBER: _builtins.int
     SHARD_FIELD_NUMBER: _builtins.int
     IN_COLUMNS_FIELD_NUMBER: _builtins.int
+    ALL_BRIEF_FIELD_NUMBER: _builtins.int
     SCREENING_FIELD_NUMBER: _builtins.int
     from_position: _builtins.int
     """the first log position to return; 0 = 1"""
@@ -333,6 +334,11 @@ class FollowRequest(_message.Message):
     """Return payments that completed immediately in `plain` instead of as events, and omit `payer_can_send_today_minor`
     from all events. This is much cheaper for both sides. An older node sends events.
     """
+    all_brief: _builtins.bool
+    """Like `brief`, but also for savings, paid requests, and payments that are reserved for a partner or a stop window,
+    with the ends of those reservations. These keep their status and `original_payment_id`, and reserved ones the
+    payee's fee. No event has `payer_can_send_today_minor`. An older node ignores this field.
+    """
     screening: _builtins.bool
     """also return FollowResponse.screening; without `payments` and `transfers`, return neither"""
     @_builtins.property
@@ -351,11 +357,12 @@ class FollowRequest(_message.Message):
         brief: _builtins.bool = ...,
         shard: Global___Shard | None = ...,
         in_columns: _builtins.bool = ...,
+        all_brief: _builtins.bool = ...,
         screening: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["shard", b"shard"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "from_offset", b"from_offset", "from_position", b"from_position", "in_columns", b"in_columns", "notices", b"notices", "only_stored", b"only_stored", "payments", b"payments", "screening", b"screening", "shard", b"shard", "transfers", b"transfers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_brief", b"all_brief", "brief", b"brief", "from_offset", b"from_offset", "from_position", b"from_position", "in_columns", b"in_columns", "notices", b"notices", "only_stored", b"only_stored", "payments", b"payments", "screening", b"screening", "shard", b"shard", "transfers", b"transfers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
