@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -12,6 +13,7 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu_client.feed import Feed
 
 _MARKS_MAX = 60
+_NEARLY_ENTRIES = 8  # A busy node applies a few more entries while it builds a page.
 
 
 class ReadAhead:
@@ -26,6 +28,14 @@ class ReadAhead:
         if isinstance(read[-1], Exception):
             raise read[-1]
         return [page for page in read if not isinstance(page, Exception)]
+
+    async def rest(self, taken: list[feed_pb2.FollowResponse], until_s: float) -> None:
+        """Let more pages gather until this monotonic time, unless `taken` shows that the reader is behind."""
+        has_caught_up = (
+            not taken[-1].next_offset and taken[-1].next_position + _NEARLY_ENTRIES > taken[-1].applied_position
+        )
+        if has_caught_up and len(taken) < self._queue.maxsize:
+            await asyncio.sleep(until_s - time.monotonic())
 
     async def fill(self, feed: Feed) -> None:
         pages = aiter(feed)

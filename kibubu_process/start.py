@@ -34,6 +34,7 @@ from kibubu_process.logs import log_refusal
 from kibubu_process.metrics_page import NO_PAGES, MetricsPage, Pages
 from kibubu_process.observability import start_observability
 from kibubu_process.reloading import Reloader, survive_sighup
+from kibubu_process.small_calls import freeze_startup_objects
 
 REFUSED = 2  # the exit code of a process that cannot start
 METRICS_CALL_S_MAX = 5.0  # the time allowed for a scraper's request to arrive
@@ -80,6 +81,7 @@ def begin(
         serve_metrics(config.metrics_address, registry, pages=pages)
     except (ConfigError, OSError) as error:
         refuse(name, error)
+    freeze_startup_objects()
     return config, registry
 
 

@@ -25,6 +25,7 @@ from kibubu_client.leader import LeaderCaller
 from kibubu_process.config import ConfigError
 from kibubu_process.observability import start_observability
 from kibubu_process.reloading import survive_sighup
+from kibubu_process.small_calls import freeze_startup_objects
 from kibubu_process.start import refuse, until_stopped
 
 CHECKS: Sequence[Callable[[Worker], Check]] = (TransactionMonitoring, Screening)
@@ -55,6 +56,7 @@ def main(path: Path) -> None:
         records = Records(config.place)
     except (ConfigError, OSError, SQLAlchemyError) as error:
         refuse("compliance", error)
+    freeze_startup_objects()
     with closing(records):
         asyncio.run(_work(config, records))
 

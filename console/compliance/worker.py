@@ -191,8 +191,7 @@ class Worker:
                 while True:
                     pages, began_s = await ahead.take(), time.monotonic()
                     start = await self.process(checks, pages, start)
-                    if pages[-1].next_position > pages[-1].applied_position and len(pages) < PAGES_AT_ONCE_MAX:
-                        await asyncio.sleep(began_s + COMMIT_EVERY_S - time.monotonic())
+                    await ahead.rest(pages, began_s + COMMIT_EVERY_S)
         except AheadOfLogError as error:
             _log.warning("the compliance checks go back in the log: %s", error)
             await _cancel(background)

@@ -29,6 +29,7 @@ from kibubu_client.leader import LeaderCaller
 
 RETRY_S = 5.0
 LOOK_EVERY_S = 1.0  # how often to look for new accounts
+WRITE_EVERY_S = 0.5  # unless the index is behind; a transaction costs as much as a hundred payments
 _NEW_FIRST, _NEW_MAX = 8, 1_000  # account numbers in one look-up
 _REREAD = 50  # existing accounts that each look-up reads again, to refresh their names
 PAGES_AT_ONCE_MAX = 16  # pages that are read ahead, and written in one transaction
@@ -95,13 +96,14 @@ class Follower:
         try:
             async with reading_ahead(feed, PAGES_AT_ONCE_MAX) as ahead:
                 while not self._index.is_damaged:
-                    pages = await ahead.take()
+                    pages, began_s = await ahead.take(), time.monotonic()
                     batch = await self._prepare(pages)
                     if writing is not None and await writing:
                         return
                     as_of_ns = max(self._as_of_ns, *map(self._marks.complete_until_ns, pages))
                     writing = asyncio.create_task(asyncio.to_thread(self._write, batch, start, as_of_ns))
                     start = batch.end
+                    await ahead.rest(pages, began_s + WRITE_EVERY_S)
         finally:
             await asyncio.gather(*filter(None, [writing]), return_exceptions=True)
 

@@ -6,7 +6,6 @@ SIGTERM stops it, and unsent messages are sent after the next start.
 from __future__ import annotations
 
 import contextlib
-import gc
 import resource
 import sqlite3
 import sys
@@ -26,8 +25,6 @@ from ussd_edge.sms.outcome_log import SmsOutcomeLog
 from ussd_edge.sms.shards import run_shards
 from ussd_edge.sms.standby import Standby
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
-
-_OBJECTS_BETWEEN_COLLECTIONS = 100_000
 
 
 async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
@@ -51,15 +48,10 @@ async def serve_with_leases(config: SmsConfig, store: OutboxStore, metrics: Metr
 
 
 def _prepare_for_load() -> None:
-    """Raise the open-file limit and make garbage collection rarer, for thousands of messages in flight.
-
-    Each may have its own connection, and creates short-lived objects.
-    """
+    """Raise the open-file limit, because each of thousands of messages in flight may have its own connection."""
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(ValueError, OSError):  # macOS reports a maximum that it does not grant
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    gc.freeze()
-    gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
 
 
 def main() -> int:

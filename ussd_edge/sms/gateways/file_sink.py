@@ -6,6 +6,7 @@ Several shards may write to one file.
 
 from __future__ import annotations
 
+import asyncio
 import fcntl
 import json
 import os
@@ -23,6 +24,7 @@ class FileSink:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._ids: OrderedDict[str, None] = OrderedDict()
+        self._unwritten: dict[str, Sms] = {}  # by ID
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         for file in (_aside(path), path):
             for line in _whole_lines(file):
@@ -44,25 +46,37 @@ class FileSink:
             self._ids.popitem(last=False)
 
     async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
-        if sms.id in self._ids:
+        """Messages that are sent at the same time share one write and one sync."""
+        if sms.id not in self._ids:
+            self._unwritten[sms.id] = sms
+            await asyncio.sleep(0)
+            self._write()
+        if sms.id not in self._ids:
+            raise SmsFailedError("the file cannot be written")
+
+    def _write(self) -> None:
+        if not (messages := self._unwritten):
             return
-        line = {"id": sms.id, "msisdn": sms.msisdn, "text": sms.text, "made_ns": sms.made_ns, "accounts": sms.accounts}
+        self._unwritten = {}
         try:
             if os.fstat(self._file.fileno()).st_size >= FILE_BYTES_MAX:
                 self._set_aside()
             fcntl.flock(self._file, fcntl.LOCK_EX)
             try:
-                self._file.write(json.dumps(line).encode() + b"\n")
+                self._file.write("".join(map(_line, messages.values())).encode())
                 self._file.flush()
             finally:
                 fcntl.flock(self._file, fcntl.LOCK_UN)
             os.fsync(self._file.fileno())
         except OSError as error:
             raise SmsFailedError(f"the file cannot be written: {error.strerror}") from error
-        self._remember(sms.id)
+        for sms_id in messages:
+            self._remember(sms_id)
 
     def erase(self, accounts: Set[int]) -> None:
         """Blank the messages of these accounts. Their IDs stay, so that they are not written again."""
+        with suppress(SmsFailedError):  # Their senders report the failure.
+            self._write()
         for path in (self._path, _aside(self._path)):
             with suppress(FileNotFoundError), path.open("r+b") as file:
                 fcntl.flock(file, fcntl.LOCK_EX)
@@ -85,6 +99,11 @@ class FileSink:
 
     async def close(self) -> None:
         self._file.close()
+
+
+def _line(sms: Sms) -> str:
+    line = {"id": sms.id, "msisdn": sms.msisdn, "text": sms.text, "made_ns": sms.made_ns, "accounts": sms.accounts}
+    return json.dumps(line) + "\n"
 
 
 def newest_for(path: Path, msisdn: str) -> list[dict[str, Any]]:
