@@ -10,6 +10,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
 from itertools import islice
 
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -38,11 +39,12 @@ class Connector:
         self._is_claiming = self._is_stopping = False
         self._with_lookups = [partner.name for partner in partners if partner.adapter.deliveries != {"airtime"}]
         self._busy = set(self.partners)
+        self._has_room, self._has_finished = asyncio.Event(), asyncio.Event()  # after a report; after the last call
         self._answers = Batcher(self._send_answers)
 
     async def run(self) -> None:
         """Work until cancelled. Then finish the claimed payments, because an abandoned send may need review."""
-        steps = (self.claim, self.report, self.request_queries, self.claim_lookups)
+        steps = (self._claim_in_turn, self._report_in_turn, self.request_queries, self.claim_lookups)
         loops = [asyncio.create_task(_repeat(step)) for step in steps]
         try:
             ended, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
@@ -57,10 +59,26 @@ class Connector:
             await asyncio.gather(*tasks, return_exceptions=True)
             await self._answers.close()
 
-    async def claim(self) -> bool:
-        """Claim as much as can start at once, and start it. Return whether a partner has a backlog."""
-        if self._is_stopping:
+    async def _claim_in_turn(self) -> bool:
+        """Claim again at once if the call's size was the limit, and after the next report if a partner's room was."""
+        if not (full := [self.partners[name].capacity(BATCH_MAX) for name in await self.claim()]):
             return False
+        if any(min(one.sends_max, one.queries_max) < 1 for one in full):
+            self._has_room.clear()
+            await _wait(self._has_room)
+        return True
+
+    async def _report_in_turn(self) -> bool:
+        """Report as soon as all calls have finished, and otherwise what has finished within POLL_S."""
+        self._has_finished.clear()
+        if not await self.report():
+            await _wait(self._has_finished)
+        return True
+
+    async def claim(self) -> set[str]:
+        """Claim as much as there is room for, and start it. Return the partners that may have a backlog."""
+        if self._is_stopping:
+            return set()
         capacities = [partner.capacity(self._share_of(name)) for name, partner in self.partners.items()]
         self._is_claiming, start_s = True, self._clock()
         try:
@@ -72,13 +90,13 @@ class Connector:
             self.partners[claim.partner].in_flight[claim.action] += 1
             self._start(self._carry_out(claim, start_s + claim.lease_ms / 1_000))
         counts = Counter((claim.partner, claim.action) for claim in claims)
-        has_backlog = any(
-            0 < count_max == counts[one.partner, action]
+        self._busy = {name for name, _ in counts} or self._busy
+        return {
+            one.partner
             for one in capacities
             for action, count_max in ((pb.ACTION_SEND, one.sends_max), (pb.ACTION_QUERY, one.queries_max))
-        )
-        self._busy = {name for name, _ in counts} or self._busy
-        return has_backlog
+            if count_max == counts[one.partner, action] and self.partners[one.partner].in_flight[action]
+        }
 
     def _share_of(self, name: str) -> int:
         """Return a partner's part of one call's limit. The partners that had work last time get most of it."""
@@ -115,6 +133,8 @@ class Connector:
     async def _carry_out(self, claim: pb.Claim, lease_end_s: float) -> None:
         report = await self.partners[claim.partner].carry_out(claim, lease_end_s)
         self._unreported.append((claim, report))
+        if len(self._unreported) == sum(partner.in_flight.total() for partner in self.partners.values()):
+            self._has_finished.set()
 
     async def report(self) -> bool:
         """Report the oldest outcomes, and keep them if that fails. Return whether the batch was full."""
@@ -124,6 +144,7 @@ class Connector:
             del self._unreported[: len(batch)]
             for claim, _ in batch:
                 self.partners[claim.partner].in_flight[claim.action] -= 1
+            self._has_room.set()
         return len(batch) == BATCH_MAX
 
     def note_callback(self, query: pb.QueryRequest) -> bool:
@@ -141,6 +162,12 @@ class Connector:
             for key in batch:
                 del self._named[key]
         return False
+
+
+async def _wait(event: asyncio.Event) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(POLL_S):
+            await event.wait()
 
 
 async def _repeat(step: Callable[[], Awaitable[bool]]) -> None:

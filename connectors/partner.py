@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -18,6 +18,7 @@ from connectors.provider_http import NotSentError, ProviderError, ProviderHttp
 
 FAULTS_TO_OPEN = 5
 OPEN_S = 30.0
+QUERIES_AHEAD_S, QUERIES_AHEAD_MAX = 2.0, 400
 _log = logging.getLogger("kibubu.connectors")
 
 
@@ -51,17 +52,36 @@ class Partner:
         self.adapter = config.make_adapter(self._http, self._leader)
         self._lookups_running = 0
         self.in_flight = Counter[int]()  # the claims whose outcome the leader has not yet recorded, by action
+        self._queries_max = (table.concurrency + 3) // 4
+        self._querying = asyncio.Semaphore(self._queries_max)
+        self._answer_times_s = deque[float](maxlen=QUERIES_AHEAD_MAX)  # of the latest queries
         self._breaker = Breaker()
         metrics.breaker_open.labels(name).set_function(lambda: self._breaker.is_open)
 
     def capacity(self, claims_max: int) -> pb.Capacity:
-        """Return how many claims can start now. Queries have their own limit, and go on while the breaker is open."""
-        queries = min((self._concurrency + 3) // 4 - self.in_flight[pb.ACTION_QUERY], claims_max // 3)
-        sends = self._breaker.sends_max(self._concurrency, self._clock()) - self.in_flight[pb.ACTION_SEND]
-        return pb.Capacity(partner=self.name, sends_max=max(min(sends, claims_max - queries), 0), queries_max=queries)
+        """Return how many claims to take now. Queries have their own limit, and go on while the breaker is open.
+
+        A send must start at once, because its outcome is unknown if the connector dies. Queries can wait their turn, so
+        as many more are taken as the partner has answered in the last QUERIES_AHEAD_S.
+        """
+        now_s, answered = self._clock(), self._answer_times_s
+        while answered and answered[0] < now_s - QUERIES_AHEAD_S:
+            answered.popleft()
+        queries = max(self._queries_max + len(answered) - self.in_flight[pb.ACTION_QUERY], 0)
+        sends = self._breaker.sends_max(self._concurrency, now_s) - self.in_flight[pb.ACTION_SEND]
+        sends = max(min(sends, claims_max - min(queries, claims_max // 3)), 0)
+        return pb.Capacity(partner=self.name, sends_max=sends, queries_max=min(queries, claims_max - sends))
 
     async def carry_out(self, claim: pb.Claim, lease_end_s: float) -> pb.Report:
         """Send the payment or query its status, and return the report. Any unexpected error gives UNKNOWN."""
+        if claim.action == pb.ACTION_SEND:
+            return await self._carry_out(claim, lease_end_s)
+        async with self._querying:
+            if self._clock() >= lease_end_s:  # The leader offers the query again.
+                return Result(pb.OUTCOME_UNKNOWN, "").report(claim.payment_id, self.name)
+            return await self._carry_out(claim, lease_end_s)
+
+    async def _carry_out(self, claim: pb.Claim, lease_end_s: float) -> pb.Report:
         is_send, start_s = claim.action == pb.ACTION_SEND, self._clock()
         action = "send" if is_send else "query"
         try:
@@ -73,6 +93,8 @@ class Partner:
             _log.warning("%s: the %s of payment %s failed: %r", self.name, action, claim.payment_id.hex(), detail)
         if is_send:
             self._record(result)
+        elif not result.is_fault:
+            self._answer_times_s.append(self._clock())
         self._count(action, pb.Outcome.Name(result.outcome).removeprefix("OUTCOME_"), start_s)
         return result.report(claim.payment_id, self.name)
 

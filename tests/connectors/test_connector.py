@@ -11,7 +11,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.callbacks import CALLBACK_BYTES_MAX
 from connectors.connector import NAMED_MAX
-from connectors.partner import FAULTS_TO_OPEN, OPEN_S
+from connectors.partner import FAULTS_TO_OPEN, OPEN_S, QUERIES_AHEAD_S
 from connectors.provider_http import ANSWER_BYTES_MAX
 from connectors.serving import serving
 from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
@@ -164,6 +164,31 @@ async def test_a_hanging_provider_takes_only_its_own_capacity(rig: Rig) -> None:
         await rig.connector.report()
         states = [await rig.state(number) for number in (1, 2, 3, 4)]
     assert states == [pb.STATE_SENDING, pb.STATE_SENDING, pb.STATE_RESERVED, pb.STATE_ACCEPTED]
+
+
+async def test_queries_are_claimed_ahead_but_reach_the_provider_within_their_limit(rig: Rig) -> None:
+    rig.concurrency = 8
+    await rig.restart()
+    for number in range(1, 17):
+        await rig.buy(AFRICAS_TALKING, number)
+        await rig.work()
+    partner, running, at_once = rig.connector.partners["alpha"], set(), []
+    query = partner.adapter.query
+
+    async def counted(claim: pb.Claim):
+        running.add(claim.payment_id)
+        at_once.append(len(running))
+        result = await query(claim)
+        running.remove(claim.payment_id)
+        return result
+
+    partner.adapter.query = counted
+    await rig.network.advance()
+    for answered in (2, 6, 14):
+        await rig.work()
+        assert (len(at_once), max(at_once)) == (answered, 2)
+    await rig.exchange.wait(QUERIES_AHEAD_S + 1)
+    assert partner.capacity(100).queries_max == 2
 
 
 async def test_a_busy_partner_gets_most_of_a_claim_and_starves_no_other(rig: Rig) -> None:
