@@ -379,7 +379,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A connector is down. Without another one, no payment reaches or leaves its partners."
-          runbook: "Read the connector's log and start it. Outgoing payments stay reserved meanwhile. See docs/operate/connector.md"
+          runbook: "Read the connector's log and start it. Unsent payments are refunded after `review_after_s`. See docs/operate/connector.md"
       - alert: KibubuPartnerBreakerOpen
         expr: kibubu_connector_breaker_open == 1
         for: 2m
@@ -394,6 +394,13 @@ groups:
         annotations:
           summary: "The prepaid {{ $labels.currency }} balance with the partner {{ $labels.partner }} is low."
           runbook: "Pay the provider, and book the prepayment with `kibubu transfer`. See docs/operate/connector.md"
+      - alert: KibubuOutgoingPaymentsAreNotSent
+        expr: max by (partner) (kibubu_outgoing_payments{state="reserved"}) > 0 unless on (partner) rate(kibubu_connector_results_total{action="send"}[2m]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No connector sends the payments of the partner {{ $labels.partner }}, so they will be refunded."
+          runbook: "Check that a connector lists this partner and can reach the leader. See docs/operate/connector.md"
       - alert: KibubuOutgoingPaymentsNeedReview
         expr: max by (partner) (kibubu_outgoing_payments{state="needs_review"}) > 0
         for: 5m

@@ -121,7 +121,7 @@ def write(
         end = _leg(legs, end, payer, table[T_EXCISE], row[PAYEE_EXCISE], _PAYEE_FEE)
         end = _leg(legs, end, payer, table[T_EXCISE], row[EXCISE], _EXCISE_DUTY)
         end = _leg(legs, end, table[T_COMMISSIONS], payee, row[COMMISSION], _COMMISSION)
-        flags = layout.PENDING if table[T_STOP_S] or table[T_WAITS_S] else 0
+        flags = layout.PENDING if table[T_STATUS] else 0  # Any status but OK means that the money is reserved.
         for at in range(first, end):
             legs[at, layout.ID_LO], legs[at, layout.ID_HI] = row[ID_LO], row[ID_HI] ^ (at - first) << 60
             legs[at, 7], legs[at, 8] = row[ID_LO], row[ID_HI]

@@ -40,7 +40,7 @@ _CUSTOMER = {
     S.LANGUAGE_MALFORMED, S.PAYMENT_ONLY_IN_A_BATCH, S.QUESTION_NOT_ASKED, S.QUESTION_HAS_EXPIRED, S.TOO_LATE_TO_STOP,
     S.CANNOT_BE_STOPPED, S.ORIGINAL_MAY_STILL_BE_STOPPED, S.PAYEE_IS_NO_CUSTOMER, S.SAME_PAYMENT_WAS_JUST_MADE,
     S.PAYEE_IS_ABROAD,
-    S.PROVIDER_REFUSED,  # in a response, this always means that a business rejected a validation request
+    S.PROVIDER_REFUSED,  # a business rejected a validation request, or a partner's backlog is full
 }  # fmt: skip
 
 FAULTS: Mapping[int, Fault] = {

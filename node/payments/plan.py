@@ -8,8 +8,10 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
 from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from node.ledger.records import TransferFlag, leg_id, split_id
 from node.ledger.statuses import TransferCode
@@ -35,8 +37,7 @@ class Parties(NamedTuple):  # a named tuple, because a frozen dataclass takes fo
     agent: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Leg:
+class Leg(Struct, frozen=True, gc=False):
     """One transfer of a payment whose legs differ from the usual principal, fee and duty."""
 
     debit: int

@@ -182,6 +182,8 @@ def _sentence(answer: Answer, order: Order | None) -> str:
             return N_("This would exceed your balance limit.")
         if order.kind in OUTGOING and status in _OF_OUTGOING:
             return _OF_OUTGOING[status]
+        if order.kind is Kind.BUY_AIRTIME and status == "provider_refused":
+            return _OF_OUTGOING[status]
         if order.kind is Kind.REDEEM_VOUCHER and status in _WHEN_REDEEMING:
             return REFUSED[_WHEN_REDEEMING[status]]
         if status == "amount_outside_tariff":

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.statuses import PaymentStatus
-from node.service.payments.order import Order, Request
+from node.service.payments.order import Order, Posting, Request
 from node.service.payments.rules import PaymentRule
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -18,6 +18,21 @@ OrderMaker = Callable[[LedgerView, Request], Order | PaymentStatus]
 OriginalFinder = Callable[[LedgerView, StoredPayment], bytes]
 Exporter = Callable[[LedgerView, PersonalAccount], None]
 ReversalFinder = Callable[[LedgerView, StoredPayment], bool]
+
+
+class RoutedOrders(NamedTuple):
+    """An `OrderMaker` whose orders are plain but for the payee's account and the posting, and so keep the fast path.
+
+    `payee_account` takes the currency, the payee's number, the amount and the time. It must return 0 for every payment
+    that `make_order` may refuse for a reason of its own.
+    """
+
+    make_order: OrderMaker
+    payee_account: Callable[[LedgerView, str, str, int, int], int]
+    posting: Posting
+
+    def __call__(self, view: LedgerView, request: Request) -> Order | PaymentStatus:
+        return self.make_order(view, request)
 
 
 class MerchantNotes(Protocol):

@@ -8,7 +8,7 @@ refusals. Attempts in flight are not counted, so concurrent attempts share an ID
 from __future__ import annotations
 
 from base64 import b85decode, b85encode
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from node.ledger import layout
@@ -36,6 +36,11 @@ class Received(NamedTuple):
 
 def id_of(stored: StoredPayment) -> int:
     return int(stored.record["id_hi"]) << 64 | int(stored.record["id_lo"])
+
+
+def leg_ids_of(stored: StoredPayment) -> tuple[int, ...]:
+    words = zip(stored.transfers["id_hi"].tolist(), stored.transfers["id_lo"].tolist(), strict=True)
+    return tuple([high << 64 | low for high, low in words])
 
 
 def payment_id_of(transfer: StoredTransfer) -> int:
@@ -178,13 +183,16 @@ class PaymentHistory:
 
     def ending_legs(self, stored: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> list[Leg]:
         """Return the legs that post or void a payment's whole reservation. The ledger ends it only once."""
-        payment_id = id_of(stored)
+        return self.legs_that_end(id_of(stored), leg_ids_of(stored), narrative, end, code)
+
+    def legs_that_end(
+        self, payment_id: int, leg_ids: Sequence[int], narrative: bytes, end: TransferFlag, code: TransferCode
+    ) -> list[Leg]:
         tries = self.tries(lambda number: derived_id(payment_id, "end", LEGS_MAX * number))
-        reserved = zip(stored.transfers["id_hi"].tolist(), stored.transfers["id_lo"].tolist(), strict=True)
         return [
-            Leg(0, 0, 0, code, 0, ends=high << 64 | low, end=end, narrative=narrative,
+            Leg(0, 0, 0, code, 0, ends=reserved, end=end, narrative=narrative,
                 transfer_id=derived_id(payment_id, "end", LEGS_MAX * tries + leg))
-            for leg, (high, low) in enumerate(reserved)
+            for leg, reserved in enumerate(leg_ids)
         ]  # fmt: skip
 
     def end_narrative(self, stored: StoredPayment) -> bytes:

@@ -23,6 +23,7 @@ class Reserved(NamedTuple):
     reference: int  # The log reference of its first leg.
     timestamp_ns: int
     record: Any
+    payment_reference: int
 
     @property
     def payment_id(self) -> int:
@@ -88,7 +89,8 @@ class LogFollower:
         payments, batch = opened.entry.payments, opened.batch
         if not len(payments):
             return
-        for record in payments[self._wanted(payments)]:
+        offsets, base = self._wanted(payments).nonzero()[0], batch.position << OFFSET_BITS
+        for offset, record in zip(offsets.tolist(), payments[offsets], strict=True):
             leg = int(record["first_transfer"])
             if int(record["legs"]) and not int(batch.outcomes[leg, 0]) & 0xFFFFFFFF:  # Neither refused nor a retry.
-                yield Reserved(batch.position << OFFSET_BITS | leg, batch.timestamp_ns, record)
+                yield Reserved(base | leg, batch.timestamp_ns, record, base | offset)

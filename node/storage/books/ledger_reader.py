@@ -49,6 +49,7 @@ from node.storage.books.verify import VerifyReport, verify_history
 
 T = TypeVar("T")
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
+_FIRST_GENERATION = Generation()
 DOCUMENTS_PAGE_MAX = 1_000
 LEDGER_HASH_FORM = 1  # increase this when the hash's input changes, because releases run side by side
 
@@ -84,7 +85,7 @@ class LedgerReader:
 
     @property
     def generation(self) -> Generation:
-        return max(self._generations, default=Generation())
+        return max(self._generations) if self._generations else _FIRST_GENERATION
 
     def left_out_by(self, position: int) -> Generation | None:
         """Return the restore that skipped this position, or None."""

@@ -27,6 +27,19 @@ tests:
           - exp_labels: {severity: critical, partner: a}
             exp_annotations:
               summary: "Sends to the partner a keep failing, so its payments are not delivered."
+  - name: KibubuOutgoingPaymentsAreNotSent fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_outgoing_payments{partner="a",state="reserved"}', values: '3x20'}
+      - {series: 'kibubu_connector_results_total{partner="a",action="send"}', values: '0+9x6 54x13'}
+    alert_rule_test:
+      - {eval_time: 6m30s, alertname: KibubuOutgoingPaymentsAreNotSent, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuOutgoingPaymentsAreNotSent
+        exp_alerts:
+          - exp_labels: {severity: critical, partner: a}
+            exp_annotations:
+              summary: "No connector sends the payments of the partner a, so they will be refunded."
   - name: KibubuPartnerBalanceLow fires only after the change
     interval: 1m
     input_series:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 
 import numpy as np
 import pytest
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TRANSFER, TransferFlag

@@ -19,7 +19,7 @@ from node.payments import fast_path as c
 from node.payments.kinds import AIRTIME_BY_PROVIDER, KINDS, KindTerms
 from node.payments.tariffs import Tariff
 from node.service.limits import REPEAT_WINDOW_S
-from node.service.payments.extensions import ORDER_MAKERS
+from node.service.payments.extensions import ORDER_MAKERS, RoutedOrders
 from node.service.payments.order import Posting
 from node.service.payments.plain_orders import RESERVED_AIRTIME, buy_airtime
 from node.service.payments.rules import PayerMask
@@ -38,6 +38,7 @@ class KindTable(Struct, frozen=True, gc=False):
     tariff: Tariff
     status: PaymentStatus  # The status of a payment that is accepted.
     stop_s: int
+    routed: RoutedOrders | None
 
 
 class FeeBands:
@@ -68,11 +69,14 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         kind, currency, bearer = key
         # A product that makes a kind's orders may add checks. `add` does the same as `buy_airtime`.
         make_order = self._view.order_makers.get(kind) or ORDER_MAKERS.get(kind)
-        is_plain = kind in EVERYDAY and make_order in (None, buy_airtime)
-        table = self[key] = self.add(KINDS[kind], currency, bearer) if is_plain else None
+        routed = make_order if isinstance(make_order, RoutedOrders) else None
+        is_plain = kind in EVERYDAY and make_order in (None, buy_airtime, routed)
+        table = self[key] = self.add(KINDS[kind], currency, bearer, routed) if is_plain else None
         return table
 
-    def add(self, terms: KindTerms, currency: str, bearer: str = "") -> KindTable | None:
+    def add(
+        self, terms: KindTerms, currency: str, bearer: str = "", routed: RoutedOrders | None = None
+    ) -> KindTable | None:
         tariff = self._view.tariffs.in_force(self._view.tariffs.ledger_of(currency), self.now_ns)
         if tariff is None or terms.kind not in tariff.tables:
             return None
@@ -82,7 +86,9 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
             return None  # The fast path pays a commission to the payee, which is right only for withdrawals.
         if not self._admit_rules(terms.kind):
             return None
-        if terms.kind is _K.BUY_AIRTIME and self._view.airtime_waits:
+        if routed is not None:
+            posting = routed.posting
+        elif terms.kind is _K.BUY_AIRTIME and self._view.airtime_waits:
             terms, posting = AIRTIME_BY_PROVIDER, RESERVED_AIRTIME
         stop_s = 0 if terms.only_in_batch else prices.stop_s
         status = PaymentStatus.MAY_STILL_BE_STOPPED if stop_s else posting.waits_as
@@ -94,7 +100,7 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
             stop_s, posting.waits_s, status, _bits(terms.payer_kinds) or _CUSTOMERS,
             _bits(terms.payee_kinds) or _ANY_KIND, prices.minimum_minor, first, first + len(bands), terms.signer,
         ))  # fmt: skip
-        self.in_order.append(KindTable(len(self.in_order), terms, posting, tariff, status, stop_s))
+        self.in_order.append(KindTable(len(self.in_order), terms, posting, tariff, status, stop_s, routed))
         return self.in_order[-1]
 
     def _admit_rules(self, kind: PaymentKind) -> bool:
@@ -106,6 +112,9 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         if len(concerns) == len(rules):
             self._concerns += concerns
         return len(concerns) == len(rules)
+
+    def routed_account(self, routed: RoutedOrders, currency: str, payee: str, amount_minor: int) -> int:
+        return routed.payee_account(self._view, currency, payee, amount_minor, self.now_ns)
 
     def words(self) -> Int64s:
         return np.array(self._words, np.int64)

@@ -37,7 +37,11 @@ def find_parties(
     terms, ledger = table.terms, table.tariff.ledger
     payer = normalised(payment.payer_msisdn, currency)
     payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee
-    payer_account, payee_account = parties.account(ledger, "msisdn", payer), parties.payee(ledger, terms, payee)
+    payer_account = parties.account(ledger, "msisdn", payer)
+    if table.routed is None:
+        payee_account = parties.payee(ledger, terms, payee)
+    else:
+        payee_account = tables.routed_account(table.routed, currency, payee, payment.amount_minor)
     if not payer_account or not payee_account or payer_account == payee_account:
         return None
     if (reference or terms.reference_needed) and not reference_is_well_formed(terms, reference):

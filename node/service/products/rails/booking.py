@@ -8,6 +8,7 @@ from __future__ import annotations
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
@@ -39,10 +40,11 @@ def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
 def pack_booking(view: LedgerView, standing: Standing) -> bytes:
     """Return the linked transfers of a payment that needs booking, or nothing if its refund is already booked."""
     payment = standing.payment
-    stored = stored_of(view, payment)
     if standing.is_reserved:
-        end = view.past.pack_end(stored, *_ENDS[standing.progress.state], TransferCode.PROVIDER_END)
-        return end + _pack_discount(view, standing, int(stored.record["ledger"]))
+        end = *_ENDS[standing.progress.state], TransferCode.PROVIDER_END
+        ends = view.past.legs_that_end(payment.stored_id, payment.leg_ids, *end)
+        return pack_chain(payment.stored_id, ends) + _pack_discount(view, standing)
+    stored = stored_of(view, payment)
     attempt, refund = find_refund(view, payment)
     if refund is not None:
         return b""
@@ -56,10 +58,10 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
         if (code := _returned_as(view, leg)) is not None
     ]  # fmt: skip
     # The discount goes back first, because a prefunded partner's account needs it for the refund.
-    return _pack_discount(view, standing, int(stored.record["ledger"])) + pack_chain(_refund_group_id(payment), legs)
+    return _pack_discount(view, standing) + pack_chain(_refund_group_id(payment), legs)
 
 
-def _pack_discount(view: LedgerView, standing: Standing, ledger: int) -> bytes:
+def _pack_discount(view: LedgerView, standing: Standing) -> bytes:
     """Book a settled payment's discount as revenue, or take it back if the payment is being refunded.
 
     This transfer is not linked to the payer's, so that a refusal of it cannot keep the payer waiting.
@@ -67,7 +69,7 @@ def _pack_discount(view: LedgerView, standing: Standing, ledger: int) -> bytes:
     payment, discount_minor = standing.payment, standing.progress.discount_minor
     if not discount_minor or standing.progress.state is not OutgoingState.SETTLED:
         return b""
-    number = derived_id(payment.stored_id, "partner-discount")
+    number, ledger = derived_id(payment.stored_id, "partner-discount"), CURRENCIES[payment.currency].number
     debit, credit = payment.partner_account, view.parties.system(ledger, "fees")
     if not standing.is_reserved:
         booked = view.store.lookup_transfer(number)

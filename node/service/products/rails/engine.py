@@ -35,6 +35,7 @@ OVERDUE_CHECK_NS = 5 * 10**9
 BOOKING_PAUSE_NS = 600 * 10**9  # after the ledger has refused a refund
 CONFLICTS_MAX = 5
 _CONNECTOR, _NODE = "connector", "kibubu"  # the authors of records
+_NOT_SENT = "not sent: no connector took it in time"
 _PROPOSAL_MARK = PROPOSAL.wire_name
 
 
@@ -60,7 +61,7 @@ class OutgoingEngine:
         await repeat(self.look, POLL_S)
 
     async def look(self) -> None:
-        """Do the leader's periodic work: send overdue payments to review, and book what is outstanding."""
+        """Do the leader's periodic work: end overdue payments or send them to review, and book what is outstanding."""
         await self.catch_up()
         if not self._term:
             return
@@ -80,11 +81,14 @@ class OutgoingEngine:
             term = self._admission.ready_term if self.routes.currencies else 0
             if self._term != term:
                 self._term, self.schedule, self._overdue_check_ns = term, OutgoingSchedule(), 0
+                self.routes.backlogs = self.schedule.backlogs
                 self._follower.forget()
                 self._has_read_follow_ups = False
             if not term:
                 return
-            ids = [one.payment_id for one in await self._follower.look()]
+            new = (self._store.payment_at(one.payment_reference) for one in await self._follower.look())
+            self._refresh(filter(None, (states.outgoing_of(self._view, one) for one in new)))
+            ids = []
             if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
                 self._has_read_follow_ups = True
                 ids += await asyncio.to_thread(self._open_follow_ups)
@@ -108,6 +112,9 @@ class OutgoingEngine:
         now_ns = self._view.time_ns()
         for payment in payments:
             self.schedule.update(states.standing_of(self._store, payment), now_ns)
+
+    def _standing(self, payment: Outgoing) -> Standing:
+        return self.schedule.standing(payment) or states.standing_of(self._store, payment)
 
     def _read(self, transaction: Transaction, payments: Iterable[Outgoing]) -> Iterator[Standing]:
         """Read payments in order to change them.
@@ -189,10 +196,9 @@ class OutgoingEngine:
         answered = {one.payment_id for one in reports if one.outcome != pb.OUTCOME_UNKNOWN}
         for number in payments:
             self.schedule.end_lease(number, self._view.time_ns(), is_answered=number.to_bytes(16, "big") in answered)
+        standings = {number: self._standing(payment) for number, payment in payments.items()}
+        self._refresh(one.payment for one in standings.values() if not one.is_pending)
         await self._book()
-        standings = {number: states.standing_of(self._store, payment) for number, payment in payments.items()}
-        for standing in standings.values():
-            self.schedule.update(standing, self._view.time_ns())
         return [standings[one.payment_id] if one is not None else None for one in found]
 
     def _reported_payment(self, report: pb.Report) -> Outgoing | None:
@@ -203,8 +209,7 @@ class OutgoingEngine:
         return payment
 
     def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report) -> None:
-        unwritten = states.Progress(payment_id=f"{payment.payment_id:032x}")
-        progress = transaction.read(PROGRESS, payment.key) or unwritten
+        progress = transaction.read(PROGRESS, payment.key) or states.Progress(payment_id=f"{payment.payment_id:032x}")
         if not progress.is_final:
             transaction.put_if_changed(PROGRESS, payment.key, states.after_report(payment, progress, report))
         elif PROGRESS.read(self._store, payment.key) == progress:
@@ -223,7 +228,7 @@ class OutgoingEngine:
             reference = states.provider_reference_of(one.provider_reference)
             payment = self.schedule.with_reference(one.partner, reference)
             if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
-                self.schedule.request_query(states.standing_of(self._store, payment), self._view.time_ns())
+                self.schedule.request_query(self._standing(payment), self._view.time_ns())
                 count += 1
         return count
 
@@ -263,6 +268,8 @@ class OutgoingEngine:
             for standing in self._read(transaction, overdue):
                 if is_overdue(standing):
                     flagged = replace(standing.progress, state=OutgoingState.NEEDS_REVIEW)
+                    if standing.may_be_sent:  # No partner has seen it, so staff would have nothing to find out.
+                        flagged = replace(flagged, state=OutgoingState.FAILED, detail=_NOT_SENT)
                     transaction.put(PROGRESS, standing.payment.key, flagged)
 
         await self._write(_NODE, overdue, flag)
@@ -271,6 +278,8 @@ class OutgoingEngine:
         """End the reservations of payments in a final state, and refund those that a partner has reversed."""
         now_ns = self._view.time_ns()
         due = [*islice((one for one in self.schedule.to_book.values() if one.book_time_ns <= now_ns), BATCH_MAX)]
+        if not due:
+            return
         standings = [states.standing_of(self._store, entry.standing.payment) for entry in due]
         refunds = [one.payment for one in standings if one.needs_booking and not one.is_reserved]
         transfers = b"".join(booking.pack_booking(self._view, one) for one in standings if one.needs_booking)

@@ -15,6 +15,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import MERCHANT_KEYS, NOT_AGENTS
 from node.payments.plan import content_hash
 from node.service.payments import plain_orders
+from node.service.payments.extensions import RoutedOrders
 from node.service.payments.order import Order, Posting, Promise, Request
 from node.service.payments.view import LedgerView
 from node.service.products.rails import kinds
@@ -49,7 +50,7 @@ class Routed(NamedTuple):
         )
 
 
-def buy_airtime(view: LedgerView, request: Request) -> Order | PaymentStatus:
+def _airtime_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     """Return the order for airtime from the number's partner. Without a route, no payee is found."""
     payment = request.payment
     plan = routes_of(view).in_force(payment.currency, view.time_ns())
@@ -61,7 +62,20 @@ def buy_airtime(view: LedgerView, request: Request) -> Order | PaymentStatus:
     order = replace(order, terms=request.terms, posting=_RESERVED)
     if plan is None or not partner:
         return order.refused(PaymentStatus.PAYEE_NOT_FOUND)
-    return _limited(order, plan.partners[partner])
+    return _admitted(view, order, plan.partners[partner])
+
+
+def _airtime_account(view: LedgerView, currency: str, msisdn: str, amount_minor: int, now_ns: int) -> int:
+    routes = routes_of(view)
+    if (plan := routes.in_force(currency, now_ns)) is None or not (name := plan.airtime_partner(msisdn)):
+        return 0
+    partner, account = plan.partners[name], view.parties.system(view.tariffs.ledger_of(currency), ACCOUNT_PREFIX + name)
+    return (
+        account if partner.nearest_minor(amount_minor) == amount_minor and not routes.is_full(partner, account) else 0
+    )
+
+
+buy_airtime = RoutedOrders(_airtime_order, _airtime_account, _RESERVED)
 
 
 def pay_institution(view: LedgerView, request: Request) -> Order | PaymentStatus:
@@ -127,7 +141,7 @@ def route(view: LedgerView, request: Request) -> Routed | PaymentStatus:
     )  # fmt: skip
     if not order.payee_account:
         order = order.refused(PaymentStatus.OPERATOR_ACCOUNT_MISSING)
-    order = _limited(_limited(order, plan.partners[institution.partner]), institution)
+    order = _limited(_admitted(view, order, plan.partners[institution.partner]), institution)
     return Routed(order, institution.partner, destination)
 
 
@@ -156,6 +170,12 @@ def _destination(
         institution=key, institution_name=institution.name, code=institution.code, account=account, name=name,
         receive_currency=currency, note=payment.reference,
     )  # fmt: skip
+
+
+def _admitted(view: LedgerView, order: Order, partner: Partner) -> Order:
+    if routes_of(view).is_full(partner, order.payee_account):
+        order = order.refused(PaymentStatus.PROVIDER_REFUSED)
+    return _limited(order, partner)
 
 
 def _limited(order: Order, limits: Partner | Institution) -> Order:

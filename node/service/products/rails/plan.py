@@ -15,6 +15,7 @@ from node.service.settings.dated import Dated, DatedSetting
 
 NAME = re.compile(r"[a-z][a-z0-9-]{0,19}", re.ASCII)  # of a partner or an institution
 INSTITUTION_TABLES = ("billers", "wallets", "banks")
+BACKLOG_MAX_DEFAULT = 10_000  # payments that are reserved for one partner
 _PREFIX = re.compile(r"[1-9][0-9]{0,14}", re.ASCII)
 _NUBAN_CODE = re.compile(r"([0-9]{3}|[0-9]{5,6})?", re.ASCII)
 _Minor = Annotated[int, Meta(ge=0, le=10**15)]
@@ -34,6 +35,7 @@ class Partner(_Limited, frozen=True, kw_only=True):
     name: _ShownName = ""
     # The minimum exceeds a connector's lease, so staff cannot refund a payment that a connector may still send.
     review_after_s: Annotated[int, Meta(ge=120, le=7 * 86_400)] = 900
+    backlog_max: Annotated[int, Meta(ge=1, le=1_000_000)] | None = None  # None means BACKLOG_MAX_DEFAULT
     balance_low_minor: _Minor = 0
     receives: bool = False  # may credit customers from its account
     trust_deposits: bool = False  # may report credits on the trust account
@@ -77,8 +79,10 @@ class Plan(Dated, frozen=True, kw_only=True):
 
 
 def _by_prefix(routes: dict[str, str], msisdn: str) -> str:
-    prefixes = (msisdn[:length] for length in range(len(msisdn), 0, -1))
-    return next(filter(None, map(routes.get, prefixes)), "")
+    for length in range(len(msisdn), 0, -1):
+        if (prefix := msisdn[:length]) in routes:
+            return routes[prefix]
+    return ""
 
 
 def _check(plan: Plan) -> None:

@@ -6,15 +6,25 @@ routes cannot send it to a second one.
 
 from __future__ import annotations
 
+from collections import Counter
+
 import msgspec
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
-from node.ledger.ruleset import SAFEGUARDS
+from node.ledger.ruleset import FIXED_OWNERS, SAFEGUARDS
 from node.payments.tariff_changes import Changes
 from node.service.payments.view import LedgerView
-from node.service.products.rails.plan import INSTITUTION_TABLES, NAME, PLANS, Institution, Partner, Plan
+from node.service.products.rails.plan import (
+    BACKLOG_MAX_DEFAULT,
+    INSTITUTION_TABLES,
+    NAME,
+    PLANS,
+    Institution,
+    Partner,
+    Plan,
+)
 from node.service.settings.changes import DocumentChanges
 from node.service.settings.dated import Timeline
 from node.storage.books.ledger_store import LedgerStore
@@ -29,7 +39,11 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
     plan, store = PLANS.parse(put.body), present.store
     if store.rules < SAFEGUARDS:  # With the simulated provider, an older leader would end these reservations.
         raise ValueError("kind: some node still runs an older release, which has no connectors; upgrade it first")
-    for name in plan.partners:
+    for name, partner in plan.partners.items():
+        if partner.backlog_max is not None and store.rules < FIXED_OWNERS:
+            raise ValueError(
+                f"partners.{name}.backlog_max: a node still runs an older release; upgrade all nodes first"
+            )
         _check_accounts(store, plan, name)
     before = Routes(store).in_force(plan.currency, plan.effective_ns) or Plan(
         currency=plan.currency, effective=plan.effective
@@ -88,6 +102,11 @@ def prepaid_minor(store: LedgerStore, account: int) -> int:
 class Routes(Timeline[Plan]):
     def __init__(self, store: LedgerStore) -> None:
         super().__init__(store, PLANS)
+        self.backlogs = Counter[int]()  # the leader's `OutgoingSchedule.backlogs`; empty on a follower
+
+    def is_full(self, partner: Partner, account: int) -> bool:
+        """Return whether the partner with this account has too many reserved payments to take another."""
+        return self.backlogs[account] >= (partner.backlog_max or BACKLOG_MAX_DEFAULT)
 
     def partner(self, currency: str, name: str, now_ns: int) -> Partner:
         """Return a partner's settings, or the defaults if it is no longer listed."""

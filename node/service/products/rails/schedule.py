@@ -7,7 +7,7 @@ The records decide what may happen, so losing the index at a leader change is ha
 from __future__ import annotations
 
 import heapq
-from collections import OrderedDict, defaultdict
+from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass
 
 from node.service.products.rails.states import Outgoing, Standing
@@ -22,6 +22,7 @@ class Entry:
     query_time_ns: int = 0  # when the next query is due, or the lease ends; 0 if no query is planned
     query_pause_ns: int = QUERY_PAUSE_NS_MIN
     is_leased: bool = False
+    is_in_backlog: bool = False
     is_query_requested: bool = False  # keeps a payment that has ended in the index until a connector has asked
     book_time_ns: int = 0  # the earliest time for the next attempt to book
 
@@ -32,6 +33,7 @@ class Entry:
 
 class OutgoingSchedule:
     def __init__(self) -> None:
+        self.backlogs = Counter[int]()  # the number of reserved payments, by partner account
         self.entries: dict[int, Entry] = {}  # by payment ID, like the following tables
         self.in_review: dict[int, Entry] = {}
         self.to_book: dict[int, Entry] = {}
@@ -43,8 +45,10 @@ class OutgoingSchedule:
         """File a payment under its current state, or remove it if nothing is left to do."""
         payment, progress = standing.payment, standing.progress
         number = payment.payment_id
-        entry = self.entries.setdefault(number, Entry(standing))
-        entry.standing = standing
+        entry = self.entries.get(number) or Entry(standing)
+        if entry.is_in_backlog != standing.is_reserved:
+            self.backlogs[payment.partner_account] += 1 if standing.is_reserved else -1
+        entry.standing, entry.is_in_backlog = standing, standing.is_reserved
         is_kept = standing.is_pending or entry.is_query_requested
         for table, belongs in (
             (self.entries, is_kept),
@@ -102,6 +106,11 @@ class OutgoingSchedule:
             entry.query_pause_ns = 0
         elif not 0 < entry.query_time_ns <= now_ns:
             self._plan_query(entry, now_ns, is_leased=False)
+
+    def standing(self, payment: Outgoing) -> Standing | None:
+        """Return a pending payment's state as it was last read."""
+        entry = self.entries.get(payment.payment_id)
+        return entry.standing if entry is not None else None
 
     def with_reference(self, partner: str, provider_reference: str) -> Outgoing | None:
         entry = self._by_reference.get((partner, provider_reference))

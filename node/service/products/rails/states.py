@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from enum import StrEnum
+from functools import lru_cache
 
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Struct
@@ -19,9 +20,10 @@ from msgspec.structs import replace
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.records import answered_id, asked_id, reference_of
+from node.ledger.records import answered_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.service.payments.history import id_of, receipt_text, reference_text
+from node.ledger.tiers import DAY_S, NS
+from node.service.payments.history import id_of, leg_ids_of, receipt_text, reference_text
 from node.service.payments.view import LedgerView
 from node.service.products.rails.destinations import DESTINATION, Destination
 from node.service.products.rails.kinds import OUTGOING_KINDS
@@ -44,6 +46,10 @@ class OutgoingState(StrEnum):
     FAILED = "failed"
 
 
+_FINAL = (OutgoingState.SETTLED, OutgoingState.FAILED)
+_PUBLIC = {state: pb.State.Value(f"STATE_{state.name}") for state in OutgoingState}
+
+
 class Progress(JsonRecord, frozen=True, kw_only=True):
     payment_id: str = ""  # in hexadecimal
     state: OutgoingState = OutgoingState.RESERVED
@@ -57,7 +63,7 @@ class Progress(JsonRecord, frozen=True, kw_only=True):
 
     @property
     def is_final(self) -> bool:
-        return self.state in (OutgoingState.SETTLED, OutgoingState.FAILED)
+        return self.state in _FINAL
 
 
 class FollowUp(JsonRecord, frozen=True, kw_only=True):
@@ -82,6 +88,7 @@ class Outgoing(Struct, frozen=True, gc=False):
     key: str  # account/day/reference, so that a partner's payments of one day lie together
     position: int
     reference: int  # of the first leg
+    leg_ids: tuple[int, ...]
     partner: str
     payer_account: int
     partner_account: int
@@ -98,25 +105,32 @@ def day_prefix(partner_account: int, day: datetime) -> str:
     return f"{partner_account}/{day:%Y%m%d}/"
 
 
+@lru_cache(maxsize=256)
+def _prefix_of_day(partner_account: int, day: int) -> str:
+    return day_prefix(partner_account, datetime.fromtimestamp(day * DAY_S, UTC))
+
+
 def find(view: LedgerView, payment_id: int) -> Outgoing | None:
     """Return the outgoing payment with this ID, or None if the ID belongs to no such payment."""
     stored = view.past.payment(payment_id)
     if stored is not None and int(stored.record["status"]) == PaymentStatus.PAYMENT_CHALLENGED:
         stored = view.past.payment(answered_id(payment_id))
-    if stored is None or not _is_outgoing(stored):
+    return outgoing_of(view, stored) if stored is not None else None
+
+
+def outgoing_of(view: LedgerView, stored: StoredPayment) -> Outgoing | None:
+    if not _is_outgoing(stored):
         return None
-    record = stored.record
+    record, stored_id = stored.record, id_of(stored)
     account, reference = int(record["payee_account"]), reference_of(stored.position, int(record["first_transfer"]))
-    day = datetime.fromtimestamp(stored.timestamp_ns // 10**9, UTC)
-    destination = (
-        None if int(record["kind"]) == PaymentKind.BUY_AIRTIME else DESTINATION.read(view.store, id_of(stored))
-    )
-    if destination is None and int(record["kind"]) != PaymentKind.BUY_AIRTIME:
-        raise LookupError(f"the destination of the outgoing payment {payment_id:032x} is not in the ledger")
+    kind, destination = int(record["kind"]), None
+    if kind != PaymentKind.BUY_AIRTIME and (destination := DESTINATION.read(view.store, stored_id)) is None:
+        raise LookupError(f"the destination of the outgoing payment {stored_id:032x} is not in the ledger")
     return Outgoing(
-        payment_id=asked_id(record),
-        stored_id=id_of(stored),
-        key=f"{day_prefix(account, day)}{reference:016x}",
+        payment_id=answered_id(stored_id) if record["answer"] else stored_id,
+        stored_id=stored_id,
+        key=f"{_prefix_of_day(account, stored.timestamp_ns // (DAY_S * NS))}{reference:016x}",
+        leg_ids=leg_ids_of(stored),
         position=stored.position,
         reference=reference,
         partner=view.parties.handle_of(account, "system").partition(f"/{ACCOUNT_PREFIX}")[2],
@@ -126,7 +140,7 @@ def find(view: LedgerView, payment_id: int) -> Outgoing | None:
         amount_minor=int(record["amount_minor"]),
         currency=BY_NUMBER[int(record["ledger"])].letters,
         create_time_ns=stored.timestamp_ns,
-        kind=int(record["kind"]),
+        kind=kind,
         receipt=receipt_text(view.store, stored) if destination is not None else "",
         destination=destination,
     )
@@ -184,7 +198,7 @@ class Standing(Struct, frozen=True, gc=False):
 
 
 def public_state(state: OutgoingState) -> pb.State.ValueType:
-    return pb.State.Value(f"STATE_{state.name}")
+    return _PUBLIC[state]
 
 
 def standing_of(store: LedgerStore, payment: Outgoing) -> Standing:
@@ -261,4 +275,5 @@ def provider_reference_of(text: str) -> str:
 
 def printable(text: str, length_max: int) -> str:
     """Shorten a partner's text and remove control characters. Refusing the report would lose its outcome."""
-    return "".join(filter(str.isprintable, text[:length_max]))
+    text = text[:length_max]
+    return text if text.isprintable() else "".join(filter(str.isprintable, text))

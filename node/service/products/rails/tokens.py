@@ -45,8 +45,7 @@ def tokens_of_payment(view: LedgerView, payment_id: int) -> tuple[Sequence[str],
 
 def keep(transaction: Transaction, payment: Outgoing, tokens: Sequence[str], units: str) -> None:
     """Write a settled payment's tokens, unless it has some already."""
-    key = _key_of(payment)
-    if tokens and not transaction.version(TOKENS, key):
+    if tokens and not transaction.version(TOKENS, key := _key_of(payment)):
         transaction.put(TOKENS, key, Tokens(payment_id=f"{payment.payment_id:032x}", tokens=tuple(tokens), units=units))
 
 

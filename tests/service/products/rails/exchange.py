@@ -44,13 +44,14 @@ balance_low_minor = 700
 
 
 async def purchase_in_review(street: Street, parts: NodeParts) -> bytes:
-    """Buys airtime that no connector claims, and returns its ID once it needs review."""
+    """Buys airtime that the partner never answers, and returns its ID once it needs review."""
     engine, kind = parts.shared(OutgoingEngine), payments_pb2.PAYMENT_KIND_BUY_AIRTIME
     parts.view.order_makers[kind] = orders.buy_airtime
     street.town.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
     plan = PLAN.replace('"beta"', '"alpha"').encode()
     street.town.document("rails", routes.check_document("", plan), plan)
     payment_id = await street.id_of((await street.pay(kind=kind, payee=ALPHA)).receipt)
+    await engine.claim([pb.Capacity(partner="alpha", sends_max=1)])
     street.wait(1_000)
     await engine.look()
     return payment_id

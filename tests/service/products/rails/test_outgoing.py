@@ -22,7 +22,6 @@ from node.ledger.statuses import FraudDecision, Question
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.fraud.rules import FraudRules
 from node.service.outputs.feed.events import FeedReader
-from node.service.payments.fast_path.tables import FeeBands, KindTables
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.stages.intake import order_of
 from node.service.products.airtime.delivery import AirtimeRunner
@@ -121,11 +120,6 @@ async def test_routes_are_refused_while_an_older_release_could_lead(node: OneNod
         DocumentChanges(node.store, unused, int, FraudRules()).of(
             raft_pb2.PutDocument(kind="rails", body=PLAN.encode())
         )
-
-
-async def test_fast_path_leaves_routed_airtime_to_the_stages(exchange: Exchange) -> None:
-    assert KindTables(exchange.leader.view, FeeBands())[AIRTIME, "KES", ""] is None
-    assert KindTables(Leader(exchange.node).view, FeeBands())[AIRTIME, "KES", ""] is not None
 
 
 async def test_payment_that_the_fraud_check_would_hold_is_never_sent(node: OneNode) -> None:
@@ -298,6 +292,7 @@ async def test_resolution_needs_a_second_person(sent: Exchange, resolution: int,
 async def test_long_queue_is_not_read_again_for_each_check_or_decision(exchange: Exchange) -> None:
     for number in range(1, 11):
         await exchange.buy(number, amount_minor=PRICE_MINOR + 100 * number)
+    await exchange.claim()
     with patch.object(exchange.engine.routes, "partner", wraps=exchange.engine.routes.partner) as settings_read:
         await exchange.wait(OVERDUE_S)
     with patch.object(states, "standing_of", wraps=states.standing_of) as payments_read:
@@ -314,9 +309,21 @@ async def test_partners_answer_overrides_a_pending_resolution(sent: Exchange) ->
     assert ((await sent.approve(proposal_id)).outcome, sent.money()) == ("document_version_differs", CHARGED)
 
 
-async def test_unsent_payment_can_only_be_refunded_and_is_then_never_sent(exchange: Exchange) -> None:
+async def test_payment_that_no_connector_takes_in_time_is_refunded_without_staff(exchange: Exchange) -> None:
     await exchange.buy(1)
-    await exchange.wait(OVERDUE_S)
+    await exchange.wait(OVERDUE_S - 10)
+    assert exchange.money() == RESERVED
+    await exchange.wait(10)
+    assert (exchange.money(), await exchange.claim(), await exchange.in_review()) == (REFUNDED, [], [])
+    assert events(exchange)[-1].state == feed_pb2.PAYMENT_STATE_CANCELLED
+
+
+async def test_unsent_payment_in_review_can_only_be_refunded_and_is_then_never_sent(exchange: Exchange) -> None:
+    await exchange.buy(1)
+    flagged = states.Progress(payment_id=raw(1).hex(), state=states.OutgoingState.NEEDS_REVIEW)  # by release 0.3.0
+    exchange.node.command(
+        put_document=states.PROGRESS.put(states.find(exchange.leader.view, 1).key, flagged).put_document
+    )
     with pytest.raises(AbortedError, match="must be refund"):
         await exchange.propose(1, pb.RESOLUTION_DELIVERED)
     await exchange.approve(await exchange.propose(1, pb.RESOLUTION_REFUND))
@@ -384,9 +391,10 @@ async def test_report_and_metrics_show_one_partners_day(sent: Exchange, monkeypa
     sent.node.fund(sent.accounts["issuance"], 90_000, sent.accounts["alpha"])
     for number, msisdn in ((2, ALPHA), (3, BETA), (4, ALPHA)):
         await sent.buy(number, msisdn)
-    await sent.wait(86_400)
+    sent.leader.now_ns += 86_400 * 10**9
     await sent.buy(5)
     await sent.claim()
+    await sent.engine.look()
     await sent.report(2, pb.OUTCOME_SETTLED)
     monkeypatch.setattr(staff_servicer, "BATCH_MAX", 2)
     day = {"partner": "alpha", "currency": "KES", "day": f"{datetime.fromtimestamp(START_NS // 10**9, UTC):%F}"}
