@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import signal
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +19,8 @@ from kibubu_admin.vocabulary import BATCH_ROWS_MAX
 ACCOUNTS_MAX = 20_000_000
 STORED_MAX = 1_000_000_000
 _WIDTH = 240
-_MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth", "outgoing", "sanctions")
+_MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth", "outgoing", "sanctions", "mix")
+MIX_S, MIX_CUSTOMERS = 60, range(1_000, 500_001)
 GROWTH_ACCOUNTS = 100_000
 
 
@@ -70,6 +71,12 @@ class _Peer(click.ParamType[tuple[str, Path | None]]):
 @click.option(
     "--fraud-cost", is_flag=True, help="Compare payments with and without the fraud check, and time its call."
 )
+@click.option(
+    "--mix", is_flag=True,
+    help=f"Run an operator's mix of payments with every process, once, for {MIX_S} seconds (or --seconds).",
+)  # fmt: skip
+@click.option("--rate", type=click.IntRange(1, 100_000), help="With --mix: make this many payments a second.")
+@click.option("--kills", type=click.IntRange(1, 10), help="With --mix: kill the leader this many times.")
 @click.option("--outgoing", is_flag=True, help="Measure outgoing payments through one connector process.")
 @click.option(
     "--sanctions", is_flag=True,
@@ -120,6 +127,8 @@ def bench(
     modes = [f"--{name.replace('_', '-')}" for name in _MODES if options[name]]
     if len(modes) > 1:
         raise click.UsageError(f"{' and '.join(modes)}: choose one of them")
+    if (options["rate"] or options["kills"]) and not options["mix"]:
+        raise click.UsageError("--rate and --kills: only with --mix")
     if compare is not None:
         _compare(*compare, options["output"])
         return
@@ -129,15 +138,10 @@ def bench(
     if options["growth"]:
         _growth(only, options)
         return
-    if options["fraud_cost"]:
-        _fraud_cost(options)
-        return
-    if options["sanctions"]:
-        _sanctions(options)
-        return
-    if options["outgoing"]:
-        _outgoing(options)
-        return
+    for name, run in (("fraud_cost", _fraud_cost), ("sanctions", _sanctions), ("outgoing", _outgoing), ("mix", _mix)):
+        if options[name]:
+            run(options)
+            return
     rows = GRID if grid else QUICK if quick else TABLE
     _measure(
         _named([replace(one, batch=options["salaries"]) if one.what == BULK else one for one in rows], only), options
@@ -241,12 +245,37 @@ def _outgoing(options: dict[str, Any]) -> None:
     _report_files(report.write([], options["output"], outgoing=[one.as_json() for one in rows]))
 
 
+def _mix(options: dict[str, Any]) -> None:
+    from cluster.bench import report
+    from cluster.bench.mix.run import MixPlan, measure_mix
+    from cluster.harness.temporary_cluster import temporary_cluster
+    from cluster.setup.first_accounts import SeedError
+    from kibubu_admin.nodes.services import ClusterError
+
+    if (customers := options["accounts"]) not in MIX_CUSTOMERS:
+        raise click.UsageError(f"--mix: --accounts must be {MIX_CUSTOMERS[0]} to {MIX_CUSTOMERS[-1]}, is {customers}")
+    plan = MixPlan(_given_or("seconds", MIX_S), customers, options["rate"] or 0, options["kills"] or 0)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
+    try:
+        with temporary_cluster(layout_from_environment(), "bench", click.echo, every_process=True) as layout:
+            result = measure_mix(layout, plan, click.echo)
+    except (ClusterError, SeedError, RuntimeError) as error:
+        raise click.ClickException(str(error)) from error
+    click.echo("\n".join(result.lines()))
+    _report_files(report.write([], options["output"], mix=asdict(result)))
+
+
+def _given_or(name: str, default: int) -> Any:
+    """Return an option's value if the user gave one, and otherwise a mode's own default."""
+    context = click.get_current_context()
+    return default if context.get_parameter_source(name) is click.core.ParameterSource.DEFAULT else context.params[name]
+
+
 def _sanctions(options: dict[str, Any]) -> None:
     from cluster.bench import report
     from cluster.bench.sanctions import CUSTOMERS, LISTED_NAMES, measure_screening
 
-    is_given = click.get_current_context().get_parameter_source("accounts") is not click.core.ParameterSource.DEFAULT
-    result = measure_screening(options["accounts"] if is_given else CUSTOMERS, LISTED_NAMES)
+    result = measure_screening(_given_or("accounts", CUSTOMERS), LISTED_NAMES)
     click.echo("\n".join(result.lines()))
     _report_files(report.write([], options["output"], sanctions=result.as_json()))
 
@@ -257,8 +286,7 @@ def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:
     from cluster.bench.repeats import Timing
     from cluster.harness.temporary_cluster import temporary_cluster
 
-    is_given = click.get_current_context().get_parameter_source("accounts") is not click.core.ParameterSource.DEFAULT
-    accounts = options["accounts"] if is_given else GROWTH_ACCOUNTS
+    accounts = _given_or("accounts", GROWTH_ACCOUNTS)
     if accounts < growth.ACCOUNTS_MIN:
         raise click.UsageError(f"--growth: --accounts must be at least {growth.ACCOUNTS_MIN}, is {accounts}")
     wanted, pace = _named(growth.axes(accounts), only), Timing(options["seconds"], options["repeats"])

@@ -16,12 +16,16 @@ from kibubu_admin.progress import Say
 
 
 @contextmanager
-def temporary_cluster(beside: Layout, purpose: str, say: Say, *, keep: bool = False) -> Iterator[Layout]:
+def temporary_cluster(
+    beside: Layout, purpose: str, say: Say, *, keep: bool = False, every_process: bool = False
+) -> Iterator[Layout]:
     home = beside.home / "temporary" / f"{purpose}-{secrets.token_hex(4)}"
     layout = Layout(home=home, port_base=free_port_base(), python=beside.python, fraud_model_dir=beside.fraud_model_dir)
     say(f"starting a temporary cluster in {home}")
     try:
-        lifecycle.up(layout, lambda _: None, with_prometheus=False, with_sms=False)
+        lifecycle.up(
+            layout, lambda _: None, with_prometheus=False, with_sms=every_process, with_simulator=every_process
+        )
         yield layout
     finally:
         lifecycle.down(layout, lambda _: None)

@@ -140,6 +140,17 @@ class Journeys:
         await asyncio.gather(*map(checkout, self._open))
         return tally
 
+    async def one(self) -> str:
+        """Run a single checkout, for a load that mixes them with other calls. Return what went wrong, or ""."""
+        while self._open and self._open[-1].transport.is_closing():
+            self._open.pop()
+        loop = asyncio.get_running_loop()
+        connection = self._open.pop() if self._open else (await loop.create_connection(_Connection, *self._address))[1]
+        try:
+            return await self._journey(connection)
+        finally:
+            self._open.append(connection)
+
     async def close(self) -> None:
         for connection in self._open:
             connection.transport.close()
@@ -166,13 +177,14 @@ class Journeys:
 @asynccontextmanager
 async def checked_journeys(
     address: str, client: Client, shops: Sequence[Shop], listeners: Sequence[socket.socket], payers: Payers,
-    checkouts: int,
+    checkouts: int, phone: Client | None = None,
 ) -> AsyncIterator[Journeys]:  # fmt: skip
     """Yield the load, and receive each shop's callbacks on its listener meanwhile.
 
     Raises RuntimeError at the end if a shop's balance has not grown by exactly what its callbacks reported.
     """
-    journeys, before = Journeys(address, client, shops, payers, checkouts), await _balances_minor(client, shops)
+    journeys = Journeys(address, phone or client, shops, payers, checkouts)
+    before = await _balances_minor(client, shops)
     async with AsyncExitStack() as stack:
         stack.push_async_callback(journeys.close)
         for shop, listener in zip(shops, listeners, strict=True):

@@ -1,0 +1,25 @@
+"""`kibubu bench --mix` on real processes."""
+
+import pytest
+from click.testing import CliRunner
+
+from cluster.bench.command import bench
+from cluster.bench.mix.run import MixPlan, measure_mix
+from cluster.harness.temporary_cluster import temporary_cluster
+from kibubu_admin.layout import Layout
+
+
+@pytest.mark.cluster
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_every_kind_is_paid_and_every_process_is_measured(tmp_path):
+    with temporary_cluster(Layout(home=tmp_path, port_base=7_100), "bench", print, every_process=True) as layout:
+        result = measure_mix(layout, MixPlan(seconds=3, customers=1_000, per_second=100), print)
+    assert (result.paid > 100, result.others, result.in_review) == (True, {}, 0)
+    assert all(result.cpu_us_by_role[role] for role in ("leader", "followers", "sms", "console", "api", "connector"))
+
+
+@pytest.mark.parametrize("words", ["--kills 1", "--rate 100", "--mix --accounts 999", "--mix --accounts 500001"])
+def test_wrong_options_are_refused_by_name(words):
+    result = CliRunner().invoke(bench, words.split())
+    assert (result.exit_code, words.split()[-2] in result.output) == (2, True)
