@@ -63,7 +63,7 @@ class Connector:
         """Claim again at once if the call's size was the limit, and after the next report if a partner's room was."""
         if not (full := [self.partners[name].capacity(BATCH_MAX) for name in await self.claim()]):
             return False
-        if any(min(one.sends_max, one.queries_max) < 1 for one in full):
+        if all(min(one.sends_max, one.queries_max) < 1 for one in full):
             self._has_room.clear()
             await _wait(self._has_room)
         return True

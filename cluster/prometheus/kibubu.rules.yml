@@ -387,6 +387,13 @@ groups:
         annotations:
           summary: "Sends to the partner {{ $labels.partner }} keep failing, so its payments are not delivered."
           runbook: "Read the reason in the connector's log. Check the credentials, the balance with the provider, and its status page. See docs/operate/connector.md"
+      - alert: KibubuPartnerBacklogFull
+        expr: max by (partner) (max_over_time(kibubu_partner_backlog_full[5m])) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The partner {{ $labels.partner }} has too many pending payments, so new ones are refused."
+          runbook: "Check the provider and the review queue. If the provider is healthy, raise its `concurrency`. See docs/operate/connector.md"
       - alert: KibubuPartnerBalanceLow
         expr: max by (partner, currency) (kibubu_partner_prepaid_minor < kibubu_partner_prepaid_low_minor)
         for: 5m

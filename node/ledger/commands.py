@@ -207,7 +207,10 @@ def _owner_handle(owner: int, kind: int) -> str:
 
 
 def owner_in(profile: Profile | None) -> int:
-    """Return the wallet for which an account was opened, or 0. Before FIXED_OWNERS, the handle could be removed."""
+    """Return the wallet for which an account was opened, or 0.
+
+    Before FIXED_OWNERS, the handle could be removed. It then stays in the profile as `former-owner`.
+    """
     key, value = profile.handles[0] if profile is not None and profile.handles else ("", "")
     return int(value.partition("/")[0]) if key.endswith(OWNER) else 0
 

@@ -45,7 +45,7 @@ WITHOUT_A_RULE = {
     # for `kibubu doctor`, and for following an upgrade
     "kibubu_personal_data_encrypted", "kibubu_personal_data_migrated",
     # for who compares models, counts work or asks why
-    "kibubu_rules_version", "kibubu_connector_call_seconds", "kibubu_connector_callbacks", "kibubu_connector_results",
+    "kibubu_rules_version", "kibubu_connector_call_seconds", "kibubu_connector_callbacks",
     "kibubu_fraud_answers", "kibubu_fraud_decisions", "kibubu_fraud_missing_share", "kibubu_fraud_watched",
     "kibubu_fraud_model_info", "kibubu_fraud_shadow", "kibubu_review_answers", "kibubu_review_verdicts",
     "kibubu_smpp_steps", "kibubu_sms_delivery_reports", "kibubu_ussd_sessions_ended", "kibubu_ledger_unused_bytes",

@@ -71,7 +71,7 @@ def _start_the_release_all_the_same(site: Site) -> None:
     code, shown = host.call(f"timeout 120 {_OLD}/bin/python -m node --config /etc/kibubu/node/old.toml", "kibubu-node")
     print(shown)
     assert code == 2
-    assert "needs release 0.3.0 or later" in shown
+    assert "needs release 0.4.0 or later" in shown
     assert [path for path, _ in data().items() ^ before.items()] == []
     host.run("systemctl start kibubu-node")
     site.hand_lead_to(host)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Protocol
 
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.raft.v1 import raft_pb2
@@ -20,7 +21,8 @@ Exporter = Callable[[LedgerView, PersonalAccount], None]
 ReversalFinder = Callable[[LedgerView, StoredPayment], bool]
 
 
-class RoutedOrders(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class RoutedOrders:
     """An `OrderMaker` whose orders are plain but for the payee's account and the posting, and so keep the fast path.
 
     `payee_account` takes the currency, the payee's number, the amount and the time. It must return 0 for every payment

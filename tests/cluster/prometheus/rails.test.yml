@@ -40,6 +40,18 @@ tests:
           - exp_labels: {severity: critical, partner: a}
             exp_annotations:
               summary: "No connector sends the payments of the partner a, so they will be refunded."
+  - name: KibubuPartnerBacklogFull fires although the backlog is not full at every scrape
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_partner_backlog_full{partner="a",currency="KES"}', values: '0x4 1 0 1 0 1 0'}
+    alert_rule_test:
+      - {eval_time: 5m30s, alertname: KibubuPartnerBacklogFull, exp_alerts: []}
+      - eval_time: 10m
+        alertname: KibubuPartnerBacklogFull
+        exp_alerts:
+          - exp_labels: {severity: critical, partner: a}
+            exp_annotations:
+              summary: "The partner a has too many pending payments, so new ones are refused."
   - name: KibubuPartnerBalanceLow fires only after the change
     interval: 1m
     input_series:

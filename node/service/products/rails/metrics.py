@@ -39,21 +39,28 @@ class RailsMetrics(Collector):
         suspense = GaugeMetricFamily(
             "kibubu_suspense_minor", "Incoming money that staff have yet to allocate", labels=["currency"]
         )
+        full = GaugeMetricFamily(
+            "kibubu_partner_backlog_full", "1 while a partner's backlog causes new payments to be refused",
+            labels=["partner", "currency"],
+        )  # fmt: skip
         if self._guard.is_ready():
             for currency in CURRENCIES:
                 if account := routes.system_account(self._view.store, currency, routes.SUSPENSE):
                     suspense.add_metric([currency], -routes.prepaid_minor(self._view.store, account))
             now_ns = self._view.time_ns()
-            self._add_queues(pending, oldest, self._add_balances(prepaid, low, now_ns), now_ns)
-        yield from (pending, oldest, prepaid, low, suspense)
+            self._add_queues(pending, oldest, self._add_balances(prepaid, low, full, now_ns), now_ns)
+        yield from (pending, oldest, prepaid, low, full, suspense)
 
-    def _add_balances(self, prepaid: GaugeMetricFamily, low: GaugeMetricFamily, now_ns: int) -> set[str]:
+    def _add_balances(
+        self, prepaid: GaugeMetricFamily, low: GaugeMetricFamily, full: GaugeMetricFamily, now_ns: int
+    ) -> set[str]:
         """Add the balances of the configured partners, and return their names."""
         store, names = self._view.store, set[str]()
         for plan in filter(None, (self._engine.routes.in_force(currency, now_ns) for currency in CURRENCIES)):
             names.update(plan.partners)
             for name, partner in plan.partners.items():
                 if account := routes.partner_account(store, plan.currency, name):
+                    full.add_metric([name, plan.currency], self._engine.routes.is_full(partner, account))
                     prepaid.add_metric([name, plan.currency], routes.prepaid_minor(store, account))
                     if (
                         partner.balance_low_minor or name in plan.airtime.values()

@@ -17,7 +17,6 @@ and the amounts of its reversals are in the receiver's currency.
 
 from __future__ import annotations
 
-import dataclasses
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -223,8 +222,8 @@ def _commissions(original: StoredPayment) -> Records:
 
 def _through_liquidity(view: LedgerView, principal: Leg, original: StoredPayment, taken: EarlierReversals) -> list[Leg]:
     """Split the principal of a remittance's reversal into one leg for each currency."""
-    abroad = dataclasses.replace(principal, credit=int(original.transfers[-1]["debit_account"]), reference=0)
-    at_home = dataclasses.replace(
+    abroad = replace(principal, credit=int(original.transfers[-1]["debit_account"]), reference=0)
+    at_home = replace(
         principal,
         debit=int(original.record["payee_account"]),
         amount_minor=_converted_back_minor(view, original, taken, principal.amount_minor),

@@ -70,9 +70,8 @@ async def receive(bank: Bank, party: Party, reference: str = "2") -> rails_pb2.R
 
 def screening(bank: Bank, after: int) -> feed_pb2.Screening:
     page = bank.feed.read(after + 1, 0, bank.store.applied_position, payments=False, transfers=False, screening=True)
-    assert page.screening is not None
     assert not page.events
-    return page.screening
+    return page.content.screening
 
 
 def is_frozen(bank: Bank, party: Party) -> bool:

@@ -23,6 +23,7 @@ PAYMENTS, STEPS = 24, 400
 class Simulation:
     def __init__(self, node: OneNode, seed: int) -> None:
         self.exchange, self.node, self.random = Exchange(node), node, random.Random(seed)
+        self.bought = 0
         self.sends = Counter[int]()
         self.truth: dict[int, int] = {}  # the partner's final outcome of each request that it received
         self.reports: list[tuple[int, int]] = []  # any of them may arrive again, at any time
@@ -45,7 +46,7 @@ class Simulation:
 
     async def change_mind(self) -> None:
         """The partner reverses or contradicts an outcome that Kibubu has recorded."""
-        number = self.random.randint(1, PAYMENTS)
+        number = self.random.randint(1, self.bought)
         state = (await self.exchange.shown(number)).state
         if state == pb.STATE_SETTLED and self.random.random() < 0.5:
             self.truth[number] = pb.OUTCOME_REVERSED
@@ -88,11 +89,13 @@ class Simulation:
             self.node.apply_next()
 
     async def run(self) -> None:
-        self.node.immediate = True
-        for number in range(1, PAYMENTS + 1):
-            await self.exchange.buy(number)
-        self.node.immediate = False
-        for _ in range(STEPS):
+        for step in range(STEPS):
+            # Purchases are spread over the run, because those that wait too long are refunded unsent.
+            self.node.immediate = not self.node.waiting
+            while self.node.immediate and self.bought < min(4 + 4 * (step // 50), PAYMENTS):
+                await self.exchange.buy(self.bought + 1)
+                self.bought += 1
+            self.node.immediate = False
             await self.step()
         self.node.immediate = True
         while self.node.waiting:
@@ -106,6 +109,7 @@ class Simulation:
 
     async def check(self) -> None:
         assert set(self.sends.values()) == {1}, "a payment was sent twice"
+        assert len(self.sends) > PAYMENTS // 2
         delivered = {number for number, outcome in self.truth.items() if outcome == pb.OUTCOME_SETTLED}
         shown = {number: await self.exchange.shown(number) for number in range(1, PAYMENTS + 1)}
         assert {number for number, one in shown.items() if one.state == pb.STATE_SETTLED} == delivered

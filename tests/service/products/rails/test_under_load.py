@@ -15,6 +15,7 @@ from node.service.outputs.feed.single_events import SingleEvents
 from node.service.payments import pipeline
 from node.service.payments.calls import unpacked
 from node.service.products.rails import routes
+from node.service.products.rails.metrics import RailsMetrics
 from tests.service.leader import SENT, Check
 from tests.service.one_node import PIN, OneNode, raw
 from tests.service.products.rails.exchange import ALPHA, BETA, PLAN, PRICE_MINOR, Exchange
@@ -73,6 +74,8 @@ async def test_full_partner_refuses_before_money_is_reserved_until_a_payment_end
     await exchange.claim()
     assert ((await exchange.buy(3)).status_name, exchange.money()) == ("provider_refused", (2 * PRICE_MINOR, 0))
     assert (await exchange.buy(2)).status_name == RESERVED  # a retry
+    (full,) = (one for one in RailsMetrics(exchange.parts).collect() if one.name == "kibubu_partner_backlog_full")
+    assert {one.labels["partner"]: one.value for one in full.samples} == {"alpha": 1, "beta": 0}
     await exchange.report(1, pb.OUTCOME_SETTLED)
     assert [(await exchange.buy(number)).status_name for number in (3, 4)] == ["provider_refused", RESERVED]
 
