@@ -402,7 +402,7 @@ groups:
           summary: "The prepaid {{ $labels.currency }} balance with the partner {{ $labels.partner }} is low."
           runbook: "Pay the provider, and book the prepayment with `kibubu transfer`. See docs/operate/connector.md"
       - alert: KibubuOutgoingPaymentsAreNotSent
-        expr: max by (partner) (kibubu_outgoing_payments{state="reserved"}) > 0 unless on (partner) rate(kibubu_connector_results_total{action="send"}[2m]) > 0
+        expr: max by (partner) (kibubu_outgoing_payments{state="reserved"}) > 0 unless on (partner) rate(kibubu_connector_results_total{action="send"}[3m]) > 0
         for: 1m
         labels: {severity: critical}
         annotations:

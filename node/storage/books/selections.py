@@ -97,7 +97,7 @@ def ids_of(records: Records, name: str = "id") -> list[bytes]:
 
 def ranges(firsts: Int64s, counts: Int64s) -> Int64s:
     """Return the concatenation of `range(first, first + count)` for each pair."""
-    starts: Int64s = (firsts - (counts.cumsum() - counts)).repeat(counts)
+    starts: Int64s = np.subtract(firsts + counts, counts.cumsum()).repeat(counts)
     return starts + np.arange(len(starts))
 
 

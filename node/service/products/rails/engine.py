@@ -196,10 +196,12 @@ class OutgoingEngine:
         answered = {one.payment_id for one in reports if one.outcome != pb.OUTCOME_UNKNOWN}
         for number in payments:
             self.schedule.end_lease(number, self._view.time_ns(), is_answered=number.to_bytes(16, "big") in answered)
-        standings = {number: self._standing(payment) for number, payment in payments.items()}
-        self._refresh(one.payment for one in standings.values() if not one.is_pending)
+        entries = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
+        self._refresh(one.standing.payment for one in entries.values() if not one.standing.is_pending)
         await self._book()
-        return [standings[one.payment_id] if one is not None else None for one in found]
+        # An entry has its last state even after it has left the schedule, which saves reading that state again.
+        standings = {number: entry.standing for number, entry in entries.items()}
+        return [None if one is None else standings.get(one.payment_id) or self._standing(one) for one in found]
 
     def _reported_payment(self, report: pb.Report) -> Outgoing | None:
         """Return the payment to which a report applies. A partial return must not refund the whole amount."""
