@@ -142,10 +142,11 @@ class Journeys:
 
     async def one(self) -> str:
         """Run a single checkout, for a load that mixes them with other calls. Return what went wrong, or ""."""
-        while self._open and self._open[-1].transport.is_closing():
-            self._open.pop()
+        # The oldest comes first. Otherwise the edge could close an idle connection just as it is used again.
+        while self._open and self._open[0].transport.is_closing():
+            self._open.pop(0)
         loop = asyncio.get_running_loop()
-        connection = self._open.pop() if self._open else (await loop.create_connection(_Connection, *self._address))[1]
+        connection = self._open.pop(0) if self._open else (await loop.create_connection(_Connection, *self._address))[1]
         try:
             return await self._journey(connection)
         finally:
