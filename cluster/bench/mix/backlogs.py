@@ -21,12 +21,13 @@ class Backlogs(NamedTuple):
     sms: int  # unsent messages and unread log entries
     console_as_of_s: float  # the time up to which the index and the compliance worker have every event
     node_bytes: int  # the anonymous memory of the largest node
+    is_complete: bool  # false if a process has not reported its backlog, as during an election
 
     def line(self) -> str:
         lag_s = time.time() - self.console_as_of_s
         return (
-            f"{self.outgoing:,} outgoing payments, {self.sms:,} SMS, the console {lag_s:.0f} s "
-            f"behind; the largest node uses {self.node_bytes >> 20:,} MiB"
+            f"{self.outgoing:,} outgoing payments, {self.sms:,} messages and log entries for SMS, "
+            f"the console {lag_s:.0f} s behind; the largest node uses {self.node_bytes >> 20:,} MiB"
         )
 
 
@@ -35,12 +36,15 @@ def read_backlogs(layout: Layout) -> Backlogs:
     for node_id in layout.node_ids:
         with suppress(OSError):  # It may have been killed.
             nodes += _metrics(layout, node_id)
+    outgoing = _values(nodes, "kibubu_outgoing_payments")
+    unsent = _values(sms, "kibubu_sms_(?:feed_lag_entries|queue_length)")
     return Backlogs(
-        int(sum(_values(nodes, "kibubu_outgoing_payments"))),
+        int(sum(outgoing)),
         int(sum(_values(nodes, 'kibubu_outgoing_payments{.*"needs_review"}'))),
-        int(sum(_values(sms, "kibubu_sms_(?:feed_lag_entries|queue_length)"))),
+        int(sum(unsent)),
         min(_values(console, "kibubu_review_(?:index|compliance)_timestamp_seconds"), default=0.0),
         largest(node_memory(layout)).anonymous_bytes,
+        bool(outgoing and unsent),
     )
 
 
@@ -51,7 +55,7 @@ async def drain(layout: Layout) -> Backlogs:
         while True:
             await asyncio.sleep(_POLL_S)
             left = await asyncio.to_thread(read_backlogs, layout)
-            if left.outgoing > left.in_review:
+            if not left.is_complete or left.outgoing > left.in_review:
                 settled_s = time.time() + _POLL_S
             elif not left.sms and left.console_as_of_s >= settled_s:
                 return left

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import count, cycle
 from typing import TypeVar
 
@@ -19,7 +20,7 @@ from cluster.setup.first_accounts import ISSUANCE, FirstAccount, create_accounts
 from cluster.setup.overdraft import LENDER
 from kibubu_admin.calls import Caller
 from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES, AccountKind
-from kibubu_client import Client, id_bytes, new_id, pack_transfer
+from kibubu_client import Client, UnknownOutcomeError, id_bytes, new_id, pack_transfer
 
 # In percent. The shares are an assumption, because no operator publishes its mix.
 SHARES = {
@@ -90,7 +91,7 @@ class Customers:
         if (kind := next(self._kinds)) == "request":
             status = await journeys.one() or "ok"
         else:
-            outcome = await edge.pay(pb.MakePaymentRequest(payment=self._payment(kind), pin=DEMO_PIN))
+            outcome = await _pay_until_known(edge, pb.MakePaymentRequest(payment=self._payment(kind), pin=DEMO_PIN))
             status = outcome.status_name
             self.confirmed_minor += outcome.amount_minor + outcome.fee_minor if outcome.receipt else 0
         if status not in _PAID:
@@ -130,6 +131,12 @@ class Customers:
             found = await operator.lookup_accounts(ledger_pb2.LookupAccountsRequest(account_numbers=chunk))
             total += sum(one.debits_posted_minor + one.debits_pending_minor for one in found.accounts)
         return total
+
+
+async def _pay_until_known(edge: Client, request: pb.MakePaymentRequest) -> pb.Outcome:
+    while True:
+        with suppress(UnknownOutcomeError):
+            return await edge.pay(request)
 
 
 def _opt_in(phone: str) -> overdraft_pb2.ManageOverdraftRequest:

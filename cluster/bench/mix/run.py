@@ -1,4 +1,4 @@
-"""Runs the mix until every payment is delivered, notified, indexed and monitored, and then checks the books."""
+"""Runs the mix until the backlogs of all processes are empty, and then checks the books."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class MixResult:
 
 
 def measure_mix(layout: Layout, plan: MixPlan, say: Say) -> MixResult:
-    """Raises a RuntimeError unless the ledger has moved exactly what the outcomes and the callbacks reported."""
+    """Raises a RuntimeError unless the payers' debits match their outcomes, and the shops' credits their callbacks."""
     with ExitStack() as stack:
         caller = stack.enter_context(operator_caller(layout, deadline_s=60))
         say(f"creating {plan.customers:,} customers")
@@ -79,6 +79,7 @@ def measure_mix(layout: Layout, plan: MixPlan, say: Say) -> MixResult:
             if (debited_minor := await customers.debited_minor(operator)) != customers.confirmed_minor:
                 raise WrongBooksError(
                     f"the payers were debited {debited_minor}, but their outcomes add up to {customers.confirmed_minor}"
+                    "; a payment was lost or doubled, or airtime was refunded"
                 )
             return result
 
@@ -100,7 +101,7 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
             load.run(plan.seconds), _kill_leaders(layout, caller, plan, say), _report(layout, plan.seconds, say)
         )
     ended_s, left = time.monotonic(), await drain(layout)
-    paid, drained_s = tally.latencies.total - tally.others.total(), time.monotonic()
+    paid, drained_s = tally.latencies.total - tally.others.total() - left.in_review, time.monotonic()
     cpu_s = {} if plan.kills or not paid else cost(before, meter.read()).cpu_s
     return MixResult(
         paid, paid / (drained_s - before.at_s), drained_s - ended_s,

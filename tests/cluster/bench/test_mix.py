@@ -4,7 +4,9 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.bench.command import bench
+from cluster.bench.mix import customers
 from cluster.bench.mix.run import MixPlan, measure_mix
+from cluster.bench.run import WrongBooksError
 from cluster.harness.temporary_cluster import temporary_cluster
 from kibubu_admin.layout import Layout
 
@@ -17,6 +19,26 @@ def test_every_kind_is_paid_and_every_process_is_measured(tmp_path):
         result = measure_mix(layout, MixPlan(seconds=3, customers=1_000, per_second=100), print)
     assert (result.paid > 100, result.others, result.in_review) == (True, {}, 0)
     assert all(result.cpu_us_by_role[role] for role in ("leader", "followers", "sms", "console", "api", "connector"))
+
+
+@pytest.mark.cluster
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_doubled_payment_fails_the_run(tmp_path, monkeypatch):
+    pay = customers._pay_until_known
+
+    async def pay_twice(edge, request):
+        monkeypatch.setattr(customers, "_pay_until_known", pay)
+        await pay(edge, request)
+        request.payment.payment_id = b"\x01" * 16
+        return await pay(edge, request)
+
+    monkeypatch.setattr(customers, "_pay_until_known", pay_twice)
+    with (
+        temporary_cluster(Layout(home=tmp_path, port_base=7_100), "bench", print, every_process=True) as layout,
+        pytest.raises(WrongBooksError, match="lost or doubled"),
+    ):
+        measure_mix(layout, MixPlan(seconds=1, customers=1_000, per_second=20), print)
 
 
 @pytest.mark.parametrize("words", ["--kills 1", "--rate 100", "--mix --accounts 999", "--mix --accounts 500001"])
