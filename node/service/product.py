@@ -84,6 +84,7 @@ class Notification(NamedTuple):
     record_name: str
     build: Callable[[LedgerView, raft_pb2.PutDocument], feed_pb2.Event | StoredPayment | None]
     rank: int = 4
+    is_optional: bool = False  # A reader that asks for `all_brief` does not need it.
 
 
 class Service(NamedTuple):

@@ -6,6 +6,7 @@ If a change needs more, measure it with `kibubu bench --mix` before you raise a 
 import asyncio
 import sys
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -38,9 +39,9 @@ BUDGETS = {
     "cash-out": (1, 0, 55, 31),
     "cash-in": (1, 0, 195, 32),
     "save": (1, 0, 140, 33),
-    "overdraft": (1, 40, 265, 165),
+    "overdraft": (1, 40, 265, 105),
     "airtime": (5, 120, 410, 50),
-    "request": (5, 207, 820, 132),
+    "request": (5, 207, 820, 105),
 }
 
 
@@ -142,8 +143,10 @@ async def test_payment_stays_within_its_entries_records_and_calls(tmp_path, kind
         with counting() as on_leader:
             await platform.pay(kind, payments)
         with counting() as on_follower:
-            for options in ({"transfers": False, "in_columns": True}, {"transfers": True, "all_brief": True}):
-                platform.bank.feed.read(first, 0, store.applied_position, payments=True, notices=True, **options)
+            read = partial(platform.bank.feed.read, first, 0, store.applied_position, payments=True, notices=True)
+            pages = read(transfers=False, in_columns=True), read(transfers=True, brief=True, all_brief=True)
+        assert all(page.position > store.applied_position for page in pages)
+        assert sum(event.HasField("payment") for event in pages[1].content.events) >= COUNT
     entries = [decode_entry(one.entry) for one in store.export(first, store.applied_position, 1 << 30)]
     records = sum(len(raft_pb2.Commands.FromString(one.commands).commands) for one in entries)
     writing.cancel()

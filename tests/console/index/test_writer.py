@@ -265,7 +265,9 @@ async def test_events_from_whole_columns_say_what_those_of_single_records_say(pl
     town, accounts, events = played
     monkeypatch.setattr(transfer_events, "are_ordinary", lambda outcomes: np.zeros(len(outcomes), dtype=bool))
     whole = town.events(brief=False)
-    shortened = [(brief, one) for brief, one in zip(events, whole, strict=True) if brief != one]
+    at = {(one.position, one.offset): one for one in whole}
+    shortened = [(brief, one) for brief in events if brief != (one := at.pop((brief.position, brief.offset)))]
+    assert {one.WhichOneof("what") for one in at.values()} <= {"overdraft", "pay_request"}
     assert len({one.payment.payment.kind for _, one in shortened}) >= 8
     for brief, one in shortened:
         merged = feed.Event.FromString(one.SerializeToString() + brief.SerializeToString())

@@ -110,7 +110,9 @@ class _PageBuilder:
         for number in self._take(base, len(batch.expired)) if payments else ():
             self._add(self._single.ending(opened, base + number, batch.expired[number], None, self._shard))
         if notices and entry.commands and self.room:
-            for event in self._single.notices(opened, base + len(batch.expired), page.offset):
+            for event in self._single.notices(
+                opened, base + len(batch.expired), page.offset, all_brief=self._all_brief
+            ):
                 self._events.append(_item(event))
                 page.offset, self.room = event.offset + 1, self.room - 1
                 if not self.room:

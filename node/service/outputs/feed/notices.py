@@ -29,10 +29,12 @@ TEXT_COPY = RecordType("text_copy", TEXT_KEY, BYTES)  # empty; the key is the SM
 Notice = StoredPayment | ManualDebit | feed_pb2.Event
 
 
-def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
+def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView, *, all_brief: bool = False) -> Iterator[Notice]:
     """Yield an entry's notifications in order, skipping commands that were refused or were retries."""
     position, section = opened.batch.position, raft_pb2.Commands.FromString(opened.entry.commands)
     commands = [(one, kind) for one in section.commands[:] if not (kind := one.put_document.kind) or kind in _RANKS]
+    if all_brief and not section.audit and all(kind and _NOTIFICATIONS[kind].is_optional for _, kind in commands):
+        return  # Optional notifications are skipped only if the entry has no others, whose offsets would shift.
     by_pin = set() if all(kind for _, kind in commands) else set(ids_of(opened.entry.payments))
     # Notifications that older nodes do not publish come last, so that all nodes give the others the same offsets.
     for command, kind in sorted(commands, key=lambda one: _RANKS.get(one[1], 0)):

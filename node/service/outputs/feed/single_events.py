@@ -116,9 +116,9 @@ class SingleEvents:
             self._add_balances(event, opened, end)
         return _event(opened.batch, offset, payment=event)
 
-    def notices(self, opened: OpenBatch, base: int, first: int) -> Iterator[feed_pb2.Event]:
+    def notices(self, opened: OpenBatch, base: int, first: int, *, all_brief: bool) -> Iterator[feed_pb2.Event]:
         """Yield the notifications from the offset `first` on. The entry's first notification has the offset `base`."""
-        for offset, notice in enumerate(notices_in(opened, self._store, self._view), base):
+        for offset, notice in enumerate(notices_in(opened, self._store, self._view, all_brief=all_brief), base):
             if offset < first:
                 continue
             event = _event(opened.batch, offset)

@@ -27,7 +27,7 @@ PRODUCT = Product(
     payment_rules=[drawing.RULE],
     settings=[Setting(terms.TERMS.record.name, terms.TERMS.check_document, terms.describe_change)],
     notifications=[
-        Notification(notices.NOTICE.name, notices.payment_event),
+        Notification(notices.NOTICE.name, notices.payment_event, is_optional=True),
         Notification(CONSENT.name, notices.consent_event),
     ],
     services=[Service(overdraft_pb2_grpc.add_OverdraftServiceServicer_to_server, OverdraftServicer)],

@@ -51,7 +51,7 @@ PRODUCT = Product(
     ],
     notifications=[
         Notification(REQUEST.name, lambda view, put: _event(view, REQUEST.decode(put.body)), rank=0),
-        Notification(OPERATION.name, _event_of_operation, rank=2),
+        Notification(OPERATION.name, _event_of_operation, rank=2, is_optional=True),
     ],
     services=[Service(payments_pb2_grpc.add_PayRequestsServiceServicer_to_server, _servicer)],
     permissions={"kibubu.payments.v1.PayRequestsService": {ALL_METHODS: {"operator", "edge"}}},

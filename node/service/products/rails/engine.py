@@ -199,7 +199,7 @@ class OutgoingEngine:
         entries = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
         self._refresh(one.standing.payment for one in entries.values() if not one.standing.is_pending)
         await self._book()
-        # An entry has its last state even after it has left the schedule, which saves reading that state again.
+        # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
         standings = {number: entry.standing for number, entry in entries.items()}
         return [None if one is None else standings.get(one.payment_id) or self._standing(one) for one in found]
 

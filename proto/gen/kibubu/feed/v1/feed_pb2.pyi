@@ -337,7 +337,8 @@ class FollowRequest(_message.Message):
     all_brief: _builtins.bool
     """Like `brief`, but also for savings, paid requests, and payments that are reserved for a partner or a stop window,
     with the ends of those reservations. These keep their status and `original_payment_id`, and reserved ones the
-    payee's fee. No event has `payer_can_send_today_minor`. An older node ignores this field.
+    payee's fee. No event has `payer_can_send_today_minor`, and the notices `overdraft` and `pay_request` may be
+    omitted. An older node ignores this field.
     """
     screening: _builtins.bool
     """also return FollowResponse.screening; without `payments` and `transfers`, return neither"""
