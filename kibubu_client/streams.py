@@ -12,8 +12,9 @@ from collections.abc import Callable, Generator
 from typing import Any
 
 import grpc
+from kibubu.streams.v1 import streams_pb2
 
-STREAMED_METHODS = frozenset({"CreateTransfersPacked", "MakePayments"})
+STREAMED_METHODS = frozenset(streams_pb2.DESCRIPTOR.services_by_name["StreamsService"].methods_by_name)
 ACCEPTED_KEY = "kibubu-stream"
 STREAMS_MAX = 4  # for one method of one node
 IDLE_S = 0.5  # streams are opened for calls that are closer together, and closed after one to two times this long

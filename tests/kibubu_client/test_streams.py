@@ -102,7 +102,11 @@ async def until_received(node: ScriptedNode) -> None:
 
 def test_client_proto_and_node_name_the_same_methods() -> None:
     declared = streams_pb2.DESCRIPTOR.services_by_name["StreamsService"].methods_by_name
-    assert set(declared) == streams.STREAMED_METHODS == {path.rpartition("/")[2] for path in STREAMED}
+    assert set(declared) == {path.rpartition("/")[2] for path in STREAMED}
+    for path in STREAMED.values():
+        unary = streams_pb2.DESCRIPTOR.pool.FindMethodByName(path[1:].replace("/", "."))
+        stream = declared[unary.name]
+        assert (unary.input_type, unary.output_type) == (stream.input_type, stream.output_type)
 
 
 async def test_transfers_in_turn_begin_no_further_call(streaming: Client, checked: list[CheckedNode]) -> None:

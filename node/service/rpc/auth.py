@@ -40,13 +40,17 @@ PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to
 NODE_ACTIONS = frozenset({"Begin", "MoveToArchive", "TransferLeadership"})
 
 
-# Reflection can describe a service only if its module is loaded, and nothing else in a node imports this one.
 STREAMS_SERVICE: str = streams_pb2.DESCRIPTOR.services_by_name["StreamsService"].full_name
 _STREAMS = f"/{STREAMS_SERVICE}/"
 # A stream that repeats a unary method. It has no handler or roles of its own: each request goes through that method's.
 STREAMED: Mapping[str, str] = {
     _STREAMS + "CreateTransfersPacked": "/kibubu.ledger.v1.LedgerService/CreateTransfersPacked",
     _STREAMS + "MakePayments": "/kibubu.payments.v1.PaymentsService/MakePayments",
+    _STREAMS + "SubmitOperations": "/kibubu.business.v1.OperationsService/SubmitOperations",
+    _STREAMS + "ClaimParcels": "/kibubu.business.v1.CourierService/ClaimParcels",
+    _STREAMS + "ReportAttempts": "/kibubu.business.v1.CourierService/ReportAttempts",
+    _STREAMS + "ClaimPayments": "/kibubu.rails.v1.ConnectorService/ClaimPayments",
+    _STREAMS + "ReportOutcomes": "/kibubu.rails.v1.ConnectorService/ReportOutcomes",
 }
 
 

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 
 import grpc
 import pytest
+from kibubu.business.v1 import operations_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 
@@ -19,8 +20,9 @@ from node.ledger.columns import AccountKind
 from node.ledger.entry import decode_entry, encode_entry
 from node.service import limits
 from node.service.rpc.audit_records import INDEX_KEY, INDEX_KIND
-from node.service.rpc.auth import STREAMED
+from node.service.rpc.auth import PERSONS, STREAMED
 from node.service.rpc.codec import pack_transfers
+from node.service.rpc.roles import roles_allowed
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from tests.service.one_node import PIN
 from tests.service.operations.shop import pay, put_key
@@ -91,11 +93,19 @@ async def test_customers_payments_in_the_same_round_are_not_attributed(
     assert amounts_by_person(await bank.listed()) == expected  # the payment and its only leg
 
 
-@pytest.mark.parametrize("path", STREAMED)
+@pytest.mark.parametrize("path", [path for path, method in STREAMED.items() if roles_allowed(method) & PERSONS])
 async def test_every_request_of_a_stream_is_recorded(bank: Bank, path: str) -> None:
     method = path.rpartition("/")[2]
+    key = put_key(bank.node, "duka", [bank.shop.account])
+    await bank.call("SubmitOperations", "api/edge")  # the first call writes the secret of operation IDs
 
     def request(amount_minor: int) -> Any:
+        if method == "SubmitOperations":
+            one = operations_pb2.Submission(
+                credential=key, dialect="test", idempotency_key=str(amount_minor), order=pay(bank.shop, bank.me)
+            )
+            one.order.pay.amount_minor = amount_minor
+            return operations_pb2.SubmitOperationsRequest(submissions=[one])
         if method == "MakePayments":
             one = payments_pb2.MakePaymentRequest(payment=bank.payment(amount_minor=amount_minor), pin=PIN)
             return payments_pb2.MakePaymentsRequest(payments=[one])
@@ -105,8 +115,10 @@ async def test_every_request_of_a_stream_is_recorded(bank: Bank, path: str) -> N
     context.read = AsyncMock(side_effect=[request(1_000), request(2_000), grpc.aio.EOF])
     context.write = context.send_initial_metadata = AsyncMock()
     await asyncio.create_task(bank.handler(path).stream_stream(None, context))
-    found = [(one.person, one.method, one.reason, one.changes[0].amount_minor) for one in await bank.listed()]
-    assert found == [("amina", method, "Ticket 7", 2_000), ("amina", method, "Ticket 7", 1_000)]
+    found = await bank.listed()
+    assert [(one.person, one.method, one.reason) for one in found] == [("amina", method, "Ticket 7")] * 2
+    if method != "SubmitOperations":  # An operation moves its money later.
+        assert [one.changes[0].amount_minor for one in found] == [2_000, 1_000]
 
 
 async def test_background_work_that_a_persons_call_starts_is_not_attributed(bank: Bank) -> None:

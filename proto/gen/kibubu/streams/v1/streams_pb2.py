@@ -22,17 +22,20 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from kibubu.business.v1 import callbacks_pb2 as kibubu_dot_business_dot_v1_dot_callbacks__pb2
+from kibubu.business.v1 import operations_pb2 as kibubu_dot_business_dot_v1_dot_operations__pb2
 from kibubu.ledger.v1 import ledger_pb2 as kibubu_dot_ledger_dot_v1_dot_ledger__pb2
 from kibubu.payments.v1 import payments_pb2 as kibubu_dot_payments_dot_v1_dot_payments__pb2
+from kibubu.rails.v1 import rails_pb2 as kibubu_dot_rails_dot_v1_dot_rails__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fkibubu/streams/v1/streams.proto\x12\x11kibubu.streams.v1\x1a\x1dkibubu/ledger/v1/ledger.proto\x1a!kibubu/payments/v1/payments.proto2\xf5\x01\n\x0eStreamsService\x12|\n\x15\x43reateTransfersPacked\x12..kibubu.ledger.v1.CreateTransfersPackedRequest\x1a/.kibubu.ledger.v1.CreateTransfersPackedResponse(\x01\x30\x01\x12\x65\n\x0cMakePayments\x12\'.kibubu.payments.v1.MakePaymentsRequest\x1a(.kibubu.payments.v1.MakePaymentsResponse(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fkibubu/streams/v1/streams.proto\x12\x11kibubu.streams.v1\x1a\"kibubu/business/v1/callbacks.proto\x1a#kibubu/business/v1/operations.proto\x1a\x1dkibubu/ledger/v1/ledger.proto\x1a!kibubu/payments/v1/payments.proto\x1a\x1bkibubu/rails/v1/rails.proto2\x87\x06\n\x0eStreamsService\x12|\n\x15\x43reateTransfersPacked\x12..kibubu.ledger.v1.CreateTransfersPackedRequest\x1a/.kibubu.ledger.v1.CreateTransfersPackedResponse(\x01\x30\x01\x12\x65\n\x0cMakePayments\x12\'.kibubu.payments.v1.MakePaymentsRequest\x1a(.kibubu.payments.v1.MakePaymentsResponse(\x01\x30\x01\x12q\n\x10SubmitOperations\x12+.kibubu.business.v1.SubmitOperationsRequest\x1a,.kibubu.business.v1.SubmitOperationsResponse(\x01\x30\x01\x12\x65\n\x0c\x43laimParcels\x12\'.kibubu.business.v1.ClaimParcelsRequest\x1a(.kibubu.business.v1.ClaimParcelsResponse(\x01\x30\x01\x12k\n\x0eReportAttempts\x12).kibubu.business.v1.ReportAttemptsRequest\x1a*.kibubu.business.v1.ReportAttemptsResponse(\x01\x30\x01\x12\x62\n\rClaimPayments\x12%.kibubu.rails.v1.ClaimPaymentsRequest\x1a&.kibubu.rails.v1.ClaimPaymentsResponse(\x01\x30\x01\x12\x65\n\x0eReportOutcomes\x12&.kibubu.rails.v1.ReportOutcomesRequest\x1a\'.kibubu.rails.v1.ReportOutcomesResponse(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.streams.v1.streams_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_STREAMSSERVICE']._serialized_start=121
-  _globals['_STREAMSSERVICE']._serialized_end=366
+  _globals['_STREAMSSERVICE']._serialized_start=223
+  _globals['_STREAMSSERVICE']._serialized_end=998
 # @@protoc_insertion_point(module_scope)

@@ -3,8 +3,11 @@
 import grpc
 import warnings
 
+from kibubu.business.v1 import callbacks_pb2 as kibubu_dot_business_dot_v1_dot_callbacks__pb2
+from kibubu.business.v1 import operations_pb2 as kibubu_dot_business_dot_v1_dot_operations__pb2
 from kibubu.ledger.v1 import ledger_pb2 as kibubu_dot_ledger_dot_v1_dot_ledger__pb2
 from kibubu.payments.v1 import payments_pb2 as kibubu_dot_payments_dot_v1_dot_payments__pb2
+from kibubu.rails.v1 import rails_pb2 as kibubu_dot_rails_dot_v1_dot_rails__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
 GRPC_VERSION = grpc.__version__
@@ -51,6 +54,31 @@ class StreamsServiceStub:
                 request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.MakePaymentsRequest.SerializeToString,
                 response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.MakePaymentsResponse.FromString,
                 _registered_method=True)
+        self.SubmitOperations = channel.stream_stream(
+                '/kibubu.streams.v1.StreamsService/SubmitOperations',
+                request_serializer=kibubu_dot_business_dot_v1_dot_operations__pb2.SubmitOperationsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_business_dot_v1_dot_operations__pb2.SubmitOperationsResponse.FromString,
+                _registered_method=True)
+        self.ClaimParcels = channel.stream_stream(
+                '/kibubu.streams.v1.StreamsService/ClaimParcels',
+                request_serializer=kibubu_dot_business_dot_v1_dot_callbacks__pb2.ClaimParcelsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_business_dot_v1_dot_callbacks__pb2.ClaimParcelsResponse.FromString,
+                _registered_method=True)
+        self.ReportAttempts = channel.stream_stream(
+                '/kibubu.streams.v1.StreamsService/ReportAttempts',
+                request_serializer=kibubu_dot_business_dot_v1_dot_callbacks__pb2.ReportAttemptsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_business_dot_v1_dot_callbacks__pb2.ReportAttemptsResponse.FromString,
+                _registered_method=True)
+        self.ClaimPayments = channel.stream_stream(
+                '/kibubu.streams.v1.StreamsService/ClaimPayments',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimPaymentsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimPaymentsResponse.FromString,
+                _registered_method=True)
+        self.ReportOutcomes = channel.stream_stream(
+                '/kibubu.streams.v1.StreamsService/ReportOutcomes',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesResponse.FromString,
+                _registered_method=True)
 
 
 class StreamsServiceServicer:
@@ -76,6 +104,41 @@ class StreamsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SubmitOperations(self, request_iterator, context):
+        """See kibubu.business.v1.OperationsService.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ClaimParcels(self, request_iterator, context):
+        """See kibubu.business.v1.CourierService.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReportAttempts(self, request_iterator, context):
+        """See kibubu.business.v1.CourierService.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ClaimPayments(self, request_iterator, context):
+        """See kibubu.rails.v1.ConnectorService.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReportOutcomes(self, request_iterator, context):
+        """See kibubu.rails.v1.ConnectorService.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_StreamsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -88,6 +151,31 @@ def add_StreamsServiceServicer_to_server(servicer, server):
                     servicer.MakePayments,
                     request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.MakePaymentsRequest.FromString,
                     response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.MakePaymentsResponse.SerializeToString,
+            ),
+            'SubmitOperations': grpc.stream_stream_rpc_method_handler(
+                    servicer.SubmitOperations,
+                    request_deserializer=kibubu_dot_business_dot_v1_dot_operations__pb2.SubmitOperationsRequest.FromString,
+                    response_serializer=kibubu_dot_business_dot_v1_dot_operations__pb2.SubmitOperationsResponse.SerializeToString,
+            ),
+            'ClaimParcels': grpc.stream_stream_rpc_method_handler(
+                    servicer.ClaimParcels,
+                    request_deserializer=kibubu_dot_business_dot_v1_dot_callbacks__pb2.ClaimParcelsRequest.FromString,
+                    response_serializer=kibubu_dot_business_dot_v1_dot_callbacks__pb2.ClaimParcelsResponse.SerializeToString,
+            ),
+            'ReportAttempts': grpc.stream_stream_rpc_method_handler(
+                    servicer.ReportAttempts,
+                    request_deserializer=kibubu_dot_business_dot_v1_dot_callbacks__pb2.ReportAttemptsRequest.FromString,
+                    response_serializer=kibubu_dot_business_dot_v1_dot_callbacks__pb2.ReportAttemptsResponse.SerializeToString,
+            ),
+            'ClaimPayments': grpc.stream_stream_rpc_method_handler(
+                    servicer.ClaimPayments,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimPaymentsRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimPaymentsResponse.SerializeToString,
+            ),
+            'ReportOutcomes': grpc.stream_stream_rpc_method_handler(
+                    servicer.ReportOutcomes,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -150,6 +238,141 @@ class StreamsService:
             '/kibubu.streams.v1.StreamsService/MakePayments',
             kibubu_dot_payments_dot_v1_dot_payments__pb2.MakePaymentsRequest.SerializeToString,
             kibubu_dot_payments_dot_v1_dot_payments__pb2.MakePaymentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SubmitOperations(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/kibubu.streams.v1.StreamsService/SubmitOperations',
+            kibubu_dot_business_dot_v1_dot_operations__pb2.SubmitOperationsRequest.SerializeToString,
+            kibubu_dot_business_dot_v1_dot_operations__pb2.SubmitOperationsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ClaimParcels(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/kibubu.streams.v1.StreamsService/ClaimParcels',
+            kibubu_dot_business_dot_v1_dot_callbacks__pb2.ClaimParcelsRequest.SerializeToString,
+            kibubu_dot_business_dot_v1_dot_callbacks__pb2.ClaimParcelsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportAttempts(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/kibubu.streams.v1.StreamsService/ReportAttempts',
+            kibubu_dot_business_dot_v1_dot_callbacks__pb2.ReportAttemptsRequest.SerializeToString,
+            kibubu_dot_business_dot_v1_dot_callbacks__pb2.ReportAttemptsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ClaimPayments(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/kibubu.streams.v1.StreamsService/ClaimPayments',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimPaymentsRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ClaimPaymentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportOutcomes(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/kibubu.streams.v1.StreamsService/ReportOutcomes',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -5,8 +5,11 @@ isort:skip_file
 
 from collections import abc as _abc
 from grpc import aio as _aio
+from kibubu.business.v1 import callbacks_pb2 as _callbacks_pb2
+from kibubu.business.v1 import operations_pb2 as _operations_pb2
 from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
+from kibubu.rails.v1 import rails_pb2 as _rails_pb2
 import abc as _abc_1
 import grpc as _grpc
 import sys
@@ -44,6 +47,16 @@ class StreamsServiceStub:
     """See kibubu.ledger.v1.LedgerService."""
     MakePayments: _grpc.StreamStreamMultiCallable[_payments_pb2.MakePaymentsRequest, _payments_pb2.MakePaymentsResponse]
     """See kibubu.payments.v1.PaymentsService."""
+    SubmitOperations: _grpc.StreamStreamMultiCallable[_operations_pb2.SubmitOperationsRequest, _operations_pb2.SubmitOperationsResponse]
+    """See kibubu.business.v1.OperationsService."""
+    ClaimParcels: _grpc.StreamStreamMultiCallable[_callbacks_pb2.ClaimParcelsRequest, _callbacks_pb2.ClaimParcelsResponse]
+    """See kibubu.business.v1.CourierService."""
+    ReportAttempts: _grpc.StreamStreamMultiCallable[_callbacks_pb2.ReportAttemptsRequest, _callbacks_pb2.ReportAttemptsResponse]
+    """See kibubu.business.v1.CourierService."""
+    ClaimPayments: _grpc.StreamStreamMultiCallable[_rails_pb2.ClaimPaymentsRequest, _rails_pb2.ClaimPaymentsResponse]
+    """See kibubu.rails.v1.ConnectorService."""
+    ReportOutcomes: _grpc.StreamStreamMultiCallable[_rails_pb2.ReportOutcomesRequest, _rails_pb2.ReportOutcomesResponse]
+    """See kibubu.rails.v1.ConnectorService."""
 
 @_typing.type_check_only
 class StreamsServiceAsyncStub(StreamsServiceStub):
@@ -60,6 +73,16 @@ class StreamsServiceAsyncStub(StreamsServiceStub):
     """See kibubu.ledger.v1.LedgerService."""
     MakePayments: _aio.StreamStreamMultiCallable[_payments_pb2.MakePaymentsRequest, _payments_pb2.MakePaymentsResponse]  # type: ignore[assignment]
     """See kibubu.payments.v1.PaymentsService."""
+    SubmitOperations: _aio.StreamStreamMultiCallable[_operations_pb2.SubmitOperationsRequest, _operations_pb2.SubmitOperationsResponse]  # type: ignore[assignment]
+    """See kibubu.business.v1.OperationsService."""
+    ClaimParcels: _aio.StreamStreamMultiCallable[_callbacks_pb2.ClaimParcelsRequest, _callbacks_pb2.ClaimParcelsResponse]  # type: ignore[assignment]
+    """See kibubu.business.v1.CourierService."""
+    ReportAttempts: _aio.StreamStreamMultiCallable[_callbacks_pb2.ReportAttemptsRequest, _callbacks_pb2.ReportAttemptsResponse]  # type: ignore[assignment]
+    """See kibubu.business.v1.CourierService."""
+    ClaimPayments: _aio.StreamStreamMultiCallable[_rails_pb2.ClaimPaymentsRequest, _rails_pb2.ClaimPaymentsResponse]  # type: ignore[assignment]
+    """See kibubu.rails.v1.ConnectorService."""
+    ReportOutcomes: _aio.StreamStreamMultiCallable[_rails_pb2.ReportOutcomesRequest, _rails_pb2.ReportOutcomesResponse]  # type: ignore[assignment]
+    """See kibubu.rails.v1.ConnectorService."""
 
 class StreamsServiceServicer(metaclass=_abc_1.ABCMeta):
     """The busiest unary calls, repeated on one stream, which saves both ends the cost of setting up each call.
@@ -85,5 +108,45 @@ class StreamsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_payments_pb2.MakePaymentsResponse], _abc.AsyncIterator[_payments_pb2.MakePaymentsResponse]]:
         """See kibubu.payments.v1.PaymentsService."""
+
+    @_abc_1.abstractmethod
+    def SubmitOperations(
+        self,
+        request_iterator: _MaybeAsyncIterator[_operations_pb2.SubmitOperationsRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_operations_pb2.SubmitOperationsResponse], _abc.AsyncIterator[_operations_pb2.SubmitOperationsResponse]]:
+        """See kibubu.business.v1.OperationsService."""
+
+    @_abc_1.abstractmethod
+    def ClaimParcels(
+        self,
+        request_iterator: _MaybeAsyncIterator[_callbacks_pb2.ClaimParcelsRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_callbacks_pb2.ClaimParcelsResponse], _abc.AsyncIterator[_callbacks_pb2.ClaimParcelsResponse]]:
+        """See kibubu.business.v1.CourierService."""
+
+    @_abc_1.abstractmethod
+    def ReportAttempts(
+        self,
+        request_iterator: _MaybeAsyncIterator[_callbacks_pb2.ReportAttemptsRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_callbacks_pb2.ReportAttemptsResponse], _abc.AsyncIterator[_callbacks_pb2.ReportAttemptsResponse]]:
+        """See kibubu.business.v1.CourierService."""
+
+    @_abc_1.abstractmethod
+    def ClaimPayments(
+        self,
+        request_iterator: _MaybeAsyncIterator[_rails_pb2.ClaimPaymentsRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_rails_pb2.ClaimPaymentsResponse], _abc.AsyncIterator[_rails_pb2.ClaimPaymentsResponse]]:
+        """See kibubu.rails.v1.ConnectorService."""
+
+    @_abc_1.abstractmethod
+    def ReportOutcomes(
+        self,
+        request_iterator: _MaybeAsyncIterator[_rails_pb2.ReportOutcomesRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_rails_pb2.ReportOutcomesResponse], _abc.AsyncIterator[_rails_pb2.ReportOutcomesResponse]]:
+        """See kibubu.rails.v1.ConnectorService."""
 
 def add_StreamsServiceServicer_to_server(servicer: StreamsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
