@@ -20,6 +20,7 @@ import numpy as np
 from node.ledger.columns import AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import FraudDecision
+from node.service.accounts.sub_accounts import SubAccounts
 from node.service.outputs.feed.events import FeedReader
 from node.service.products.standing_orders.run import OrderRun
 from node.storage.books.ledger_store import EntryResult
@@ -27,7 +28,7 @@ from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.every_kind.by_key import KeyHolders
 from tests.service.one_node import PIN, START_NS
 from tests.service.products.standing_orders.customer import KEY, SETTINGS
-from tests.service.town import MINOR, UGX, Party, Town
+from tests.service.town import KES, MINOR, UGX, Party, Town
 from tests.swindler.acts import ABROAD, AGENTS, BUSINESS, CUSTOMERS, SHOP
 from ussd_edge.catalogues import load_sentences
 from ussd_edge.sms.formatting import SmsFormatters, Style
@@ -108,6 +109,7 @@ class Country(Town):
         self._set_clock(_first_monday(self.now_ns))
         casts = self._casts[:number]
         self._make_good([(party, HAS[name]) for cast in casts for name, party in cast.items()])
+        self._empty_savings()
         for cast in casts:
             self.charge(cast[BUSINESS], "shared")
         self._awake = number
@@ -128,6 +130,12 @@ class Country(Town):
             ]
             if missing:
                 self.fund(missing, ledger)
+
+    def _empty_savings(self) -> None:
+        """A withdrawal of what an earlier sequence saved would look like a gain."""
+        accounts = self.trusting.view.cached(SubAccounts).all_of(AccountKind.SAVINGS, KES).tolist()
+        if saved := [(account, -minor) for account in accounts if (minor := self.balance(account))]:
+            self.fund(saved, KES)
 
     def _new_cast(self) -> Cast:
         people = dict(zip(CUSTOMERS, self.parties([AccountKind.CUSTOMER] * len(CUSTOMERS), tier=TIER), strict=True))

@@ -79,6 +79,20 @@ def test_a_story_can_be_typed_again() -> None:
         parse("steal agent1 anna 500")
 
 
+def test_a_story_inherits_no_savings(tmp_path: Path) -> None:
+    async def play() -> list[Played]:
+        country = Country(tmp_path)
+        played = await play_all(country, [parse("save anna - 5000")], read_texts=False)
+        played += await play_all(country, [parse("unsave anna - 1000")], read_texts=False)
+        country.node.store.close()
+        return played
+
+    assert [(one.said, one.faults) for one in working_time.run(play())] == [
+        (("ok",), ()),
+        (("insufficient_funds",), ()),
+    ]
+
+
 def test_a_story_may_pay_by_key_mandate_and_code(tmp_path: Path) -> None:
     acts = parse(
         "by-key - - 0; deposit agent1 anna 5000; bill anna business 2500; give-part business - 0;"

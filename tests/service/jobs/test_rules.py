@@ -36,6 +36,8 @@ async def test_each_version_comes_once(node: OneNode) -> None:
     assert node.store.document(keyed_receipts.KIND, keyed_receipts.KEY) is None
     assert await second.look()
     assert node.store.document(keyed_receipts.KIND, keyed_receipts.KEY) is not None
+    for version in range(ruleset.SAFEGUARDS + 1, ruleset.NEWEST + 1):
+        assert (await first.look(), node.store.rules) == (True, version)
     assert [await first.look(), await second.look()] == [False, False]
     assert len(node.store.document_versions(ruleset.KIND, ruleset.KEY)) == ruleset.NEWEST - 1
 
