@@ -59,7 +59,9 @@ class Bookkeeping:
     def _returned(self, payment: Payment, minor: int, *, is_checked: bool, with_fee: bool = False) -> None:
         """What was given for it goes back as well. Cash and airtime do so only if that `is_checked`: by the payee, or
         by an operator who proposes the reversal. `minor` is in the payee's currency."""
-        back_minor = minor * payment.minor // (payment.minor - payment.lost_abroad_minor)
+        payment.taken_minor += minor  # The running total is rounded, so that the parts add up to what was sent.
+        back_minor = payment.taken_minor * payment.minor // (payment.minor - payment.lost_abroad_minor)
+        back_minor -= payment.returned_minor
         payment.returned_minor += back_minor
         payer, payee = self.purses[payment.payer], self.purses.get(payment.payee, Purse())
         if payment.is_handed and (is_checked or payment.verb not in ("withdraw", "airtime")):

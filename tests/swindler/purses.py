@@ -29,6 +29,7 @@ class Payment:
     is_done: bool = False
     is_handed: bool = False  # something was given for it
     returned_minor: int = 0
+    taken_minor: int = 0  # the same, in the payee's currency
     is_void: bool = False  # what was reserved is free again
     lost_abroad_minor: int = 0  # of the number: what arrives is another currency's
 
