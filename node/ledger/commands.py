@@ -1,7 +1,7 @@
-"""Applies the ledger commands other than transfers. All functions here are deterministic and do no I/O.
+"""Applies the ledger commands that change accounts. All functions here are deterministic and do no I/O.
 
-The commands create accounts, change their handles, flags, limits, PIN verifiers, names and languages, erase their
-personal data, and store documents.
+The commands create accounts, change their handles, flags, limits, PIN verifiers, names and languages, and erase
+their personal data.
 """
 
 from __future__ import annotations
@@ -18,9 +18,8 @@ from msgspec.structs import replace
 
 from node.ledger import encrypted_text
 from node.ledger.columns import HANDLE_KEYS, OWNER_COLUMN, SUB_ACCOUNT_KINDS, AccountFlag, AccountKind, Column
-from node.ledger.documents import put_document
-from node.ledger.history import CommandOutcome, Erasure, Facts, History, Profile, StoredCommand
-from node.ledger.ruleset import FIXED_OWNERS, RETURNS_AND_NUMBERS, SAFEGUARDS, UnknownRulesError
+from node.ledger.history import Erasure, Facts, History, Profile
+from node.ledger.ruleset import ATOMIC_GROUPS, RETURNS_AND_NUMBERS, SAFEGUARDS, UnknownRulesError
 from node.ledger.statuses import CommandStatus as C
 from node.ledger.tiers import Tiers
 from node.ledger.usage import BELOW_SIM, SIM_SHIFT, TIER_MASK
@@ -35,7 +34,6 @@ LEDGER_MAX = 999  # ISO 4217 numbers
 _LANGUAGE = re.compile(r"[a-z]{2,3}", re.ASCII)
 PIN_VERIFIER_BYTES = 16
 _ALSO_WHEN_CLOSED = frozenset({"remove_handle", "encrypt_name", "erase_account"})
-_CHECKED_TOGETHER_MIN = 4  # with fewer commands, it is cheaper to look up each request ID
 _HANDLE_VALUE = re.compile(r"[0-9A-Za-z/_.-]{1,32}", re.ASCII)
 # A plain int, because the complement of an IntFlag contains only known members and would hide unknown flags.
 _SETTABLE_FLAGS = int(
@@ -78,50 +76,10 @@ def is_request_id(request_id: bytes) -> bool:
     return len(request_id) == 16 and any(request_id)
 
 
-def apply_commands(
-    accounts: Accounts, history: History, facts: Facts, commands: bytes, position: int, timestamp_ns: int
-) -> list[CommandOutcome]:
-    """Apply the commands of one log entry in order, each only once for its request ID.
-
-    A retry gets the first outcome, and a request ID that was used for another command is refused. Under API load an
-    entry holds many documents, so this loop avoids every call that it can.
-    """
-    parsed = raft_pb2.Commands.FromString(commands).commands[:]
-    as_written = raft_pb2.WrittenCommands.FromString(commands).commands[:]
-    request_ids = [command.request_id for command in parsed]
-    are_new = len(request_ids) >= _CHECKED_TOGETHER_MIN and _are_valid_and_new(history, request_ids)
-    outcomes, remember = list[CommandOutcome](), facts.remember
-    for command, written, request_id in zip(parsed, as_written, request_ids, strict=True):
-        if not are_new and not is_request_id(request_id):
-            outcome = CommandOutcome(C.REQUEST_ID_MUST_NOT_BE_ZERO, 0, position, timestamp_ns)
-        elif not are_new and (first := history.remembered(request_id)) is not None:
-            outcome = _outcome_of_retry(first, written, position, timestamp_ns)
-        else:
-            if (action := command.WhichOneof("action")) == "put_document":
-                status, number = put_document(accounts, history, facts, command.put_document, position, timestamp_ns)
-            else:
-                status, number = _apply(accounts, history, facts, command, action, timestamp_ns)
-            outcome = CommandOutcome(status, number, position, timestamp_ns)
-            remember(request_id, StoredCommand(content_of(written), outcome))
-        outcomes.append(outcome)
-    return outcomes
-
-
-def _are_valid_and_new(history: History, request_ids: list[bytes]) -> bool:
-    """Check all IDs at once. After False, each must be checked separately."""
-    are_valid = set(map(len, request_ids)) == {16} and is_request_id(min(request_ids))
-    return are_valid and len(set(request_ids)) == len(request_ids) and not history.may_remember_any(request_ids)
-
-
-def _outcome_of_retry(first: StoredCommand, written: bytes, position: int, timestamp_ns: int) -> CommandOutcome:
-    if first.content_hash != content_of(written):
-        return CommandOutcome(C.REQUEST_ID_USED_FOR_ANOTHER_REQUEST, 0, position, timestamp_ns)
-    return replace(first.outcome, status=C.EXISTS) if first.outcome.status is C.OK else first.outcome
-
-
-def _apply(
+def apply_command(
     accounts: Accounts, history: History, facts: Facts, command: raft_pb2.Command, kind: str | None, timestamp_ns: int
 ) -> tuple[C, int]:
+    """Apply a command that writes no document. Return its status and its account's number."""
     if kind == "create_account":
         return _create(accounts, history, facts, command.create_account, timestamp_ns)
     if kind in ("note_wrong_secret", "note_declined"):
@@ -154,7 +112,7 @@ def _create(
         return C.LEDGER_UNKNOWN, 0
     if new.kind not in _KINDS or (new.kind > _OTHER and accounts.tiers.rules < SAFEGUARDS):
         return C.KIND_UNKNOWN, 0
-    if new.kind > _OTHER and new.tier and accounts.tiers.rules >= FIXED_OWNERS:
+    if new.kind > _OTHER and new.tier and accounts.tiers.rules >= ATOMIC_GROUPS:
         return C.KIND_TAKES_NO_TIER, 0
     if new.flags & ~_FLAGS_AT_FIRST:
         return C.FLAGS_UNKNOWN, 0
@@ -209,7 +167,7 @@ def _owner_handle(owner: int, kind: int) -> str:
 def owner_in(profile: Profile | None) -> int:
     """Return the wallet for which an account was opened, or 0.
 
-    Before FIXED_OWNERS, the handle could be removed. It then stays in the profile as `former-owner`.
+    Before ATOMIC_GROUPS, the handle could be removed. It then stays in the profile as `former-owner`.
     """
     key, value = profile.handles[0] if profile is not None and profile.handles else ("", "")
     return int(value.partition("/")[0]) if key.endswith(OWNER) else 0
@@ -283,7 +241,7 @@ def _remove_handle(accounts: Accounts, history: History, facts: Facts, action: r
     profile = history.profile(number) or Profile("", ())
     if handle not in profile.handles:
         return C.HANDLE_IS_NOT_OF_THIS_ACCOUNT
-    if handle[0] == OWNER and accounts.tiers.rules >= FIXED_OWNERS:
+    if handle[0] == OWNER and accounts.tiers.rules >= ATOMIC_GROUPS:
         return C.HANDLE_KEY_UNKNOWN
     _drop_handles(accounts, facts, number, profile, [handle])
     return C.OK

@@ -22,7 +22,7 @@ BODY_BYTES_MAX = 64 * 1_024
 AUTHOR_BYTES_MAX = 64
 KIND_FORM = re.compile(r"[a-z][a-z0-9_-]{0,31}", re.ASCII)
 KEY_FORM = re.compile(r"[0-9A-Za-z_.:/-]{1,64}", re.ASCII)
-_READ_BY_LEDGER = frozenset({tiers.KIND, ruleset.KIND})  # the kinds that `tiers_after` parses
+READ_BY_LEDGER = frozenset({tiers.KIND, ruleset.KIND})  # the kinds that `tiers_after` parses
 _OK = C.OK
 
 
@@ -39,6 +39,25 @@ def put_document(
 
     The version is 0 if the kind, key, size or author is invalid.
     """
+    document = next_document(history, {}, put, position, timestamp_ns)
+    if not isinstance(document, Document):
+        return document
+    if (kind := document.kind) in READ_BY_LEDGER:
+        if kind == ruleset.KIND and document.key != ruleset.KEY:  # a restart would not find it under another key
+            return C.DOCUMENT_BREAKS_ITS_RULES, document.version - 1
+        try:
+            readers.tiers = tiers_after(kind, document.key, document.body, readers.tiers)
+        except TierError:
+            return C.DOCUMENT_BREAKS_ITS_RULES, document.version - 1
+    facts.set_document(document)
+    return _OK, document.version
+
+
+def next_document(
+    history: History, unstored: dict[tuple[str, str], Document], put: raft_pb2.PutDocument, position: int,
+    timestamp_ns: int,
+) -> Document | tuple[C, int]:  # fmt: skip
+    """Return the version that a write would add, or its refusal. `unstored` holds its group's earlier writes."""
     kind, key, body, author = _checked_kind(put.kind), put.key, put.body, _checked_author(put.author)
     if not kind:
         return C.DOCUMENT_KIND_MALFORMED, 0
@@ -48,19 +67,11 @@ def put_document(
         return C.DOCUMENT_TOO_LARGE, 0
     if not author:
         return C.DOCUMENT_AUTHOR_MALFORMED, 0
-    before = history.document(kind, key)
+    before = unstored.get((kind, key)) or history.document(kind, key)
     version = 0 if before is None else before.version
     if put.replaces_version != version and put.HasField("replaces_version"):
         return C.DOCUMENT_VERSION_DIFFERS, version
-    if kind in _READ_BY_LEDGER:
-        if kind == ruleset.KIND and key != ruleset.KEY:  # a restart would not find it under another key
-            return C.DOCUMENT_BREAKS_ITS_RULES, version
-        try:
-            readers.tiers = tiers_after(kind, key, body, readers.tiers)
-        except TierError:
-            return C.DOCUMENT_BREAKS_ITS_RULES, version
-    facts.set_document(Document(kind, key, version + 1, body, author, position, timestamp_ns))
-    return _OK, version + 1
+    return Document(kind, key, version + 1, body, author, position, timestamp_ns)
 
 
 # Kinds and authors repeat. These caches save the check, and let the documents in memory share one string.

@@ -27,9 +27,12 @@ Each payment gets its own tick of ledger time (see `entry.timestamp_of`). Leader
 node/service/operations/operation_ids.py). A wallet can have sub-accounts for savings and debt. Names can be
 encrypted and erased (see encrypted_text.py).
 """
-FIXED_OWNERS = 5
-"""Rules version 5: an account for savings or debt cannot have a KYC tier, and a sub-account cannot lose its owner."""
-NEWEST = FIXED_OWNERS
+ATOMIC_GROUPS = 5
+"""Rules version 5: an entry can have atomic groups (groups.py).
+
+An account for savings or debt cannot have a KYC tier, and a sub-account cannot lose its owner.
+"""
+NEWEST = ATOMIC_GROUPS
 
 
 class UnknownRulesError(Exception):

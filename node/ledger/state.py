@@ -13,10 +13,10 @@ import numpy as np
 import numpy.typing as npt
 from blake3 import blake3
 
-from node.ledger import fraud_stops, kernel, layout, retries, ruleset
-from node.ledger.commands import apply_commands
+from node.ledger import fraud_stops, groups, kernel, layout, retries, ruleset
 from node.ledger.counting import count_transfers, new_counts
 from node.ledger.entry import Entry, decode_entry, timestamp_of
+from node.ledger.entry_commands import EntryCommands
 from node.ledger.generation import may_follow
 from node.ledger.history import (
     AppliedBatch,
@@ -243,9 +243,9 @@ class LedgerState:
         batch = AppliedBatch(position, timestamp_ns, b"", outcomes, tuple(expired), b"")
         batch.ended += [(reference, layout.EXPIRED) for reference in expired]
         batch.released.update(expired)
-        if entry.commands:
-            batch.command_outcomes = apply_commands(self, history, facts, entry.commands, position, timestamp_ns)
-            self.commands_hash = commands_hash(self.commands_hash, entry.commands, batch.command_outcomes)
+        commands = EntryCommands(self, history, facts, entry, position, timestamp_ns) if entry.commands else None
+        if commands is not None:
+            commands.begin()
         if len(entry.payments):
             batch.pin_tries = self._apply_verdicts(entry)
             if self.tiers.rules >= ruleset.RELATIONS:
@@ -253,7 +253,10 @@ class LedgerState:
                     fraud_stops.note_payment(self.row(payer), record, timestamp_ns)
                     self.touch(payer)
         if len(entry.transfers):
-            self._apply_transfers(batch, words_of(entry.transfers), int(entry.scored), history)
+            self._apply_transfers(batch, words_of(entry.transfers), int(entry.scored), history, commands)
+        if commands is not None:
+            batch.command_outcomes = commands.finish(outcomes)
+            self.commands_hash = commands_hash(self.commands_hash, entry.commands, batch.command_outcomes)
         self.rows.check_all_were_held()
         return batch
 
@@ -265,7 +268,9 @@ class LedgerState:
         counts: list[int] = tries.tolist()
         return counts
 
-    def _apply_transfers(self, batch: AppliedBatch, words: Int64s, scored: int, history: History) -> None:
+    def _apply_transfers(
+        self, batch: AppliedBatch, words: Int64s, scored: int, history: History, commands: EntryCommands | None
+    ) -> None:
         n = len(words)
         outcomes = batch.outcomes
         self._recall_pending(words, history)
@@ -280,11 +285,14 @@ class LedgerState:
         rows, named = self.rows, np.empty(2 * n, dtype=np.int64)
         kernel.accounts_named(words, self.pending_keys, self.pending_rows, named)
         rows.hold(named)
+        passed, refused = (commands.passed, commands.refused) if commands is not None else ([], [])
+        grouped = groups.for_kernel(words, passed, refused) if passed or refused else words
         kernel.apply_batch(
-            rows.pool, rows.places, words, scored, outcomes, batch.position, batch.timestamp_ns, ids, refs, same,
+            rows.pool, rows.places, grouped, scored, outcomes, batch.position, batch.timestamp_ns, ids, refs, same,
             self.pending_keys, self.pending_rows, pending_at, rows.marks, seen, counts,
             self.tiers.rows_at(batch.timestamp_ns), self._usage,
         )  # fmt: skip
+        groups.name_refusals(outcomes, refused)
         self.pending_count += int(counts[2])
         for i, first in firsts.items():
             if int(outcomes[i, 0]) >> 16 & _DUPLICATE:

@@ -91,6 +91,7 @@ class CommandStatus(IntEnum):
     REQUEST_ID_MUST_NOT_BE_ZERO = 10
     REQUEST_ID_USED_FOR_ANOTHER_REQUEST = 11
     COMMAND_UNKNOWN = 12
+    GROUP_FAILED = 13  # another member of its atomic group was refused
     LEDGER_UNKNOWN = 20
     KIND_UNKNOWN = 21
     FLAGS_UNKNOWN = 22

@@ -21,9 +21,9 @@ LAST_DAY = RecordType("daily-run", TEXT_KEY, DECIMAL)  # by job and currency: th
 class DailyRun:
     """Calls `work(currency, day)` for each local day in order, including the days that passed while no leader ran.
 
-    A day counts as finished only after `work` has returned, so a new leader may repeat it, and `work` must give each
-    posting an ID that depends only on its account and the day. A currency's first day is the one on which
-    `currencies` first names it. When `work` starts, every entry of its day has been applied.
+    A day counts as finished only after `work` has returned, so a new leader may repeat it, and `work` must then pay
+    nothing twice. A currency's first day is the one on which `currencies` first names it. When `work` starts, every
+    entry of its day has been applied.
     """
 
     def __init__(

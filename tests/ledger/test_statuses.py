@@ -272,7 +272,8 @@ COMMANDS_ONLY_IN_REPLIES = (C.WAITS_FOR_ANOTHER_PERSON, C.REFUSED_BY_ANOTHER_PER
 
 
 def test_every_command_status_has_a_row() -> None:
-    assert [*COMMANDS, *COMMANDS_ONLY_IN_REPLIES] == list(CommandStatus), "a status was added: give it a row, in order"
+    alone = [one for one in CommandStatus if one is not C.GROUP_FAILED]  # see tests/service/records/test_groups.py
+    assert alone == [*COMMANDS, *COMMANDS_ONLY_IN_REPLIES], "a status was added: give it a row, in order"
 
 
 def facts_of(ledger: PlainLedger) -> tuple[object, ...]:

@@ -47,7 +47,7 @@ async def test_leader_runs_its_jobs_after_every_kind_flag_tier_and_transfer_code
     owners, moved, references = {}, 0, (0, 1, bank.today, (1 << 63) - 1, (1 << 64) - 1)
     for kind, flags, tier in product(AccountKind, (0, 1, 2, 3, 8, 9, 10, 11), (0, *town.node.store.tiers.by_number)):
         made = apply(town, create_account={"ledger": 404, "kind": kind, "flags": flags, "tier": tier})
-        is_refused = kind in SUB_ACCOUNT_KINDS and tier > 0 and rules >= ruleset.FIXED_OWNERS
+        is_refused = kind in SUB_ACCOUNT_KINDS and tier > 0 and rules >= ruleset.ATOMIC_GROUPS
         assert (made.status is CommandStatus.KIND_TAKES_NO_TIER) == is_refused
         if made.account_number:
             owners[made.account_number] = 0
@@ -89,7 +89,7 @@ async def test_sub_account_keeps_its_owner_when_its_handle_is_to_be_removed(stre
     town.commands([opening(store, wallet, AccountKind.SAVINGS, "x")])
     handle = {"key": "owner", "value": f"{wallet}/{AccountKind.SAVINGS:d}"}
     removed = apply(town, remove_handle={"account_number": wallet + 1, "handle": handle})
-    assert removed.status is (CommandStatus.OK if rules < ruleset.FIXED_OWNERS else CommandStatus.HANDLE_KEY_UNKNOWN)
+    assert removed.status is (CommandStatus.OK if rules < ruleset.ATOMIC_GROUPS else CommandStatus.HANDLE_KEY_UNKNOWN)
     assert SubAccounts(store).of(wallet, AccountKind.SAVINGS) == wallet + 1
 
 

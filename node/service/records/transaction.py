@@ -1,14 +1,18 @@
-"""Collects reads and writes of records for one log entry."""
+"""Collects reads and writes of records, and transfers, for one atomic group of a log entry."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
+from itertools import accumulate, pairwise
 
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.documents import BODY_BYTES_MAX
+from node.ledger.documents import BODY_BYTES_MAX, KEY_FORM
+from node.ledger.records import TRANSFER
+from node.service.limits import OUTCOME_WAIT_S
 from node.service.records.record_type import K, RecordType, V, put_command
-from node.service.rpc.admission import Admission
+from node.service.rpc.admission import Admission, Applied
 from node.storage.books.ledger_reader import LedgerReader
 
 _Name = tuple[str, str]  # of the record type, and the stored key
@@ -16,11 +20,10 @@ _Version = tuple[int, bytes | None]  # the number and the body; (0, None) if the
 
 
 class Transaction:
-    """A set of reads and writes for one log entry. Reads see the transaction's own writes.
+    """A set of reads, writes and transfers that all apply, or none does. Reads see the transaction's own writes.
 
-    The ledger refuses a write if the record has changed since it was read. It checks each write separately and still
-    applies the others. Several writes are therefore atomic only if nothing else writes those records meanwhile, which a
-    `Writer` ensures.
+    The ledger refuses the transaction if a written record has changed since it was read, or if a transfer fails. Before
+    the rules version ATOMIC_GROUPS, it refuses only that write or that chain of transfers.
     """
 
     COMMAND_BYTES = 160  # the most that a command adds to its body
@@ -28,6 +31,7 @@ class Transaction:
     def __init__(self, store: LedgerReader, now_ns: int, author: str) -> None:
         self.now_ns = now_ns
         self.size_bytes = 0
+        self.transfers = b""  # packed, with new IDs; they need a write beside them, and `rollback` keeps them
         self._store, self._author = store, author
         self._newest: dict[_Name, _Version | None] = {}
         # Name, replaced version, new version and body. An overwrite has a unique version of 0 or less.
@@ -93,9 +97,11 @@ class Transaction:
         return commands
 
     async def commit(self, admission: Admission) -> bool:
-        """Submit the writes as one log entry, and return whether the ledger accepted all. Raises a ServiceError."""
-        commands = self.commands()
-        return not commands or not any(one.status for one in (await admission.submit(commands=commands)).commands)
+        """Log the transaction, and return whether the ledger accepted it. Raises a ServiceError."""
+        if not self._writes:
+            return True
+        (is_accepted,), _ = await submit_each(admission, [self], wait_s=OUTCOME_WAIT_S)
+        return is_accepted
 
     def _current(self, name: _Name) -> _Version:
         found = self._newest.get(name)
@@ -112,7 +118,24 @@ class Transaction:
         self._newest[name] = version, body
 
     def _add(self, name: _Name, before: _Version | None, version: int, body: bytes) -> None:
-        if len(body) > BODY_BYTES_MAX:  # the ledger would refuse this write and apply the others
+        """Raise ValueError for a write that the ledger would refuse, because a batch's other writes would fail too."""
+        if not KEY_FORM.fullmatch(name[1]):
+            raise ValueError(f"the key of a record of the type {name[0]} must match {KEY_FORM.pattern}")
+        if len(body) > BODY_BYTES_MAX:
             raise ValueError(f"a record of the type {name[0]} has {len(body)} bytes; the limit is {BODY_BYTES_MAX}")
         self._writes.append((name, before, version, body))
         self.size_bytes += len(body) + self.COMMAND_BYTES
+
+
+async def submit_each(
+    admission: Admission, transactions: Sequence[Transaction], *, wait_s: float | None = None, term: int | None = None
+) -> tuple[list[bool], Applied]:
+    """Log independent transactions in one entry. Return whether each was accepted, and the ledger's results."""
+    commands, groups = list[raft_pb2.Command](), []
+    for one in transactions:
+        commands += (own := one.commands())
+        groups.append((len(own), len(one.transfers) // TRANSFER.itemsize))
+    transfers = b"".join([one.transfers for one in transactions])
+    applied = await admission.submit(commands=commands, transfers=transfers, groups=groups, wait_s=wait_s, term=term)
+    statuses, ends = [one.status for one in applied.commands], accumulate([count for count, _ in groups], initial=0)
+    return [not any(statuses[first:end]) for first, end in pairwise(ends)], applied

@@ -66,9 +66,11 @@ class Writer(Generic[T]):
         return change(transaction)
 
     async def _submit(self, commands: list[raft_pb2.Command], callers: Iterable[QueuedCall]) -> bool:
-        """Log the commands on behalf of the callers, and return whether the ledger accepted all of them."""
+        """Log the commands as one group on behalf of the callers, and return whether the ledger accepted them."""
         write_for(jointly(call.actor for call in callers))
-        applied = await self._admission.submit(commands=commands, wait_s=None, term=self._term)
+        applied = await self._admission.submit(
+            commands=commands, groups=[(len(commands), 0)], wait_s=None, term=self._term
+        )
         return not any(outcome.status for outcome in applied.commands)
 
     def _complete(self, taken: Sequence[QueuedCall]) -> None:

@@ -48,6 +48,7 @@ from node.storage.books.customer_keys import ENVELOPE_BYTES_PER_KEY, with_keys
 
 _LINKED = int(TransferFlag.LINKED)
 _LAST_FLAGS_AT = 90 - TRANSFER.itemsize  # the offset of the last transfer's low flags byte, from the batch's end
+_GROUP_BYTES = 20  # the most that a group adds to an entry
 _ROUND_WEIGHT = 0.2  # the weight of the newest commit time in the moving average
 
 
@@ -106,6 +107,7 @@ class _Item:
     term: int | None
     authors: Authors  # the people who requested it
     new_keys: Sequence[NewKey] = ()
+    groups: Sequence[tuple[int, int]] = ()
     revokes: bool = False  # see revocations.py
 
     @property
@@ -197,6 +199,7 @@ class Admission:
         commands: Sequence[raft_pb2.Command] = (),
         payments: bytes | bytearray = b"",
         transfers: bytes = b"",
+        groups: Sequence[tuple[int, int]] = (),
         scored: bool = False,
         model_version: int = 0,
         thresholds_version: int = 0,
@@ -207,7 +210,8 @@ class Admission:
 
         With `wait_s` None, this waits until Raft reports an outcome. `scored` means that the leader scored the
         transfers with this model and thresholds version. If `term` is given, the submission is proposed only while
-        `ready_term` equals it.
+        `ready_term` equals it. `groups` divides the submission into atomic groups, each with that number of commands
+        and of transfers.
 
         Raises NotAppliedError, QueueFullError or UnknownOutcomeError, or InvalidRequestError if the commands are too
         large for one entry.
@@ -223,6 +227,7 @@ class Admission:
                 term = ready_term
         written = [command.SerializeToString() for command in logged]
         command_bytes = sum(map(len, written)) + 8 * len(written) + ENVELOPE_BYTES_PER_KEY * len(new_keys)
+        command_bytes += _GROUP_BYTES * len(groups)
         if authors := authors_of(payments):
             command_bytes += bytes_max(authors)
         if command_bytes > COMMANDS_BYTES_MAX:
@@ -234,7 +239,7 @@ class Admission:
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
             commands, written, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers,
-            scored, model_version, thresholds_version, term, authors, new_keys,
+            scored, model_version, thresholds_version, term, authors, new_keys, groups,
         )  # fmt: skip
         if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
@@ -321,7 +326,7 @@ class Admission:
         commands = [command for item in items for command in item.written]
         transfers = b"".join([item.transfers for item in items]) if len(items) > 1 else items[0].transfers
         scored, model, thresholds = next((item.scoring for item in items if item.scoring), (False, 0, 0))
-        written = raft_pb2.WrittenCommands(commands=commands).SerializeToString() if commands else b""
+        written = raft_pb2.WrittenCommands(commands=commands).SerializeToString() + _groups(items) if commands else b""
         written, stamp_ns = self._audit.add_records(items, written, self._time_ns())
         data = encode_entry(
             stamp_ns,
@@ -413,6 +418,22 @@ def _give_up(future: asyncio.Future[Applied]) -> None:
         future.set_exception(
             UnknownOutcomeError("the request timed out, so the outcome is unknown; retry with the same ID")
         )
+
+
+def _groups(items: list[_Item]) -> bytes:
+    """Return the part of the commands section that lists all submissions' groups. A lone write needs no group."""
+    section, commands_before, transfers_before = raft_pb2.Commands(), 0, 0
+    for item in items:
+        command, transfer = commands_before, transfers_before
+        for commands, transfers in item.groups:
+            if commands and commands + transfers > 1:
+                section.groups.add(
+                    first_command=command, commands=commands, first_transfer=transfer, transfers=transfers
+                )
+            command, transfer = command + commands, transfer + transfers
+        commands_before += len(item.commands)
+        transfers_before += item.transfer_count
+    return section.SerializeToString()
 
 
 def _joined_payments(items: list[_Item]) -> bytes:

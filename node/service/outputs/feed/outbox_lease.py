@@ -133,7 +133,9 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
     async def _write(self, transaction: Transaction) -> None:
         if not (commands := transaction.commands()):
             return
-        submitting = self._admission.submit(commands=commands, wait_s=None, term=self._term)
+        submitting = self._admission.submit(
+            commands=commands, groups=[(len(commands), 0)], wait_s=None, term=self._term
+        )
         self._writing = asyncio.create_task(submitting)
         applied = await asyncio.shield(self._writing)
         if any(outcome.status for outcome in applied.commands):

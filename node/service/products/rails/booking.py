@@ -5,6 +5,8 @@ Their IDs are derived from the payment's ID, so the ledger applies each of them 
 
 from __future__ import annotations
 
+from itertools import count
+
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 
@@ -15,7 +17,7 @@ from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.service.payments.history import payment_id_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
-from node.service.products.rails.states import FOLLOW_UP, Outgoing, OutgoingState, Standing, find
+from node.service.products.rails.states import FOLLOW_UP, Outgoing, OutgoingState, Progress, Standing, find
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
 _ENDS = {
@@ -37,13 +39,17 @@ def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
     return stored
 
 
+def pack_end(view: LedgerView, payment: Outgoing, final: Progress) -> bytes:
+    """Return the transfers that post or void a payment's reservation, and that book its discount."""
+    ends = view.past.legs_that_end(payment.stored_id, payment.leg_ids, *_ENDS[final.state], TransferCode.PROVIDER_END)
+    return pack_chain(payment.stored_id, ends) + _pack_discount(view, payment, final, is_taken_back=False)
+
+
 def pack_booking(view: LedgerView, standing: Standing) -> bytes:
     """Return the linked transfers of a payment that needs booking, or nothing if its refund is already booked."""
     payment = standing.payment
     if standing.is_reserved:
-        end = *_ENDS[standing.progress.state], TransferCode.PROVIDER_END
-        ends = view.past.legs_that_end(payment.stored_id, payment.leg_ids, *end)
-        return pack_chain(payment.stored_id, ends) + _pack_discount(view, standing)
+        return pack_end(view, payment, standing.progress)
     stored = stored_of(view, payment)
     attempt, refund = find_refund(view, payment)
     if refund is not None:
@@ -58,22 +64,25 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
         if (code := _returned_as(view, leg)) is not None
     ]  # fmt: skip
     # The discount goes back first, because a prefunded partner's account needs it for the refund.
-    return _pack_discount(view, standing) + pack_chain(_refund_group_id(payment), legs)
+    discount = _pack_discount(view, payment, standing.progress, is_taken_back=True)
+    return discount + pack_chain(_refund_group_id(payment), legs)
 
 
-def _pack_discount(view: LedgerView, standing: Standing) -> bytes:
+def _pack_discount(view: LedgerView, payment: Outgoing, final: Progress, *, is_taken_back: bool) -> bytes:
     """Book a settled payment's discount as revenue, or take it back if the payment is being refunded.
 
     This transfer is not linked to the payer's, so that a refusal of it cannot keep the payer waiting.
     """
-    payment, discount_minor = standing.payment, standing.progress.discount_minor
-    if not discount_minor or standing.progress.state is not OutgoingState.SETTLED:
+    discount_minor, ledger = final.discount_minor, CURRENCIES[payment.currency].number
+    if not discount_minor or final.state is not OutgoingState.SETTLED:
         return b""
-    number, ledger = derived_id(payment.stored_id, "partner-discount"), CURRENCIES[payment.currency].number
+    for attempt in count(0, 2):  # A refused group uses up an ID. The number 1 takes the discount back.
+        booked = view.store.lookup_transfer(number := derived_id(payment.stored_id, "partner-discount", attempt))
+        if booked is None or not int(booked.outcome["status"]):
+            break
     debit, credit = payment.partner_account, view.parties.system(ledger, "fees")
-    if not standing.is_reserved:
-        booked = view.store.lookup_transfer(number)
-        if booked is None or int(booked.outcome["status"]):
+    if is_taken_back:
+        if booked is None:
             return b""
         debit, credit, number = credit, debit, derived_id(payment.stored_id, "partner-discount", 1)
     narrative = b"%032x" % payment.payment_id

@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache
-from itertools import islice
+from itertools import compress, islice
 
 from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
-from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.ledger.statuses import PaymentStatus, TransferCode
 from node.service.approvals.proposals import PROPOSAL
 from node.service.background import repeat
 from node.service.payments.log_follower import LogFollower
@@ -25,7 +27,7 @@ from node.service.products.rails import booking, states, tokens
 from node.service.products.rails.routes import routes_of
 from node.service.products.rails.schedule import OutgoingSchedule
 from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
-from node.service.records.transaction import Transaction
+from node.service.records.transaction import Transaction, submit_each
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 
 _log = logging.getLogger("kibubu.service")
@@ -116,39 +118,37 @@ class OutgoingEngine:
     def _standing(self, payment: Outgoing) -> Standing:
         return self.schedule.standing(payment) or states.standing_of(self._store, payment)
 
-    def _read(self, transaction: Transaction, payments: Iterable[Outgoing]) -> Iterator[Standing]:
-        """Read payments in order to change them.
+    def _read(self, transaction: Transaction, payment: Outgoing) -> Standing:
+        """Read a payment in order to change it.
 
-        Entries are applied in another thread, so the version to replace must be fixed before the state is read.
+        Entries are applied in another thread, so the state must come from the version that the write will replace.
         """
-        for payment in payments:
-            transaction.version(PROGRESS, payment.key)
-            yield states.standing_of(self._store, payment)
+        return states.standing_with(self._store, payment, transaction.read(PROGRESS, payment.key))
 
     async def _write(
-        self, author: str, payments: Sequence[Outgoing], change: Callable[[Transaction], None]
-    ) -> tuple[set[str], bool]:
-        """Log a change to these payments' records. Return the keys that were written, and whether all were.
+        self, author: str, payments: Sequence[Outgoing], change: Callable[[Transaction, Outgoing], None]
+    ) -> tuple[set[int], bool]:
+        """Log a transaction for each payment. Return the IDs of those that changed, and whether none was refused.
 
         The call waits for Raft's outcome even if the caller gives up, so that the schedule never misses a write.
         """
-        transaction = Transaction(self._store, self._view.time_ns(), author)
-        change(transaction)
-        commands, term = transaction.commands(), self._term
+        changes, now_ns, term = {}, self._view.time_ns(), self._term
+        for payment in payments:
+            change(transaction := Transaction(self._store, now_ns, author), payment)
+            if transaction.savepoint():
+                changes[payment.payment_id] = transaction
 
         async def submit() -> list[bool]:
             try:
-                applied = await self._admission.submit(commands=commands, wait_s=None, term=term)
-                return [outcome.status == CommandStatus.OK for outcome in applied.commands]
+                return (await submit_each(self._admission, [*changes.values()], term=term))[0]
             finally:
                 self._refresh(payments)
 
-        if not commands:
+        if not changes:
             self._refresh(payments)
             return set(), True
-        are_written = await asyncio.shield(submit())
-        keys = {command.put_document.key for command, is_ok in zip(commands, are_written, strict=True) if is_ok}
-        return keys, all(are_written)
+        are_accepted = await asyncio.shield(submit())
+        return set(compress(changes, are_accepted)), all(are_accepted)
 
     # --- the connectors' calls ----------------------------------------------------------------------------------------
 
@@ -162,28 +162,33 @@ class OutgoingEngine:
 
         intended: list[Standing] = []
 
-        def intend(transaction: Transaction) -> None:
-            for standing in self._read(transaction, taken):
-                if standing.may_be_sent:
-                    sending = replace(standing.progress, state=OutgoingState.SENDING, send_time_ns=transaction.now_ns)
-                    transaction.put(PROGRESS, standing.payment.key, sending)
-                    intended.append(replace(standing, progress=sending))
+        def intend(transaction: Transaction, payment: Outgoing) -> None:
+            if (standing := self._read(transaction, payment)).may_be_sent:
+                sending = replace(standing.progress, state=OutgoingState.SENDING, send_time_ns=transaction.now_ns)
+                transaction.put(PROGRESS, payment.key, sending)
+                intended.append(replace(standing, progress=sending))
 
         written, _ = await self._write(_CONNECTOR, taken, intend)
         now_ns = self._view.time_ns()
         queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
-        return [one for one in intended if one.payment.key in written], queries
+        return [one for one in intended if one.payment.payment_id in written], queries
 
     async def report(self, reports: Sequence[pb.Report]) -> list[Standing | None]:
         """Record the reports and book their results. None stands for an ignored report. Raises a ServiceError."""
         await self.catch_up()
         found = [self._reported_payment(report) for report in reports]
         payments = {one.payment_id: one for one in found if one is not None}
+        of_payment = defaultdict[int, list[pb.Report]](list)
+        for payment, report in zip(found, reports, strict=True):
+            if payment is not None:
+                of_payment[payment.payment_id].append(report)
+        # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
+        entries = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
+        books = self._store.rules >= ATOMIC_GROUPS
 
-        def record(transaction: Transaction) -> None:
-            for payment, report in zip(found, reports, strict=True):
-                if payment is not None:
-                    self._record(transaction, payment, report)
+        def record(transaction: Transaction, payment: Outgoing) -> None:
+            for report in of_payment[payment.payment_id]:
+                self._record(transaction, payment, report, books=books)
 
         # A follow-up is written only after the final state, so several reports on one payment need another pass.
         has_repeats = len(payments) < len(found) - found.count(None)
@@ -191,16 +196,18 @@ class OutgoingEngine:
             written, is_complete = await self._write(_CONNECTOR, [*payments.values()], record)
             if is_complete and not (written and has_repeats):
                 break
+            books = (
+                False  # A refused transfer, such as the discount, must not keep the partner's answer out of the log.
+            )
         else:
             raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
         answered = {one.payment_id for one in reports if one.outcome != pb.OUTCOME_UNKNOWN}
         for number in payments:
             self.schedule.end_lease(number, self._view.time_ns(), is_answered=number.to_bytes(16, "big") in answered)
-        entries = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
-        self._refresh(one.standing.payment for one in entries.values() if not one.standing.is_pending)
+        left = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
+        self._refresh(one.standing.payment for one in left.values() if not one.standing.is_pending)
         await self._book()
-        # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
-        standings = {number: entry.standing for number, entry in entries.items()}
+        standings = {number: entry.standing for number, entry in (entries | left).items()}
         return [None if one is None else standings.get(one.payment_id) or self._standing(one) for one in found]
 
     def _reported_payment(self, report: pb.Report) -> Outgoing | None:
@@ -210,10 +217,15 @@ class OutgoingEngine:
             return None
         return payment
 
-    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report) -> None:
+    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report, *, books: bool) -> None:
+        """Write what a report changes. With `books`, a final state takes its transfers and tokens with it."""
         progress = transaction.read(PROGRESS, payment.key) or states.Progress(payment_id=f"{payment.payment_id:032x}")
         if not progress.is_final:
-            transaction.put_if_changed(PROGRESS, payment.key, states.after_report(payment, progress, report))
+            progress = states.after_report(payment, progress, report)
+            transaction.put_if_changed(PROGRESS, payment.key, progress)
+            if books and progress.is_final:
+                transaction.transfers = booking.pack_end(self._view, payment, progress)
+                tokens.keep(transaction, payment, progress.tokens, progress.units)
         elif PROGRESS.read(self._store, payment.key) == progress:
             before = transaction.read_or_empty(FOLLOW_UP, payment.key)
             if (after := states.after_late_report(progress, before, report)) != before:
@@ -266,13 +278,12 @@ class OutgoingEngine:
         overdue = [*islice((one.payment for one in standings if is_overdue(one)), BATCH_MAX)]
         self._overdue_check_ns = now_ns + OVERDUE_CHECK_NS if len(overdue) < BATCH_MAX else 0
 
-        def flag(transaction: Transaction) -> None:
-            for standing in self._read(transaction, overdue):
-                if is_overdue(standing):
-                    flagged = replace(standing.progress, state=OutgoingState.NEEDS_REVIEW)
-                    if standing.may_be_sent:  # No partner has seen it, so staff would have nothing to find out.
-                        flagged = replace(flagged, state=OutgoingState.FAILED, detail=_NOT_SENT)
-                    transaction.put(PROGRESS, standing.payment.key, flagged)
+        def flag(transaction: Transaction, payment: Outgoing) -> None:
+            if is_overdue(standing := self._read(transaction, payment)):
+                flagged = replace(standing.progress, state=OutgoingState.NEEDS_REVIEW)
+                if standing.may_be_sent:  # No partner has seen it, so staff would have nothing to find out.
+                    flagged = replace(flagged, state=OutgoingState.FAILED, detail=_NOT_SENT)
+                transaction.put(PROGRESS, payment.key, flagged)
 
         await self._write(_NODE, overdue, flag)
 
@@ -283,18 +294,18 @@ class OutgoingEngine:
         if not due:
             return
         standings = [states.standing_of(self._store, entry.standing.payment) for entry in due]
-        refunds = [one.payment for one in standings if one.needs_booking and not one.is_reserved]
+        refunds = {one.payment for one in standings if one.needs_booking and not one.is_reserved}
+        with_tokens = {one.payment: one.progress for one in standings if one.progress.tokens}
         transfers = b"".join(booking.pack_booking(self._view, one) for one in standings if one.needs_booking)
         for entry in due:  # Concurrent calls skip these.
             entry.book_time_ns = now_ns + BOOKING_PAUSE_NS
         refused = set[Outgoing]()
 
-        def keep_tokens(transaction: Transaction) -> None:
-            for one in standings:
-                tokens.keep(transaction, one.payment, one.progress.tokens, one.progress.units)
+        def keep_tokens(transaction: Transaction, payment: Outgoing) -> None:
+            tokens.keep(transaction, payment, with_tokens[payment].tokens, with_tokens[payment].units)
 
-        def close(transaction: Transaction) -> None:
-            for payment in refunds:
+        def close(transaction: Transaction, payment: Outgoing) -> None:
+            if payment in refunds:
                 follow_up = transaction.read_or_empty(FOLLOW_UP, payment.key)
                 if booking.find_refund(self._view, payment)[1] is None:
                     refused.add(payment)
@@ -302,7 +313,8 @@ class OutgoingEngine:
                     transaction.put(FOLLOW_UP, payment.key, replace(follow_up, is_open=False, is_refunded=True))
 
         try:
-            await self._write(_NODE, [], keep_tokens)  # First, because a new leader finds only unbooked payments.
+            # Tokens come first, because a new leader finds only unbooked payments.
+            await self._write(_NODE, [*with_tokens], keep_tokens)
             if transfers:
                 await self._admission.submit(transfers=transfers)
             await self._write(_NODE, [one.payment for one in standings], close)

@@ -13,7 +13,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
-from node.ledger.ruleset import FIXED_OWNERS, SAFEGUARDS
+from node.ledger.ruleset import ATOMIC_GROUPS, SAFEGUARDS
 from node.payments.tariff_changes import Changes
 from node.service.payments.view import LedgerView
 from node.service.products.rails.plan import (
@@ -40,7 +40,7 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
     if store.rules < SAFEGUARDS:  # With the simulated provider, an older leader would end these reservations.
         raise ValueError("kind: some node still runs an older release, which has no connectors; upgrade it first")
     for name, partner in plan.partners.items():
-        if partner.backlog_max is not None and store.rules < FIXED_OWNERS:
+        if partner.backlog_max is not None and store.rules < ATOMIC_GROUPS:
             raise ValueError(
                 f"partners.{name}.backlog_max: a node still runs an older release; upgrade all nodes first"
             )

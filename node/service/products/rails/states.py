@@ -1,8 +1,8 @@
 """The replicated state of an outgoing payment, and how a partner's report changes it.
 
-A payment without a `Progress` record is only reserved. The record is the decision, and the ledger follows it in a later
-entry: a reservation is posted or voided only after a final state has been applied. Every write replaces the version
-that was read, so of two competing claims, reports or staff resolutions, only the first in the log has an effect.
+A payment without a `Progress` record is only reserved. A partner's final answer forms one atomic group with the end of
+the reservation. Any other final state, such as a staff resolution, is booked in a later entry. Every write replaces the
+version that was read, so of two competing claims, reports or staff resolutions, only one has an effect.
 
 A final state never changes. What a partner reports afterwards goes into a `FollowUp` record. These are rare, so a new
 leader can read all of them.
@@ -58,7 +58,7 @@ class Progress(JsonRecord, frozen=True, kw_only=True):
     detail: str = ""
     memo: str = ""
     discount_minor: int = 0
-    tokens: tuple[str, ...] = ()  # tokens.py hands them to the payer once the final state is applied
+    tokens: tuple[str, ...] = ()  # tokens.py hands them to the payer
     units: str = ""
 
     @property
@@ -202,7 +202,11 @@ def public_state(state: OutgoingState) -> pb.State.ValueType:
 
 
 def standing_of(store: LedgerStore, payment: Outgoing) -> Standing:
-    progress = PROGRESS.read(store, payment.key) or Progress(payment_id=f"{payment.payment_id:032x}")
+    return standing_with(store, payment, PROGRESS.read(store, payment.key))
+
+
+def standing_with(store: LedgerStore, payment: Outgoing, progress: Progress | None) -> Standing:
+    progress = progress or Progress(payment_id=f"{payment.payment_id:032x}")
     follow_up = FOLLOW_UP.read_or_empty(store, payment.key) if progress.is_final else FollowUp()
     # After a contradiction, staff may already have refunded the payer by hand.
     is_automatic = follow_up.is_open and not follow_up.is_contradicted

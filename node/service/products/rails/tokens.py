@@ -1,6 +1,6 @@
 """Prepaid tokens, such as those for an electricity meter: the stored record, its feed event, and a customer's list.
 
-The record is written only after the payment is final, so nobody gets both a token and a refund by staff.
+The record is written with the final state or after it, so nobody gets both a token and a refund by staff.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The daily run: pays interest, withholds tax, and releases the locked savings whose last day has ended.
 
 A currency's savings accounts are divided into pages in the order in which they were opened, so an account never changes
-its page. One log entry holds a page's transfers and its record, with the day and each account's carry. A new leader
-therefore skips exactly the pages that are done.
+its page. One atomic group holds a page's transfers, its notices and its record, with the day and each account's carry.
+A new leader therefore skips exactly the pages that are done.
 """
 
 from __future__ import annotations
@@ -14,25 +14,29 @@ import time
 from typing import NamedTuple
 
 import numpy as np
-from kibubu.raft.v1 import raft_pb2
+import numpy.typing as npt
 from kibubu.savings.v1.savings_pb2 import SAVINGS_ACTION_RELEASE
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.history import Int64s
+from node.ledger.layout import O_STATUS, W_CODE_FLAGS
 from node.ledger.records import TRANSFER, Records, TransferFlag
-from node.ledger.statuses import TransferCode
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.ledger.state import words_of
+from node.ledger.statuses import Status, TransferCode
 from node.payments.plan import derived_id
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.daily_run import DailyRun
 from node.service.payments.view import LedgerView
 from node.service.products.savings.choices import NOTICE, Choices, SavingsNotice
 from node.service.products.savings.day_end import DayEnd, choices_at
-from node.service.products.savings.interest import CARRY, ORDINARY, Day, Earnings, earnings
+from node.service.products.savings.interest import CARRY, ORDINARY, Day, Earnings, Mask, earnings
 from node.service.products.savings.terms import BANK, TAX, TERMS, SavingsTerms, system_account
 from node.service.records.codecs import TEXT_KEY, Codec
 from node.service.records.record_type import RecordType
-from node.service.rpc.admission import Admission
+from node.service.records.transaction import Transaction, submit_each
+from node.service.rpc.admission import Admission, Applied
 
 _log = logging.getLogger("kibubu.service")
 PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
@@ -75,6 +79,7 @@ def daily_run(view: LedgerView, admission: Admission) -> DailyRun:
 class _OneDay:
     def __init__(self, view: LedgerView, admission: Admission, raft_term: int, terms: SavingsTerms, day: int) -> None:
         self._store, self._admission, self._raft_term, self._terms = view.store, admission, raft_term, terms
+        self._time_ns = view.time_ns
         self._day, self._ledger, self._index = day, CURRENCIES[terms.currency].number, view.cached(SubAccounts)
         self._bank, self._tax = (system_account(view.store, terms.currency, name) for name in (BANK, TAX))
 
@@ -92,30 +97,61 @@ class _OneDay:
             rest_s = min((time.perf_counter() - started_at) * REST_FACTOR, REST_MAX_S)
 
     async def _page(self, key: str, accounts: Int64s, choices: dict[int, Choices], day_end: DayEnd) -> None:
-        stored = PAGE.read_or_empty(self._store, key)
-        if stored.day >= self._day:
-            return
-        before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
-        rows, balances_minor = await day_end.read(accounts)
-        owners = self._index.owners_of(accounts)
-        day, release_to = self._state(rows, owners, balances_minor, choices)
-        earned = earnings(self._terms, day, before)
-        released_minor = np.where(release_to > 0, balances_minor + earned.interest_minor - earned.tax_minor, 0)
-        transfers, places = self._transfers(accounts, earned, release_to, released_minor)
-        applied = await self._admission.submit(
-            commands=[PAGE.put(key, DailyPage(self._day, earned.carry))],
-            transfers=transfers.tobytes(),
-            term=self._raft_term,
-        )
-        commands = []
-        if len(refused := np.unique(places[applied.replies["status"] != 0])):  # It was frozen at this very moment.
-            _log.warning("the ledger refused the interest of %d savings accounts; it is carried forward", len(refused))
-            unpaid = earnings(self._terms, day._replace(is_paid=np.zeros_like(day.is_paid)), before)
-            earned.carry[refused], released_minor[refused] = unpaid.carry[refused], 0
-            commands.append(PAGE.put(key, DailyPage(self._day, earned.carry)))
-        commands += [self._notice(owners, released_minor, at) for at in np.flatnonzero(released_minor > 0).tolist()]
-        if commands:
-            await self._admission.submit(commands=commands, term=self._raft_term)
+        """Pay a page. If the ledger refuses an account, carry its interest forward and pay the others."""
+        is_refused, owners = np.zeros(len(accounts), bool), self._index.owners_of(accounts)
+        while True:
+            transaction = Transaction(self._store, self._time_ns(), PAGE.author)
+            if (stored := transaction.read_or_empty(PAGE, key)).day >= self._day:
+                return
+            before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
+            rows, balances_minor = await day_end.read(accounts)
+            day, release_to = self._state(rows, owners, balances_minor, choices)
+            earned, released_minor = self._due(day, before, release_to, is_refused)
+            transfers, places = self._transfers(accounts, earned, release_to, released_minor)
+            if self._store.rules >= ATOMIC_GROUPS:
+                transfers, places = self._unpaid_with_new_ids(transfers, places)
+                transaction.transfers = transfers.tobytes()
+                self._write(transaction, key, earned, owners, released_minor)
+                _, applied = await submit_each(self._admission, [transaction], term=self._raft_term)
+                is_refused[self._refused(transfers, places, applied)] = True
+                continue
+            # While a node of release 0.3.0 remains, a second entry must correct the page and add the notices.
+            page = PAGE.put(key, DailyPage(self._day, earned.carry))
+            applied = await self._admission.submit(commands=[page], transfers=transfers.tobytes(), term=self._raft_term)
+            is_refused[places[applied.replies["status"] != 0]] = True
+            earned, released_minor = self._due(day, before, release_to, is_refused)
+            transaction = Transaction(self._store, self._time_ns(), PAGE.author)
+            self._write(transaction, key, earned, owners, released_minor)
+            if transaction.savepoint():
+                await submit_each(self._admission, [transaction], term=self._raft_term)
+
+    def _due(self, day: Day, before: Records, release_to: Int64s, is_refused: Mask) -> tuple[Earnings, Int64s]:
+        """Return the day's earnings, and the amount that each lock releases."""
+        if refused := np.count_nonzero(is_refused):
+            _log.warning("the ledger refused the interest of %d savings accounts; it is carried forward", refused)
+        earned = earnings(self._terms, day._replace(is_paid=day.is_paid & ~is_refused), before)
+        return earned, (day.balance_minor + earned.interest_minor - earned.tax_minor) * ((release_to > 0) & ~is_refused)
+
+    def _write(
+        self, transaction: Transaction, key: str, earned: Earnings, owners: Int64s, released_minor: Int64s
+    ) -> None:
+        transaction.put_if_changed(PAGE, key, DailyPage(self._day, earned.carry))
+        for at in np.flatnonzero(released_minor > 0).tolist():
+            transaction.overwrite(
+                NOTICE, owners.item(at), SavingsNotice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
+            )
+
+    def _refused(self, transfers: Records, places: Int64s, applied: Applied) -> Int64s:
+        """Return the places of the accounts to leave out of the next attempt.
+
+        The ledger names only the first refusal. If the bank's account has run out, later interest would fail too.
+        """
+        statuses, is_interest = applied.replies["status"], transfers["debit_account"] == self._bank
+        has_run_out = np.logical_or.accumulate(is_interest & (statuses == Status.DEBITS_EXCEED_CREDITS))
+        refused: Int64s = places[
+            ~np.isin(statuses, (Status.OK, Status.LINKED_CHAIN_FAILED)) | has_run_out & is_interest
+        ]
+        return refused
 
     def _state(
         self, rows: Int64s, owners: Int64s, balances_minor: Int64s, choices: dict[int, Choices]
@@ -147,16 +183,32 @@ class _OneDay:
         amounts_minor = np.stack([earned.interest_minor, earned.tax_minor, released_minor], axis=1)
         places, legs = np.nonzero(amounts_minor > 0)
         own, transfers = accounts[places], np.zeros(len(places), TRANSFER)
-        periods = np.array([derived_id(self._day, "savings", code) >> 64 for code in _CODES], np.uint64)
-        transfers["id_hi"], transfers["id_lo"] = periods[legs], own
         transfers["debit_account"] = np.where(legs == 0, self._bank, own)
         transfers["credit_account"] = np.choose(legs, [own, self._tax, release_to[places]])
         transfers["amount_minor"], transfers["code"] = amounts_minor[places, legs], np.array(_CODES)[legs]
+        transfers["id_hi"], transfers["id_lo"] = self._periods(transfers, 0), own
         transfers["ledger"], transfers["reference"] = self._ledger, self._day
         transfers["flags"][:-1] = np.where(places[:-1] == places[1:], int(TransferFlag.LINKED), 0)
         return transfers, places
 
-    def _notice(self, owners: Int64s, released_minor: Int64s, at: int) -> raft_pb2.Command:
-        wallet = owners.item(at)
-        notice = SavingsNotice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
-        return NOTICE.put(wallet, notice, request_id=derived_id(wallet, "savings released", self._day))
+    def _periods(self, transfers: Records, attempt: int) -> npt.NDArray[np.uint64]:
+        """Return the high word of each transfer's ID. The low word is the account."""
+        periods = np.zeros(len(transfers), np.uint64)
+        for code in _CODES:
+            periods[transfers["code"] == code] = derived_id(self._day, "savings", attempt << 16 | code) >> 64
+        return periods
+
+    def _unpaid_with_new_ids(self, transfers: Records, places: Int64s) -> tuple[Records, Int64s]:
+        """Give the transfers IDs that no refused attempt has used up. An account that an attempt has paid drops out."""
+        attempt = 0
+        while (used := self._store.references(words_of(transfers)[:, :2])).any():
+            firsts = {at: self._store.first_seen(used.item(at)) for at in np.flatnonzero(used).tolist()}
+            paid = [
+                at
+                for at, first in firsts.items()
+                if not first.outcome[O_STATUS] and first.words[W_CODE_FLAGS] & 0xFFFF == transfers["code"][at]
+            ]
+            is_unpaid, attempt = ~np.isin(places, places[paid]), attempt + 1
+            transfers, places = transfers[is_unpaid], places[is_unpaid]
+            transfers["id_hi"] = self._periods(transfers, attempt)
+        return transfers, places

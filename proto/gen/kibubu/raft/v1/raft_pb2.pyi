@@ -48,6 +48,7 @@ class Commands(_message.Message):
     COMMANDS_FIELD_NUMBER: _builtins.int
     AUDIT_FIELD_NUMBER: _builtins.int
     PADDING_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
     padding: _builtins.bytes
     """keeps the packed records behind this section aligned"""
     @_builtins.property
@@ -56,20 +57,56 @@ class Commands(_message.Message):
     def audit(self) -> _containers.RepeatedCompositeFieldContainer[Global___AuditRecord]:
         """hashed and stored with the entry, but not applied"""
 
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___Group]:
+        """in the order of their members; ignored before rules version 5"""
+
     def __init__(
         self,
         *,
         commands: _abc.Iterable[Global___Command] | None = ...,
         audit: _abc.Iterable[Global___AuditRecord] | None = ...,
         padding: _builtins.bytes = ...,
+        groups: _abc.Iterable[Global___Group] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["audit", b"audit", "commands", b"commands", "padding", b"padding"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["audit", b"audit", "commands", b"commands", "groups", b"groups", "padding", b"padding"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Commands: _TypeAlias = Commands  # noqa: Y015
+
+@_typing.final
+class Group(_message.Message):
+    """Document writes and transfers of one entry that all take effect, or none does (node/ledger/groups.py)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIRST_COMMAND_FIELD_NUMBER: _builtins.int
+    COMMANDS_FIELD_NUMBER: _builtins.int
+    FIRST_TRANSFER_FIELD_NUMBER: _builtins.int
+    TRANSFERS_FIELD_NUMBER: _builtins.int
+    first_command: _builtins.int
+    commands: _builtins.int
+    """their number, at least 1"""
+    first_transfer: _builtins.int
+    transfers: _builtins.int
+    def __init__(
+        self,
+        *,
+        first_command: _builtins.int = ...,
+        commands: _builtins.int = ...,
+        first_transfer: _builtins.int = ...,
+        transfers: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commands", b"commands", "first_command", b"first_command", "first_transfer", b"first_transfer", "transfers", b"transfers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Group: _TypeAlias = Group  # noqa: Y015
 
 @_typing.final
 class AuditRecord(_message.Message):

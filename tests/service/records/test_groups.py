@@ -1,0 +1,139 @@
+"""The writes and transfers of a transaction all apply, or none does."""
+
+import asyncio
+import random
+from contextlib import closing
+from itertools import count
+
+import pytest
+from kibubu.raft.v1 import raft_pb2
+
+from kibubu_client import pack_transfer
+from node.ledger import ruleset
+from node.ledger.entry import MalformedEntryError, encode_entry
+from node.ledger.statuses import CommandStatus as C
+from node.ledger.statuses import Status
+from node.service.records.transaction import Transaction, submit_each
+from tests.service.leader import Leader, available_minor
+from tests.service.one_node import START_NS, OneNode, raw
+from tests.service.records.test_transaction import NOTE
+
+FUNDS_MINOR = 1_000_000
+
+
+class Books:
+    def __init__(self, node, rules=ruleset.NEWEST):
+        self.node, self.accounts, self.ids = node, node.people(), count(1_000)
+        node.put_rules(rules)
+
+    def transfer(self, minor):
+        return pack_transfer(next(self.ids), self.accounts["wanjiku"], self.accounts["till"], minor, ledger=404, code=1)
+
+    def transaction(self, keys, *amounts_minor, body=b"x"):
+        transaction = Transaction(self.node.store, START_NS, "test")
+        for key in keys:
+            transaction.put(NOTE, key, body)
+        transaction.transfers = b"".join(map(self.transfer, amounts_minor))
+        return transaction
+
+    def state(self):
+        notes = {one.key: one.body for one in NOTE.page(self.node.store)}
+        return notes, available_minor(self.node, self.accounts["till"])
+
+
+async def test_outdated_write_refuses_the_other_writes_and_the_transfers(node, admission):
+    books = Books(node)
+    late = books.transaction("ab", 5, 7)
+    assert await books.transaction("b", body=b"first").commit(admission)
+    accepted, applied = await submit_each(admission, [late, books.transaction("c", 1)])
+    assert (accepted, books.state()) == ([False, True], ({"b": b"first", "c": b"x"}, 1))
+    assert [one.status for one in applied.commands] == [C.GROUP_FAILED, C.DOCUMENT_VERSION_DIFFERS, C.OK]
+    assert applied.replies["status"].tolist() == [Status.LINKED_CHAIN_FAILED] * 2 + [Status.OK]
+
+
+async def test_refused_transfer_refuses_the_writes_and_the_other_transfers(node, admission):
+    books = Books(node)
+    assert not await books.transaction("ab", 5, FUNDS_MINOR).commit(admission)
+    assert books.state() == ({}, 0)
+
+
+async def test_groups_are_ignored_while_an_older_node_may_apply_them(node, admission):
+    books = Books(node, ruleset.SAFEGUARDS)
+    await books.transaction("a", 5, FUNDS_MINOR).commit(admission)
+    assert books.state() == ({"a": b"x"}, 5)
+
+
+async def test_transfer_that_was_applied_earlier_does_not_pay_for_another_write(node, admission):
+    books = Books(node)
+    first, second, third = books.transaction("a", 5), books.transaction("b"), books.transaction("c")
+    second.transfers = third.transfers = first.transfers
+    assert (await submit_each(admission, [first, second]))[0] == [True, False]
+    assert not await third.commit(admission)
+    assert books.state() == ({"a": b"x"}, 5)
+
+
+@pytest.mark.parametrize("is_later", [False, True])
+async def test_group_is_refused_if_another_command_has_one_of_its_ids(node, admission, is_later):
+    books = Books(node)
+    own = [NOTE.put("a", b"x"), NOTE.put("b", b"x", request_id=900)]
+    submissions = [
+        admission.submit(commands=[raft_pb2.Command(request_id=raw(900), note_declined={})]),
+        admission.submit(commands=own, transfers=books.transfer(5), groups=[(2, 1)]),
+    ]
+    await asyncio.gather(*submissions[:: -1 if is_later else 1])
+    assert (node.proposed, books.state()) == (1, ({}, 0))
+
+
+@pytest.mark.parametrize(
+    "action",
+    [{"block_account": {"account_number": 1}}, {"put_document": {"kind": "tiers", "key": "tiers", "author": "a"}}],
+)
+async def test_group_can_change_neither_accounts_nor_rules(node, admission, action):
+    books, commands = Books(node), [NOTE.put("a", b"x"), raft_pb2.Command(request_id=raw(900), **action)]
+    applied = await admission.submit(commands=commands, groups=[(2, 0)])
+    assert all(one.status for one in applied.commands)
+    assert books.state() == ({}, 0)
+
+
+@pytest.mark.parametrize("groups", [[{}], [{"commands": 2}], [{"commands": 1, "transfers": 1}], [{"commands": 1}] * 2])
+def test_entry_with_impossible_groups_is_malformed(node, groups):
+    node.put_rules()
+    section = raft_pb2.Commands(commands=[NOTE.put("a", b"x")], groups=groups)
+    with pytest.raises(MalformedEntryError, match="atomic group"):
+        node.write(encode_entry(START_NS, commands=section.SerializeToString()))
+
+
+def test_malformed_key_is_refused_before_it_can_fail_a_batch(node):
+    with pytest.raises(ValueError, match="test-note must match"):
+        Transaction(node.store, 1, "test").put(NOTE, "a b", b"")
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_competing_transactions_apply_whole_and_replay_alike(tmp_path, seed):
+    rng, notes, paid_minor, results = random.Random(seed), {}, 0, set()
+    with closing((node := OneNode(tmp_path)).store):
+        books, admission = Books(node), Leader(node).admission
+        node.store.checkpoint(wait=True)
+        for _ in range(40):
+            plans = [
+                (
+                    rng.sample("abcdefgh", rng.randint(1, 3)),
+                    rng.choices([1, 20, 300, FUNDS_MINOR + 1], k=rng.randrange(4)),
+                    rng.randbytes(4),
+                )
+                for _ in range(5)
+            ]
+            commits = [books.transaction(keys, *amounts, body=body).commit(admission) for keys, amounts, body in plans]
+            written = []
+            for (keys, amounts, body), is_accepted in zip(plans, await asyncio.gather(*commits), strict=True):
+                results.add((is_accepted, bool(amounts)))
+                if is_accepted:
+                    written += keys
+                    notes, paid_minor = notes | dict.fromkeys(keys, body), paid_minor + sum(amounts)
+            assert len(written) == len(set(written))
+            assert books.state() == (notes, paid_minor)
+    assert len(results) == 4
+    books.node = OneNode(tmp_path)
+    with closing(books.node.store):
+        assert books.state() == (notes, paid_minor)
+        assert books.node.store.verify().problems == []
