@@ -1,4 +1,4 @@
-"""Sends the reads that only prepare a USSD screen to a follower, in batches over one long-lived stream.
+"""Sends the reads that only prepare a USSD screen to the followers, in batches over long-lived streams.
 
 These reads never fail and never wait long. If no node answers promptly and with recent data, a read returns None and
 the caller asks the leader instead. The same happens with nodes that predate this service.
@@ -24,7 +24,8 @@ from kibubu_client.leader import LeaderCaller
 READS_IN_REQUEST_MAX = 512
 REQUEST_INTERVAL_S = 0.008  # one request costs as much as ten reads in it, so a busy client batches them
 ANSWER_S_MAX = 0.5  # after this long, the client switches to another node
-SEARCH_EVERY_S = 0.5  # how often to look for a follower while none answers
+SEARCH_EVERY_S = 0.5  # how often to try the followers that do not answer
+REQUESTS_IN_TURN = 128  # about a second of a busy client; related reads then find the same follower's caches
 POSITION_AGE_S = 0.5  # a node must have applied every payment that this client saw confirmed twice this long ago
 _FAILURES = (grpc.RpcError, grpc.aio.UsageError, asyncio.InvalidStateError, TimeoutError)
 Read = p.Phone | p.Payment | p.HabitsQuery
@@ -33,7 +34,8 @@ Read = p.Phone | p.Payment | p.HabitsQuery
 class _Stream:
     """One open stream to one node. It carries one request at a time."""
 
-    def __init__(self, channel: grpc.aio.Channel) -> None:
+    def __init__(self, node: int, channel: grpc.aio.Channel) -> None:
+        self.node = node
         self._call: Any = screens_pb2_grpc.ScreenReadsServiceStub(channel).Read()
         self.is_leader = self.is_lagging = False
 
@@ -63,23 +65,21 @@ class _Stream:
 
 
 class ScreenReads:
-    """The client for screen reads, which stays with one follower for as long as that follower answers.
-
-    Each client chooses its follower at random, which spreads the load.
-    """
+    """The client for screen reads. The followers take turns, and the leader is used only while none answers."""
 
     def __init__(self, nodes: LeaderCaller) -> None:
         self._nodes = nodes
         self._batcher = Batcher[Read, Any](self._send, weight_max=READS_IN_REQUEST_MAX, in_flight_max=1)
         self._batcher.interval_s = REQUEST_INTERVAL_S
-        self._stream: _Stream | None = None
+        self._streams: list[_Stream] = []  # at most one to each node, in a random order
+        self._requests = 0
         self._searching: asyncio.Task[None] | None = None
         self._position_seen = self._position_ageing = self._position_min = 0
         self._aged_at_s = self._seen_at_s = 0.0
 
     def start(self) -> None:
-        """Look for a follower in the background, unless one is in use."""
-        if (self._stream is None or self._stream.is_leader) and (self._searching is None or self._searching.done()):
+        """Look for followers in the background, unless all are in use."""
+        if not self._has_all_followers() and (self._searching is None or self._searching.done()):
             self._searching = asyncio.get_running_loop().create_task(self._search())
 
     def dial(self, phone: p.Phone) -> asyncio.Future[screens_pb2.Dial | None]:
@@ -107,8 +107,14 @@ class ScreenReads:
             self._searching.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await self._searching
-        if self._stream is not None:
-            self._stream.close()
+        for stream in self._streams:
+            stream.close()
+
+    def _followers(self) -> list[_Stream]:
+        return [one for one in self._streams if not one.is_leader]
+
+    def _has_all_followers(self) -> bool:
+        return len(self._followers()) >= max(len(self._nodes.channels) - 1, 1)
 
     def _request(self) -> screens_pb2.ReadRequest:
         now_s = time.monotonic()
@@ -120,37 +126,43 @@ class ScreenReads:
         return screens_pb2.ReadRequest(position_min=self._position_min)
 
     async def _send(self, reads: list[Read]) -> list[Any]:
-        stream, response = self._stream, None
-        if stream is not None:
-            request = self._request()
+        response = None
+        if streams := self._followers() or self._streams:
+            stream, request = streams[self._requests // REQUESTS_IN_TURN % len(streams)], self._request()
+            self._requests += 1
             request.dials.extend([one for one in reads if type(one) is p.Phone])
             request.quotes.extend([one for one in reads if type(one) is p.Payment])
             request.habits.extend([one for one in reads if type(one) is p.HabitsQuery])
             response = await stream.ask(request)
-            if response is None and self._stream is stream:
-                self._stream = None
+            if response is None and stream in self._streams:
+                self._streams.remove(stream)
         self.start()
         return [None] * len(reads) if response is None else answers_in(response, reads)
 
     async def _search(self) -> None:
-        """Try each node until a follower answers, and use a stream to the leader meanwhile."""
+        """Try the nodes that are not known as followers, until all followers answer."""
         while True:
-            channels = list(self._nodes.channels)
-            for channel in random.sample(channels, len(channels)):
-                stream = _Stream(channel)
-                if await stream.ask(self._request()) is None:
-                    if stream.is_leader and stream.is_lagging:  # the cluster may have been restored to an earlier state
-                        self._position_seen = self._position_ageing = self._position_min = 0
-                    continue
-                if self._stream is not None and stream.is_leader:
-                    stream.close()
-                    continue
-                if self._stream is not None:
-                    self._stream.close()
-                self._stream = stream
-                if not stream.is_leader:
+            others = [*set(range(len(self._nodes.channels))) - {one.node for one in self._followers()}]
+            for node in random.sample(others, len(others)):
+                await self._try(node)
+                if self._has_all_followers():
                     return
             await asyncio.sleep(SEARCH_EVERY_S)
+
+    async def _try(self, node: int) -> None:
+        """Open a stream to a node. It replaces an earlier one only if the node no longer leads."""
+        stream = _Stream(node, self._nodes.channels[node])
+        if await stream.ask(self._request()) is None:
+            if stream.is_leader and stream.is_lagging:  # the cluster may have been restored to an earlier state
+                self._position_seen = self._position_ageing = self._position_min = 0
+            return
+        if (earlier := next((one for one in self._streams if one.node == node), None)) is not None:
+            if stream.is_leader:
+                stream.close()
+                return
+            earlier.close()
+            self._streams.remove(earlier)
+        self._streams.append(stream)
 
 
 def answers_in(response: screens_pb2.ReadResponse, reads: Sequence[Read]) -> list[Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import Counter
 from types import SimpleNamespace
 
 import grpc
@@ -43,6 +44,7 @@ class Node(screens_pb2_grpc.ScreenReadsServiceServicer):
 @pytest.fixture
 async def cluster(tmp_path, monkeypatch):
     monkeypatch.setattr(screen_reads, "SEARCH_EVERY_S", 0.01)
+    monkeypatch.setattr(screen_reads, "REQUESTS_IN_TURN", 10**9)
     ensure_certificates(tmp_path, [("node", "both")])
     paths = tls_paths(tmp_path, "node", "both")
     nodes, addresses = {name: Node(name) for name in ("leader", "one", "two")}, []
@@ -80,6 +82,16 @@ async def test_concurrent_reads_share_one_request_and_get_their_own_answers(clus
     )
     assert (refused, dial.profile.language, quote.status_name, habits.is_busy) == (None, name, "ok", True)
     assert len(nodes[name].requests) == 1
+
+
+async def test_followers_share_the_reads_also_after_a_leader_change(cluster, monkeypatch):
+    nodes, reads = cluster
+    monkeypatch.setattr(screen_reads, "REQUESTS_IN_TURN", 2)
+    for second in ("two", "former"):
+        for name in (second, "one") * 2:  # The new leader is noticed at its turn.
+            await settled(reads, name)
+        assert Counter([await who_answers(reads) for _ in range(8)]) == {"one": 4, second: 4}
+        nodes["leader"].name, nodes["two"].name = "former", "leader"
 
 
 @pytest.mark.parametrize("fault", ["lagging", "silent", "ended", "old"])
