@@ -16,7 +16,7 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_process.config import ConfigError
 from node.consensus.contract import LogEntry
 from node.ledger import fraud_stops, relations, scoring_context, tables, tiers
-from node.ledger.columns import AccountKind
+from node.ledger.columns import AccountKind, Column
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
 from node.ledger.history import Int64s
@@ -118,6 +118,7 @@ def _limit(store: LedgerStore) -> None:
     data = encode_entry(_START_NS, commands=raft_pb2.Commands(commands=commands).SerializeToString())
     store.apply([LogEntry(store.applied_position + 1, 1, data)])
     limit_broken(store.columns[:3], store.tiers, 1, 2, 1, TransferCode.PRINCIPAL, _START_NS)
+    store.columns.item(1, Column.KIND)
     usage_of(store.columns[1], store.tiers, _START_NS)
 
 

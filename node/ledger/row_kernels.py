@@ -115,6 +115,12 @@ def read_rows(pool: Any, places: Any, heads: Any, addresses: Any, chunk_rows: in
 
 
 @njit
+def read_brief(pool: Any, places: Any, heads: Any, sorts: Any, number: int, which: int) -> int:
+    """Return the column `BRIEF[which]` of an account that exists."""
+    return brief_of(pool, places, heads, sorts, number)[which]
+
+
+@njit
 def read_briefs(pool: Any, places: Any, heads: Any, sorts: Any, numbers: Any, which: int, out: Any) -> None:
     """Copy the column `BRIEF[which]` of each account to `out`."""
     for i in range(numbers.shape[0]):

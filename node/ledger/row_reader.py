@@ -30,6 +30,9 @@ class RowReader:
         return len(self._rows.places)
 
     def item(self, account: int, column: int) -> int:
+        rows, which = self._rows, _IN_BRIEF.get(column)
+        if which is not None and 0 < account < len(rows.places):  # This saves copying and verifying the stored row.
+            return int(row_kernels.read_brief(rows.pool, rows.places, rows.heads, rows.sorts, int(account), which))
         value: int = self._row(account).item(column)
         return value
 

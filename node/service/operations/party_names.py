@@ -35,7 +35,7 @@ def without_names(store: LedgerStore, record: N) -> N:
     copy = type(record)()
     copy.CopyFrom(record)  # type: ignore[arg-type]
     for party in _parties(copy):
-        if is_looked_up(store, party.account_number):
+        if party.name and is_looked_up(store, party.account_number):
             party.name = ""
     if isinstance(copy, Operation) and is_looked_up(store, copy.account.party.account_number):
         copy.account.name = ""

@@ -95,7 +95,7 @@ class FastValidator:
             pin = request.pin.encode()
             if not payment_id or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
                 continue
-            if (found := find_parties(parties, tables, payment)) is None:
+            if payment.borrow_max_minor or (found := find_parties(parties, tables, payment)) is None:
                 continue
             table, payer, payee, payer_account, payee_account = found
             if payment.quoted_payee_account not in (0, payee_account) or (payer_account, payee_account) in probed:

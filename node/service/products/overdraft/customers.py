@@ -13,7 +13,7 @@ from node.ledger.usage import SIM_SHIFT
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.payments.view import LedgerView
 from node.service.products.overdraft.debts import read_debt
-from node.service.products.overdraft.terms import TERMS, lender_of
+from node.service.products.overdraft.terms import TERMS
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 
@@ -41,10 +41,10 @@ class CustomerOverdraft:
 
     def __init__(self, view: LedgerView, wallet: int, now_ns: int) -> None:
         store, self._view, self._now_ns, self.wallet = view.store, view, now_ns, wallet
-        self.currency = currency = view.tariffs.currency_of(store.columns.item(wallet, Column.LEDGER))
+        self.currency = currency = view.tariffs.currency_of(ledger := store.columns.item(wallet, Column.LEDGER))
         clock, terms_at = clock_of(currency), partial(view.cached(TERMS).in_force, currency)
         self.terms = terms = terms_at(now_ns)
-        self.lender = lender = lender_of(store, terms)
+        self.lender = lender = view.parties.account(ledger, "paybill", terms.lender) if terms else 0
         self.debt_account = view.cached(SubAccounts).of(wallet, AccountKind.DEBT)
         self.debt = read_debt(store, self.debt_account, clock)
         self.due_ns = self.debt.due_ns(clock, terms_at, clock.day_number(now_ns))

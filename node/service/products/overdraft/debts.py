@@ -92,7 +92,8 @@ def owed_minor(store: LedgerStore, debt_account: int) -> int:
 
 
 def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
-    left_minor, newest = store.newest_move(debt_account) if debt_account else (0, 0)
+    has_history = store.columns.item(debt_account, Column.LAST_REFERENCE)
+    left_minor, newest = store.newest_move(debt_account) if has_history else (0, 0)
     entries = []
     for transfer in store.history(debt_account, newest) if left_minor else ():
         record = transfer.record
