@@ -98,7 +98,7 @@ class Transaction:
 
     async def commit(self, admission: Admission) -> bool:
         """Log the transaction, and return whether the ledger accepted it. Raises a ServiceError."""
-        if not self._writes:
+        if not self._writes and not self.transfers:
             return True
         (is_accepted,), _ = await submit_each(admission, [self], wait_s=OUTCOME_WAIT_S)
         return is_accepted
@@ -134,6 +134,8 @@ async def submit_each(
     commands, groups = list[raft_pb2.Command](), []
     for one in transactions:
         commands += (own := one.commands())
+        if one.transfers and not own:
+            raise ValueError("a transaction with transfers must write a record")
         groups.append((len(own), len(one.transfers) // TRANSFER.itemsize))
     transfers = b"".join([one.transfers for one in transactions])
     applied = await admission.submit(commands=commands, transfers=transfers, groups=groups, wait_s=wait_s, term=term)

@@ -121,6 +121,10 @@ class _Item:
         return self.scored, self.model_version, self.thresholds_version
 
     @property
+    def records(self) -> list[tuple[str, str]]:
+        return [((put := command.put_document).kind, put.key) for command in self.commands]
+
+    @property
     def chain_is_open(self) -> bool:
         """Whether the last transfer is linked to the next one. No other caller's transfer may then follow it."""
         return bool(self.transfers and self.transfers[_LAST_FLAGS_AT] & _LINKED)
@@ -294,6 +298,7 @@ class Admission:
         items: list[_Item] = []
         scoring: tuple[bool, int, int] | None = None
         transfers = payments = command_bytes = 0
+        written_last = set[tuple[str, str]]()  # the records of groups with transfers
         while self._waiting:
             item = self._waiting[0]
             transfers += item.transfer_count
@@ -306,6 +311,8 @@ class Admission:
                 break
             if item.revokes and payments > item.payment_count:
                 break  # An entry's commands are applied first, so this one would overtake the earlier payments.
+            if written_last and not written_last.isdisjoint(item.records):
+                break  # Likewise, this write would overtake an earlier group.
             self._waiting.popleft()
             self._queued_transfers -= item.transfer_count
             self._queued_commands -= len(item.commands)
@@ -317,6 +324,8 @@ class Admission:
                 command_bytes -= item.command_bytes
                 continue
             items.append(item)
+            if item.groups and item.transfers:
+                written_last.update(item.records)
             scoring = scoring or item.scoring
             if item.chain_is_open:
                 break

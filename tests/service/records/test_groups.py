@@ -57,6 +57,23 @@ async def test_refused_transfer_refuses_the_writes_and_the_other_transfers(node,
     assert books.state() == ({}, 0)
 
 
+async def test_later_write_does_not_overtake_a_group_with_transfers(node, admission):
+    books = Books(node)
+    both = books.transaction("a", 5), books.transaction("a", body=b"later")
+    assert await asyncio.gather(*(one.commit(admission) for one in both)) == [True, False]
+
+
+async def test_only_the_first_of_two_groups_with_one_record_moves_money(node, admission):
+    books = Books(node)
+    accepted, _ = await submit_each(admission, [books.transaction("a", 5), books.transaction("a", 7)])
+    assert (accepted, books.state()) == ([True, False], ({"a": b"x"}, 5))
+
+
+async def test_transfers_need_a_write(node, admission):
+    with pytest.raises(ValueError, match="must write a record"):
+        await Books(node).transaction("", 5).commit(admission)
+
+
 async def test_groups_are_ignored_while_an_older_node_may_apply_them(node, admission):
     books = Books(node, ruleset.SAFEGUARDS)
     await books.transaction("a", 5, FUNDS_MINOR).commit(admission)

@@ -71,7 +71,7 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
 def _pack_discount(view: LedgerView, payment: Outgoing, final: Progress, *, is_taken_back: bool) -> bytes:
     """Book a settled payment's discount as revenue, or take it back if the payment is being refunded.
 
-    This transfer is not linked to the payer's, so that a refusal of it cannot keep the payer waiting.
+    A refusal of it must not keep the payer waiting, so outside an atomic group it is not linked to the other transfers.
     """
     discount_minor, ledger = final.discount_minor, CURRENCIES[payment.currency].number
     if not discount_minor or final.state is not OutgoingState.SETTLED:

@@ -184,11 +184,11 @@ class OutgoingEngine:
                 of_payment[payment.payment_id].append(report)
         # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
         entries = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
-        books = self._store.rules >= ATOMIC_GROUPS
+        with_booking = self._store.rules >= ATOMIC_GROUPS
 
         def record(transaction: Transaction, payment: Outgoing) -> None:
             for report in of_payment[payment.payment_id]:
-                self._record(transaction, payment, report, books=books)
+                self._record(transaction, payment, report, with_booking=with_booking)
 
         # A follow-up is written only after the final state, so several reports on one payment need another pass.
         has_repeats = len(payments) < len(found) - found.count(None)
@@ -196,9 +196,8 @@ class OutgoingEngine:
             written, is_complete = await self._write(_CONNECTOR, [*payments.values()], record)
             if is_complete and not (written and has_repeats):
                 break
-            books = (
-                False  # A refused transfer, such as the discount, must not keep the partner's answer out of the log.
-            )
+            # A refused transfer, such as the discount, must not keep the partner's answer out of the log.
+            with_booking = False
         else:
             raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
         answered = {one.payment_id for one in reports if one.outcome != pb.OUTCOME_UNKNOWN}
@@ -217,13 +216,13 @@ class OutgoingEngine:
             return None
         return payment
 
-    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report, *, books: bool) -> None:
-        """Write what a report changes. With `books`, a final state takes its transfers and tokens with it."""
+    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report, *, with_booking: bool) -> None:
+        """Write what a report changes. `with_booking` adds the transfers and tokens of a final state."""
         progress = transaction.read(PROGRESS, payment.key) or states.Progress(payment_id=f"{payment.payment_id:032x}")
         if not progress.is_final:
             progress = states.after_report(payment, progress, report)
             transaction.put_if_changed(PROGRESS, payment.key, progress)
-            if books and progress.is_final:
+            if with_booking and progress.is_final:
                 transaction.transfers = booking.pack_end(self._view, payment, progress)
                 tokens.keep(transaction, payment, progress.tokens, progress.units)
         elif PROGRESS.read(self._store, payment.key) == progress:

@@ -1,8 +1,8 @@
 """The replicated state of an outgoing payment, and how a partner's report changes it.
 
 A payment without a `Progress` record is only reserved. A partner's final answer forms one atomic group with the end of
-the reservation. Any other final state, such as a staff resolution, is booked in a later entry. Every write replaces the
-version that was read, so of two competing claims, reports or staff resolutions, only one has an effect.
+the reservation. If that group is refused, or if staff or a time-out decide, the booking follows in a later entry. Every
+write replaces the version that was read, so of two competing claims, reports or resolutions, only the first counts.
 
 A final state never changes. What a partner reports afterwards goes into a `FollowUp` record. These are rare, so a new
 leader can read all of them.

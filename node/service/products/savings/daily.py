@@ -11,6 +11,7 @@ import asyncio
 import logging
 import struct
 import time
+from itertools import count
 from typing import NamedTuple
 
 import numpy as np
@@ -20,7 +21,6 @@ from kibubu.savings.v1.savings_pb2 import SAVINGS_ACTION_RELEASE
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.history import Int64s
-from node.ledger.layout import O_STATUS, W_CODE_FLAGS
 from node.ledger.records import TRANSFER, Records, TransferFlag
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.state import words_of
@@ -36,12 +36,13 @@ from node.service.products.savings.terms import BANK, TAX, TERMS, SavingsTerms, 
 from node.service.records.codecs import TEXT_KEY, Codec
 from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction, submit_each
-from node.service.rpc.admission import Admission, Applied
+from node.service.rpc.admission import Admission
 
 _log = logging.getLogger("kibubu.service")
 PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
 # After each page the run rests this many times as long as the page took, which leaves the node to ordinary payments.
 REST_FACTOR, REST_MAX_S = 4, 0.08
+REFUSALS_MAX = 8  # Each refused account repeats its page. After this many, the rest of the page waits for the next day.
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _HEADER, _FORMAT = struct.Struct("<BI"), 1
 _CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
@@ -99,21 +100,21 @@ class _OneDay:
     async def _page(self, key: str, accounts: Int64s, choices: dict[int, Choices], day_end: DayEnd) -> None:
         """Pay a page. If the ledger refuses an account, carry its interest forward and pay the others."""
         is_refused, owners = np.zeros(len(accounts), bool), self._index.owners_of(accounts)
-        while True:
+        for attempt in count(1):
             transaction = Transaction(self._store, self._time_ns(), PAGE.author)
             if (stored := transaction.read_or_empty(PAGE, key)).day >= self._day:
-                return
+                break
             before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
             rows, balances_minor = await day_end.read(accounts)
             day, release_to = self._state(rows, owners, balances_minor, choices)
             earned, released_minor = self._due(day, before, release_to, is_refused)
             transfers, places = self._transfers(accounts, earned, release_to, released_minor)
             if self._store.rules >= ATOMIC_GROUPS:
-                transfers, places = self._unpaid_with_new_ids(transfers, places)
-                transaction.transfers = transfers.tobytes()
+                transaction.transfers = self._with_unused_ids(transfers).tobytes()
                 self._write(transaction, key, earned, owners, released_minor)
                 _, applied = await submit_each(self._admission, [transaction], term=self._raft_term)
-                is_refused[self._refused(transfers, places, applied)] = True
+                is_cause = ~np.isin(applied.replies["status"], (Status.OK, Status.LINKED_CHAIN_FAILED))
+                is_refused[places[is_cause if attempt < REFUSALS_MAX else np.logical_or.accumulate(is_cause)]] = True
                 continue
             # While a node of release 0.3.0 remains, a second entry must correct the page and add the notices.
             page = PAGE.put(key, DailyPage(self._day, earned.carry))
@@ -124,11 +125,11 @@ class _OneDay:
             self._write(transaction, key, earned, owners, released_minor)
             if transaction.savepoint():
                 await submit_each(self._admission, [transaction], term=self._raft_term)
+        if refused := np.count_nonzero(is_refused):
+            _log.warning("the ledger refused the interest of %d savings accounts; it is carried forward", refused)
 
     def _due(self, day: Day, before: Records, release_to: Int64s, is_refused: Mask) -> tuple[Earnings, Int64s]:
         """Return the day's earnings, and the amount that each lock releases."""
-        if refused := np.count_nonzero(is_refused):
-            _log.warning("the ledger refused the interest of %d savings accounts; it is carried forward", refused)
         earned = earnings(self._terms, day._replace(is_paid=day.is_paid & ~is_refused), before)
         return earned, (day.balance_minor + earned.interest_minor - earned.tax_minor) * ((release_to > 0) & ~is_refused)
 
@@ -140,18 +141,6 @@ class _OneDay:
             transaction.overwrite(
                 NOTICE, owners.item(at), SavingsNotice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
             )
-
-    def _refused(self, transfers: Records, places: Int64s, applied: Applied) -> Int64s:
-        """Return the places of the accounts to leave out of the next attempt.
-
-        The ledger names only the first refusal. If the bank's account has run out, later interest would fail too.
-        """
-        statuses, is_interest = applied.replies["status"], transfers["debit_account"] == self._bank
-        has_run_out = np.logical_or.accumulate(is_interest & (statuses == Status.DEBITS_EXCEED_CREDITS))
-        refused: Int64s = places[
-            ~np.isin(statuses, (Status.OK, Status.LINKED_CHAIN_FAILED)) | has_run_out & is_interest
-        ]
-        return refused
 
     def _state(
         self, rows: Int64s, owners: Int64s, balances_minor: Int64s, choices: dict[int, Choices]
@@ -198,17 +187,9 @@ class _OneDay:
             periods[transfers["code"] == code] = derived_id(self._day, "savings", attempt << 16 | code) >> 64
         return periods
 
-    def _unpaid_with_new_ids(self, transfers: Records, places: Int64s) -> tuple[Records, Int64s]:
-        """Give the transfers IDs that no refused attempt has used up. An account that an attempt has paid drops out."""
-        attempt = 0
-        while (used := self._store.references(words_of(transfers)[:, :2])).any():
-            firsts = {at: self._store.first_seen(used.item(at)) for at in np.flatnonzero(used).tolist()}
-            paid = [
-                at
-                for at, first in firsts.items()
-                if not first.outcome[O_STATUS] and first.words[W_CODE_FLAGS] & 0xFFFF == transfers["code"][at]
-            ]
-            is_unpaid, attempt = ~np.isin(places, places[paid]), attempt + 1
-            transfers, places = transfers[is_unpaid], places[is_unpaid]
-            transfers["id_hi"] = self._periods(transfers, attempt)
-        return transfers, places
+    def _with_unused_ids(self, transfers: Records) -> Records:
+        """Skip the IDs of refused attempts. The page's version, not these IDs, ensures that a day is paid once."""
+        attempts = count(1)
+        while self._store.references(words_of(transfers)[:, :2]).any():
+            transfers["id_hi"] = self._periods(transfers, next(attempts))
+        return transfers

@@ -5,7 +5,7 @@ import pytest
 from node.consensus.contract import ProposalOutcome, ProposalStatus
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.entry import decode_entry
-from node.service.products.savings import terms
+from node.service.products.savings import daily, terms
 from node.service.products.savings.orders import SAVE
 from tests.service.products.savings.bank import Bank
 from tests.service.products.savings.test_savings import DAY_MINOR, SAVED_MINOR
@@ -43,13 +43,14 @@ async def test_account_that_is_frozen_during_the_run_gets_its_interest_later(tow
     assert bank.system_minor(terms.BANK) == -10 * DAY_MINOR
 
 
-async def test_bank_account_that_runs_out_pays_the_first_savers_and_owes_the_others(town):
+async def test_bank_account_that_runs_out_pays_the_first_savers_and_owes_the_others(town, monkeypatch):
+    monkeypatch.setattr(daily, "REFUSALS_MAX", 2)
     bank, _ = await bank_with_savers(town)
     account, before = terms.system_account(bank.store, "KES", terms.BANK), bank.store.transfers_total
     town.fund([(account, 2 * DAY_MINOR)])
     town.set_flags(account)  # It may no longer go below zero.
     await bank.pass_days(1)
-    assert (bank.system_minor(terms.BANK), bank.store.transfers_total - before) == (0, 1 + 2 * 5 + 2 * 2)
+    assert (bank.system_minor(terms.BANK), bank.store.transfers_total - before) == (0, 1 + 2 * (5 + 4 + 2))
     town.fund([(account, 8 * DAY_MINOR)])
     await bank.pass_days(1)
     assert bank.system_minor(terms.BANK) == 0
