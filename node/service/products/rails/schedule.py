@@ -10,7 +10,7 @@ import heapq
 from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass
 
-from node.service.products.rails.states import Outgoing, Standing
+from node.service.products.rails.states import Outgoing, OutgoingState, Standing
 
 LEASE_NS = 60 * 10**9
 QUERY_PAUSE_NS_MIN, QUERY_PAUSE_NS_MAX = 2 * 10**9, 600 * 10**9
@@ -64,8 +64,8 @@ class OutgoingSchedule:
             self._by_reference[payment.partner, progress.provider_reference] = entry
         else:
             self._by_reference.pop((payment.partner, progress.provider_reference), None)
-        if entry.needs_query and not entry.query_time_ns:  # The send's lease also holds across a leader change.
-            lease_end_ns = progress.send_time_ns + LEASE_NS
+        if entry.needs_query and not entry.query_time_ns:  # An unanswered send keeps its lease across a leader change.
+            lease_end_ns = 0 if progress.state is OutgoingState.ACCEPTED else progress.send_time_ns + LEASE_NS
             self._plan_query(entry, max(now_ns, lease_end_ns), is_leased=now_ns < lease_end_ns)
 
     def take_sends(self, partner: str, count: int) -> list[Outgoing]:

@@ -110,3 +110,12 @@ async def test_endings_of_several_entries_are_those_built_record_by_record(node,
     with patch.object(transfer_events, "are_ordinary", lambda outcomes: np.zeros(len(outcomes), bool)):
         assert together == reader.read(1, 0, last, payments=True, transfers=True).events
     assert sum(one.HasField("payment") for one in together) == 11
+
+
+async def test_new_leader_queries_an_accepted_payment_at_once_but_not_one_that_is_being_sent(node):
+    exchange = Exchange(node)
+    await buy_together(exchange, 1, [(ALPHA, 5_000)] * 2)
+    await exchange.claim()
+    await exchange.report(1, pb.OUTCOME_ACCEPTED)
+    exchange.new_leader()
+    assert await exchange.claim() == [(1, pb.ACTION_QUERY)]
