@@ -77,6 +77,7 @@ class Network(Provider):
         self.callback_bodies: dict[str, Callable[[Order], bytes]] = {}  # Each provider adds its own.
         self.orders: dict[int, Order] = {}  # by number, oldest first
         self.by_key: dict[str, Order] = {}
+        self._requests = 0  # for orders, including duplicates
         self._post_callback = post_callback
         self._unfinished: list[Order] = []
         self._number = secrets.randbelow(10**12)  # A restarted simulator must not reuse the numbers of pending orders.
@@ -85,7 +86,10 @@ class Network(Provider):
         return []
 
     def overview(self) -> dict[str, Any]:
-        return {"orders": [asdict(one) for one in [*self.orders.values()][-LISTED_MAX:]]}
+        return {
+            "order_requests": self._requests,
+            "orders": [asdict(one) for one in [*self.orders.values()][-LISTED_MAX:]],
+        }
 
     async def advance(self) -> None:
         """Move every unfinished order one step on, and send a callback for each change."""
@@ -103,6 +107,7 @@ class Network(Provider):
         answer: Callable[[Order | None], web.Response], *, can_reverse: bool = True,
     ) -> web.Response:  # fmt: skip
         """Carry out a request as the script says. `answer` gets None for a duplicate."""
+        self._requests += 1
         if self.remembers_keys and key in self.by_key:
             return answer(None)
         fate, reply = self.script(recipient)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import time
 from contextlib import suppress
@@ -16,8 +17,8 @@ DRAIN_S_MAX, _POLL_S, _TIMEOUT_S = 300.0, 0.5, 10.0
 
 
 class Backlogs(NamedTuple):
-    outgoing: int  # payments that a partner has not yet settled, including those in review
-    in_review: int
+    outgoing: int  # payments that a partner has not yet settled, including the unanswered
+    unanswered: int  # A claim that dies with its leader leaves such payments, which staff must resolve.
     sms: int  # unsent messages and unread log entries
     console_as_of_s: float  # the time up to which the index and the compliance worker have every event
     node_bytes: int  # the anonymous memory of the largest node
@@ -40,7 +41,7 @@ def read_backlogs(layout: Layout) -> Backlogs:
     unsent = _values(sms, "kibubu_sms_(?:feed_lag_entries|queue_length)")
     return Backlogs(
         int(sum(outgoing)),
-        int(sum(_values(nodes, 'kibubu_outgoing_payments{.*"needs_review"}'))),
+        int(sum(_values(nodes, 'kibubu_outgoing_payments{.*"(?:sending|needs_review)"}'))),
         int(sum(unsent)),
         min(_values(console, "kibubu_review_(?:index|compliance)_timestamp_seconds"), default=0.0),
         largest(node_memory(layout)).anonymous_bytes,
@@ -55,10 +56,16 @@ async def drain(layout: Layout) -> Backlogs:
         while True:
             await asyncio.sleep(_POLL_S)
             left = await asyncio.to_thread(read_backlogs, layout)
-            if not left.is_complete or left.outgoing > left.in_review:
+            if not left.is_complete or left.outgoing > left.unanswered:
                 settled_s = time.time() + _POLL_S
             elif not left.sms and left.console_as_of_s >= settled_s:
                 return left
+
+
+def provider_requests(layout: Layout) -> int:
+    """Return how many orders the simulated providers have received, including duplicates."""
+    with open_cluster_url(f"http://{layout.simulator_address}/", timeout_s=_TIMEOUT_S) as answer:
+        return int(json.load(answer)["order_requests"])
 
 
 def _metrics(layout: Layout, name: str) -> str:

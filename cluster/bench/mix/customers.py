@@ -71,6 +71,7 @@ class Customers:
             if (turn + 1) * share // 100 > turn * share // 100
         )
         self._turns, self._next_borrowers = count(), cycle(self._borrowers)
+        self.airtime_purchases = 0
         self.confirmed_minor = 0  # amounts and fees according to the outcomes, without the requests to pay
 
     async def open_products(self, operator: Client, edge: Client) -> None:
@@ -93,6 +94,7 @@ class Customers:
         else:
             outcome = await _pay_until_known(edge, pb.MakePaymentRequest(payment=self._payment(kind), pin=DEMO_PIN))
             status = outcome.status_name
+            self.airtime_purchases += kind == "airtime" and status in _PAID
             self.confirmed_minor += outcome.amount_minor + outcome.fee_minor if outcome.receipt else 0
         if status not in _PAID:
             others[f"{kind}: {status}"] += 1

@@ -16,7 +16,7 @@ from cluster.bench.api.receivers import url_of
 from cluster.bench.api.shops import open_shop
 from cluster.bench.load import Call, CallLoad, Payers
 from cluster.bench.meters import Meter, cost
-from cluster.bench.mix.backlogs import drain, read_backlogs
+from cluster.bench.mix.backlogs import drain, provider_requests, read_backlogs
 from cluster.bench.mix.customers import Customers
 from cluster.bench.repeats import CLIENT_DEADLINE_S, WARM_UP_S, warm_up
 from cluster.bench.run import WrongBooksError, check_books
@@ -45,7 +45,7 @@ class MixResult:
     per_second: float  # including the time until all backlogs were empty
     drain_s: float
     cpu_us_by_role: dict[str, float]  # for each payment; empty if the leader was killed
-    in_review: int
+    unanswered: int
     others: dict[str, int]
 
     def lines(self) -> list[str]:
@@ -53,13 +53,14 @@ class MixResult:
         return [
             f"mix: {self.per_second:,.0f}/s; {self.paid:,} payments, and {self.drain_s:.0f} s to empty the backlogs",
             *[f"us of CPU for each payment: {cpu}"] * bool(cpu),
-            *[f"outgoing payments that staff must review: {self.in_review}"] * bool(self.in_review),
+            *[f"outgoing payments with an unknown outcome, whose money stays reserved: {self.unanswered}"]
+            * bool(self.unanswered),
             *(f"not paid: {name}, {times:,} times" for name, times in self.others.items()),
         ]
 
 
 def measure_mix(layout: Layout, plan: MixPlan, say: Say) -> MixResult:
-    """Raises a RuntimeError unless the payers' debits match their outcomes, and the shops' credits their callbacks."""
+    """Raises a RuntimeError if the payers' debits, the shops' credits or the provider's orders are wrong."""
     with ExitStack() as stack:
         caller = stack.enter_context(operator_caller(layout, deadline_s=60))
         say(f"creating {plan.customers:,} customers")
@@ -83,10 +84,15 @@ def measure_mix(layout: Layout, plan: MixPlan, say: Say) -> MixResult:
                 )
             return result
 
+        sent_before = provider_requests(layout)
         try:
             result = run_with_client(layout, run)
         except TimeoutError as error:
             raise RuntimeError(f"the mix did not finish: {read_backlogs(layout).line()}") from error
+        sent, bought = provider_requests(layout) - sent_before, customers.airtime_purchases
+        say(comparison := f"the provider received {sent:,} orders for {bought:,} airtime purchases")
+        if not bought - result.unanswered <= sent <= bought:
+            raise WrongBooksError(f"{comparison}; a purchase was lost or doubled")
         check_books(layout, caller, say)
     return result
 
@@ -101,11 +107,11 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
             load.run(plan.seconds), _kill_leaders(layout, caller, plan, say), _report(layout, plan.seconds, say)
         )
     ended_s, left = time.monotonic(), await drain(layout)
-    paid, drained_s = tally.latencies.total - tally.others.total() - left.in_review, time.monotonic()
+    paid, drained_s = tally.latencies.total - tally.others.total() - left.unanswered, time.monotonic()
     cpu_s = {} if plan.kills or not paid else cost(before, meter.read()).cpu_s
     return MixResult(
         paid, paid / (drained_s - before.at_s), drained_s - ended_s,
-        {role: spent_s * 1e6 / paid for role, spent_s in cpu_s.items()}, left.in_review, dict(tally.others),
+        {role: spent_s * 1e6 / paid for role, spent_s in cpu_s.items()}, left.unanswered, dict(tally.others),
     )  # fmt: skip
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 from click.testing import CliRunner
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_BUY_AIRTIME
 
 from cluster.bench.command import bench
 from cluster.bench.mix import customers
@@ -17,26 +18,29 @@ from kibubu_admin.layout import Layout
 def test_every_kind_is_paid_and_every_process_is_measured(tmp_path):
     with temporary_cluster(Layout(home=tmp_path, port_base=7_100), "bench", print, every_process=True) as layout:
         result = measure_mix(layout, MixPlan(seconds=3, customers=1_000, per_second=100), print)
-    assert (result.paid > 100, result.others, result.in_review) == (True, {}, 0)
+    assert (result.paid > 100, result.others, result.unanswered) == (True, {}, 0)
     assert all(result.cpu_us_by_role[role] for role in ("leader", "followers", "sms", "console", "api", "connector"))
 
 
 @pytest.mark.cluster
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_a_doubled_payment_fails_the_run(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("is_counted", "message"), [(False, "payers were debited"), (True, "provider received")])
+def test_a_doubled_payment_fails_the_run(tmp_path, monkeypatch, is_counted, message):
     pay = customers._pay_until_known
 
     async def pay_twice(edge, request):
-        monkeypatch.setattr(customers, "_pay_until_known", pay)
-        await pay(edge, request)
-        request.payment.payment_id = b"\x01" * 16
-        return await pay(edge, request)
+        outcome = await pay(edge, request)
+        if request.payment.kind == PAYMENT_KIND_BUY_AIRTIME:
+            monkeypatch.setattr(customers, "_pay_until_known", pay)
+            request.payment.payment_id = b"\x01" * 16
+            outcome.amount_minor += (await pay(edge, request)).amount_minor * is_counted
+        return outcome
 
     monkeypatch.setattr(customers, "_pay_until_known", pay_twice)
     with (
         temporary_cluster(Layout(home=tmp_path, port_base=7_100), "bench", print, every_process=True) as layout,
-        pytest.raises(WrongBooksError, match="lost or doubled"),
+        pytest.raises(WrongBooksError, match=message),
     ):
         measure_mix(layout, MixPlan(seconds=1, customers=1_000, per_second=20), print)
 
