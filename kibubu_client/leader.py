@@ -38,6 +38,7 @@ class LeaderCaller:
         self._shown = TlsIdentity(tls, key)
         self._addresses = tuple(addresses)
         self._channels = self._connected()
+        self.node_count = len(self._channels)
         self._next: dict[str, grpc.aio.Channel] = {}  # channels with newer TLS files, still connecting
         self._move_by_s = 0.0
         self._replaced: dict[grpc.aio.Channel, asyncio.Task[None]] = {}  # kept open for calls in flight
@@ -174,7 +175,7 @@ class _Channels(Sequence[grpc.aio.Channel]):
         self._caller = caller
 
     def __len__(self) -> int:
-        return len(self._caller.renewed())
+        return self._caller.node_count
 
     @overload
     def __getitem__(self, place: int) -> grpc.aio.Channel: ...

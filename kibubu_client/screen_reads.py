@@ -24,7 +24,7 @@ from kibubu_client.leader import LeaderCaller
 READS_IN_REQUEST_MAX = 512
 REQUEST_INTERVAL_S = 0.008  # one request costs as much as ten reads in it, so a busy client batches them
 ANSWER_S_MAX = 0.5  # after this long, the client switches to another node
-SEARCH_EVERY_S = 0.5  # how often to try the followers that do not answer
+SEARCH_EVERY_S = 0.5  # how often to try the other nodes while a follower is missing
 REQUESTS_IN_TURN = 128  # about a second of a busy client; related reads then find the same follower's caches
 POSITION_AGE_S = 0.5  # a node must have applied every payment that this client saw confirmed twice this long ago
 _FAILURES = (grpc.RpcError, grpc.aio.UsageError, asyncio.InvalidStateError, TimeoutError)
@@ -153,7 +153,8 @@ class ScreenReads:
         """Open a stream to a node. It replaces an earlier one only if the node no longer leads."""
         stream = _Stream(node, self._nodes.channels[node])
         if await stream.ask(self._request()) is None:
-            if stream.is_leader and stream.is_lagging:  # the cluster may have been restored to an earlier state
+            # If no node has the position, the cluster may have been restored to an earlier state.
+            if stream.is_leader and stream.is_lagging and not self._followers():
                 self._position_seen = self._position_ageing = self._position_min = 0
             return
         if (earlier := next((one for one in self._streams if one.node == node), None)) is not None:

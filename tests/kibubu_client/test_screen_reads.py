@@ -94,6 +94,14 @@ async def test_followers_share_the_reads_also_after_a_leader_change(cluster, mon
         nodes["leader"].name, nodes["two"].name = "former", "leader"
 
 
+async def test_reads_do_not_reload_the_certificates(cluster, monkeypatch):
+    _, reads = cluster
+    await settled(reads, "one", "two")
+    await reads._searching
+    monkeypatch.setattr(reads._nodes, "renewed", None)
+    assert await who_answers(reads) in ("one", "two")
+
+
 @pytest.mark.parametrize("fault", ["lagging", "silent", "ended", "old"])
 async def test_a_faulty_follower_is_left_for_the_other_then_for_the_leader_and_used_again_later(cluster, fault):
     nodes, reads = cluster

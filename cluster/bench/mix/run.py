@@ -106,7 +106,7 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
         tally, *_ = await asyncio.gather(
             load.run(plan.seconds), _kill_leaders(layout, caller, plan, say), _report(layout, plan.seconds, say)
         )
-    ended_s, left = time.monotonic(), await drain(layout)
+    ended_s, left = time.monotonic(), await drain(layout, after_kills=plan.kills > 0)
     paid, drained_s = tally.latencies.total - tally.others.total() - left.unanswered, time.monotonic()
     cpu_s = {} if plan.kills or not paid else cost(before, meter.read()).cpu_s
     return MixResult(

@@ -298,7 +298,7 @@ class Admission:
         items: list[_Item] = []
         scoring: tuple[bool, int, int] | None = None
         transfers = payments = command_bytes = 0
-        written_last = set[tuple[str, str]]()  # the records of groups with transfers
+        deferred = set[tuple[str, str]]()  # records that the ledger may write only after the transfers
         while self._waiting:
             item = self._waiting[0]
             transfers += item.transfer_count
@@ -311,7 +311,7 @@ class Admission:
                 break
             if item.revokes and payments > item.payment_count:
                 break  # An entry's commands are applied first, so this one would overtake the earlier payments.
-            if written_last and not written_last.isdisjoint(item.records):
+            if deferred and not deferred.isdisjoint(item.records):
                 break  # Likewise, this write would overtake an earlier group.
             self._waiting.popleft()
             self._queued_transfers -= item.transfer_count
@@ -325,7 +325,7 @@ class Admission:
                 continue
             items.append(item)
             if item.groups and item.transfers:
-                written_last.update(item.records)
+                deferred.update(item.records)
             scoring = scoring or item.scoring
             if item.chain_is_open:
                 break

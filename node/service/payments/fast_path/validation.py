@@ -95,6 +95,7 @@ class FastValidator:
             pin = request.pin.encode()
             if not payment_id or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
                 continue
+            # A payment with a confirmed shortfall would fail the check of funds here, and be parsed twice.
             if payment.borrow_max_minor or (found := find_parties(parties, tables, payment)) is None:
                 continue
             table, payer, payee, payer_account, payee_account = found

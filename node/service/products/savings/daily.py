@@ -42,7 +42,7 @@ _log = logging.getLogger("kibubu.service")
 PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
 # After each page the run rests this many times as long as the page took, which leaves the node to ordinary payments.
 REST_FACTOR, REST_MAX_S = 4, 0.08
-REFUSALS_MAX = 8  # Each refused account repeats its page. After this many, the rest of the page waits for the next day.
+REFUSALS_MAX = 8  # Each refused account repeats its page. After this many, the later accounts' interest waits a day.
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _HEADER, _FORMAT = struct.Struct("<BI"), 1
 _CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
@@ -114,7 +114,9 @@ class _OneDay:
                 self._write(transaction, key, earned, owners, released_minor)
                 _, applied = await submit_each(self._admission, [transaction], term=self._raft_term)
                 is_cause = ~np.isin(applied.replies["status"], (Status.OK, Status.LINKED_CHAIN_FAILED))
-                is_refused[places[is_cause if attempt < REFUSALS_MAX else np.logical_or.accumulate(is_cause)]] = True
+                if attempt >= REFUSALS_MAX:  # The bank's account may be empty, which must not hold back other releases.
+                    is_cause |= np.logical_or.accumulate(is_cause) & (transfers["debit_account"] == self._bank)
+                is_refused[places[is_cause]] = True
                 continue
             # While a node of release 0.3.0 remains, a second entry must correct the page and add the notices.
             page = PAGE.put(key, DailyPage(self._day, earned.carry))
@@ -126,7 +128,7 @@ class _OneDay:
             if transaction.savepoint():
                 await submit_each(self._admission, [transaction], term=self._raft_term)
         if refused := np.count_nonzero(is_refused):
-            _log.warning("the ledger refused the interest of %d savings accounts; it is carried forward", refused)
+            _log.warning("the interest of %d savings accounts is carried forward after a refusal", refused)
 
     def _due(self, day: Day, before: Records, release_to: Int64s, is_refused: Mask) -> tuple[Earnings, Int64s]:
         """Return the day's earnings, and the amount that each lock releases."""
