@@ -17,8 +17,8 @@ DRAIN_S_MAX, _POLL_S, _TIMEOUT_S = 300.0, 0.5, 10.0
 
 
 class Backlogs(NamedTuple):
-    outgoing: int  # payments that a partner has not yet settled, including the unanswered
-    unanswered: int  # those that are being sent or are in review
+    outgoing: int  # payments that a partner has not yet settled, including those in review
+    in_review: int
     sms: int  # unsent messages and unread log entries
     console_as_of_s: float  # the time up to which the index and the compliance worker have every event
     node_bytes: int  # the anonymous memory of the largest node
@@ -41,7 +41,7 @@ def read_backlogs(layout: Layout) -> Backlogs:
     unsent = _values(sms, "kibubu_sms_(?:feed_lag_entries|queue_length)")
     return Backlogs(
         int(sum(outgoing)),
-        int(sum(_values(nodes, 'kibubu_outgoing_payments{.*"(?:sending|needs_review)"}'))),
+        int(sum(_values(nodes, 'kibubu_outgoing_payments{.*"needs_review"}'))),
         int(sum(unsent)),
         min(_values(console, "kibubu_review_(?:index|compliance)_timestamp_seconds"), default=0.0),
         largest(node_memory(layout)).anonymous_bytes,
@@ -49,17 +49,14 @@ def read_backlogs(layout: Layout) -> Backlogs:
     )
 
 
-async def drain(layout: Layout, *, after_kills: bool = False) -> Backlogs:
-    """Wait for the partners, and then for every reader of the change feed. Raises TimeoutError.
-
-    A claim that dies with its leader is never answered, so `after_kills` does not wait for unanswered payments.
-    """
+async def drain(layout: Layout) -> Backlogs:
+    """Wait for the partners, and then for every reader of the change feed. Raises TimeoutError."""
     settled_s = time.time()
     async with asyncio.timeout(DRAIN_S_MAX):
         while True:
             await asyncio.sleep(_POLL_S)
             left = await asyncio.to_thread(read_backlogs, layout)
-            if not left.is_complete or left.outgoing > (left.unanswered if after_kills else 0):
+            if not left.is_complete or left.outgoing > left.in_review:
                 settled_s = time.time() + _POLL_S
             elif not left.sms and left.console_as_of_s >= settled_s:
                 return left

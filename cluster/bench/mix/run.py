@@ -45,7 +45,7 @@ class MixResult:
     per_second: float  # including the time until all backlogs were empty
     drain_s: float
     cpu_us_by_role: dict[str, float]  # for each payment; empty if the leader was killed
-    unanswered: int
+    in_review: int
     others: dict[str, int]
 
     def lines(self) -> list[str]:
@@ -53,8 +53,7 @@ class MixResult:
         return [
             f"mix: {self.per_second:,.0f}/s; {self.paid:,} payments, and {self.drain_s:.0f} s to empty the backlogs",
             *[f"us of CPU for each payment: {cpu}"] * bool(cpu),
-            *[f"outgoing payments with an unknown outcome, whose money stays reserved: {self.unanswered}"]
-            * bool(self.unanswered),
+            *[f"outgoing payments that staff must review: {self.in_review}"] * bool(self.in_review),
             *(f"not paid: {name}, {times:,} times" for name, times in self.others.items()),
         ]
 
@@ -91,7 +90,7 @@ def measure_mix(layout: Layout, plan: MixPlan, say: Say) -> MixResult:
             raise RuntimeError(f"the mix did not finish: {read_backlogs(layout).line()}") from error
         sent, bought = provider_requests(layout) - sent_before, customers.airtime_purchases
         say(comparison := f"the provider received {sent:,} orders for {bought:,} airtime purchases")
-        if not bought - result.unanswered <= sent <= bought:
+        if sent != bought:
             raise WrongBooksError(f"{comparison}; a purchase was lost or doubled")
         check_books(layout, caller, say)
     return result
@@ -106,12 +105,12 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
         tally, *_ = await asyncio.gather(
             load.run(plan.seconds), _kill_leaders(layout, caller, plan, say), _report(layout, plan.seconds, say)
         )
-    ended_s, left = time.monotonic(), await drain(layout, after_kills=plan.kills > 0)
-    paid, drained_s = tally.latencies.total - tally.others.total() - left.unanswered, time.monotonic()
+    ended_s, left = time.monotonic(), await drain(layout)
+    paid, drained_s = tally.latencies.total - tally.others.total() - left.in_review, time.monotonic()
     cpu_s = {} if plan.kills or not paid else cost(before, meter.read()).cpu_s
     return MixResult(
         paid, paid / (drained_s - before.at_s), drained_s - ended_s,
-        {role: spent_s * 1e6 / paid for role, spent_s in cpu_s.items()}, left.unanswered, dict(tally.others),
+        {role: spent_s * 1e6 / paid for role, spent_s in cpu_s.items()}, left.in_review, dict(tally.others),
     )  # fmt: skip
 
 

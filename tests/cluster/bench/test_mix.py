@@ -18,7 +18,7 @@ from kibubu_admin.layout import Layout
 def test_every_kind_is_paid_and_every_process_is_measured(tmp_path):
     with temporary_cluster(Layout(home=tmp_path, port_base=7_100), "bench", print, every_process=True) as layout:
         result = measure_mix(layout, MixPlan(seconds=3, customers=1_000, per_second=100), print)
-    assert (result.paid > 100, result.others, result.unanswered) == (True, {}, 0)
+    assert (result.paid > 100, result.others, result.in_review) == (True, {}, 0)
     assert all(result.cpu_us_by_role[role] for role in ("leader", "followers", "sms", "console", "api", "connector"))
 
 

@@ -37,6 +37,7 @@ from node.service.records.codecs import TEXT_KEY, Codec
 from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction, submit_each
 from node.service.rpc.admission import Admission
+from node.service.rpc.errors import NotAppliedError
 
 _log = logging.getLogger("kibubu.service")
 PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
@@ -112,8 +113,10 @@ class _OneDay:
             if self._store.rules >= ATOMIC_GROUPS:
                 transaction.transfers = self._with_unused_ids(transfers).tobytes()
                 self._write(transaction, key, earned, owners, released_minor)
-                _, applied = await submit_each(self._admission, [transaction], term=self._raft_term)
+                (is_paid,), applied = await submit_each(self._admission, [transaction], term=self._raft_term)
                 is_cause = ~np.isin(applied.replies["status"], (Status.OK, Status.LINKED_CHAIN_FAILED))
+                if not is_paid and not is_cause.any():
+                    raise NotAppliedError("the ledger refused a record of a savings page")  # The next poll retries.
                 if attempt >= REFUSALS_MAX:  # The bank's account may be empty, which must not hold back other releases.
                     is_cause |= np.logical_or.accumulate(is_cause) & (transfers["debit_account"] == self._bank)
                 is_refused[places[is_cause]] = True

@@ -54,3 +54,13 @@ async def test_bank_account_that_runs_out_pays_the_first_savers_and_owes_the_oth
     town.fund([(account, 8 * DAY_MINOR)])
     await bank.pass_days(1)
     assert bank.system_minor(terms.BANK) == 0
+
+
+async def test_page_whose_record_is_refused_pays_nothing_until_a_later_poll(town, monkeypatch):
+    bank, _ = await bank_with_savers(town)
+    with monkeypatch.context() as malformed:
+        malformed.setattr(daily.PAGE, "author", "")
+        await bank.pass_days(1)
+    assert bank.system_minor(terms.BANK) == 0
+    await bank.pass_days(0)
+    assert bank.system_minor(terms.BANK) == -5 * DAY_MINOR
