@@ -161,7 +161,9 @@ class Database:
         return not is_blocked
 
     def close(self) -> None:
-        self.engine.dispose()
+        # In memory, all threads share one connection. Closing it during a statement would crash the interpreter.
+        with self._writer if self.place is None else nullcontext():
+            self.engine.dispose()
 
 
 def _key_of(lock: str) -> int:

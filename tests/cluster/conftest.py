@@ -31,7 +31,7 @@ def collector() -> Iterator[Collector]:
 
 
 @pytest.fixture(scope="session")
-def cluster(tmp_path_factory: pytest.TempPathFactory, collector: Collector) -> Iterator[Layout]:
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory, collector: Collector) -> Iterator[Layout]:
     ensure_packages()
     layout = Layout(home=tmp_path_factory.mktemp("cluster"), port_base=free_port_base())
     watching = f'[log]\nformat = "json"\npayments = true\n[traces]\nurl = "{collector.url}"\none_in = 1'
@@ -44,8 +44,14 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, collector: Collector) -> I
 
 
 @pytest.fixture
+def cluster(shared_cluster: Layout) -> Layout:
+    """Every process is running and ready, whatever the previous test has killed or only just started."""
+    lifecycle.up(shared_cluster, lambda _: None, seed=False)
+    return shared_cluster
+
+
+@pytest.fixture
 def operator(cluster: Layout) -> Iterator[Caller]:
-    lifecycle.up(cluster, lambda _: None, seed=False)  # whatever the test before has broken runs again
     with operator_caller(cluster, deadline_s=20) as caller:
         _wait_until_scored(cluster, caller)
         yield caller

@@ -33,7 +33,7 @@ class SmsOutcomeLog:
     """The log of SMS outcomes. It is thread-safe."""
 
     def __init__(self, time_ns: Callable[[], int] = time.time_ns) -> None:
-        self._time_ns, self._lock = time_ns, threading.Lock()
+        self._time_ns, self._lock = time_ns, threading.RLock()
         self._db: sqlite3.Connection | None = None
 
     def open(self, path: Path) -> None:
@@ -44,9 +44,10 @@ class SmsOutcomeLog:
             self._give_up(error)
 
     def close(self) -> None:
-        if self._db is not None:
-            self._db.close()
-            self._db = None
+        with self._lock:  # Closing a connection during another thread's statement would crash the interpreter.
+            if self._db is not None:
+                self._db.close()
+                self._db = None
 
     def note(self, outcomes: Iterable[tuple[str, str]]) -> None:
         """Store outcomes by SMS ID. A later attempt replaces an earlier one."""

@@ -1,4 +1,4 @@
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
 
 import pytest
@@ -15,6 +15,15 @@ ROW = {"id": b"1", "name": "a", "public_key": b"", "uses": 1}
 def uses(records):
     with records.reading() as db:
         return db.scalar(sa.select(total(passkeys.c.uses)))
+
+
+def test_closing_a_database_in_memory_waits_for_the_thread_that_reads_it():
+    records = Records(None)
+    with ThreadPoolExecutor(1) as pool, records.reading():
+        closed = pool.submit(records.close)
+        assert not wait([closed], timeout=0.2).done
+        assert uses(records) == 0
+    closed.result()
 
 
 def test_an_inner_transaction_is_undone_with_the_outer_one(records):
