@@ -30,7 +30,8 @@ encrypted and erased (see encrypted_text.py).
 ATOMIC_GROUPS = 5
 """Rules version 5: an entry can have atomic groups (groups.py).
 
-An account for savings or debt cannot have a KYC tier, and a sub-account cannot lose its owner.
+An account for savings or debt cannot have a KYC tier, and a sub-account cannot lose its owner. An overdraft draw has
+its due time in its first leg, and needs no record.
 """
 NEWEST = ATOMIC_GROUPS
 

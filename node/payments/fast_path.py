@@ -18,10 +18,11 @@ from node.ledger.history import Int64s
 from node.ledger.statuses import PaymentKind, PinVerdict, TransferCode
 from node.payments.tariffs import Tariff
 
-# The words of a payment's row. `clear` fills in those from FEE on, in the order of tariffs.Fee.
+# The words of a payment's row. `clear` fills in the fees, in the order of tariffs.Fee, and the payer's shortfall.
 ID_LO, ID_HI, PAYER, PAYEE, AMOUNT, HASH, TABLE, FEE_MAX, REFUSES_REPEAT, PIN, REFERENCE = range(11)
-FEE, EXCISE, PAYEE_FEE, PAYEE_EXCISE, COMMISSION = range(13, 18)
-ROW = struct.Struct("<4Qq2Qq2Q24s40x")
+FEE, EXCISE, PAYEE_FEE, PAYEE_EXCISE, COMMISSION, SHORTFALL = range(13, 19)
+BORROWED, FUNDING_LEGS = range(19, 21)  # of a product that covers the shortfall
+ROW = struct.Struct("<4Qq2Qq2Q24s64x")
 ROW_WORDS = ROW.size // 8
 NO_FEE_MAX = (1 << 63) - 1
 LEGS_MAX = 6
@@ -36,6 +37,7 @@ T_STOP_S, T_WAITS_S, T_STATUS, T_PAYER_KINDS, T_PAYEE_KINDS, T_MINIMUM, T_FIRST,
 LEFT, CLEARED, CLEARED_UNLESS_REPEATED = range(3)
 
 _SAFE_MINOR = 1 << 61  # the sum of two such amounts fits in a word
+FREE = np.array([[_SAFE_MINOR, 0, 0, 0, 0, 0]], np.int64)  # the bands of a kind that has no price
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _CANNOT_PAY = _SHUT | int(AccountFlag.PIN_LOCKED | AccountFlag.PIN_TEMPORARY)
 _KIND, _RIGHT, _NOT_CHECKED = int(Column.KIND), int(PinVerdict.RIGHT), int(PinVerdict.NOT_CHECKED)
@@ -62,7 +64,10 @@ def bands_of(tariff: Tariff, kind: PaymentKind, bearer: str) -> Int64s:
 def clear(
     rows: Any, tables: Any, bands: Any, accounts: Any, tiers: Any, now_ns: int, repeats_since_ns: int, out: Any
 ) -> None:
-    """Price and validate each payment, except for its PIN. `accounts` has all payers' rows, then all payees' rows."""
+    """Price and validate each payment, except for its PIN and its shortfall.
+
+    `accounts` has all payers' rows, then all payees' rows.
+    """
     for i in range(len(rows)):
         table, amount, payee = rows[i, TABLE], rows[i, AMOUNT], len(rows) + i
         out[i] = LEFT
@@ -83,11 +88,10 @@ def clear(
             continue
         if not tables[table, T_PAYEE_KINDS] >> accounts[payee, _KIND] & 1:
             continue
-        has = accounts[i, layout.C_POSTED] - accounts[i, layout.D_POSTED] - accounts[i, layout.D_PENDING]
-        if has < amount + rows[i, FEE]:  # overdrafts are left to the staged path
-            continue
         if usage.check_limits(accounts, tiers, i, payee, amount, tables[table, T_CODE], now_ns) != layout.OK:
             continue
+        has = accounts[i, layout.C_POSTED] - accounts[i, layout.D_POSTED] - accounts[i, layout.D_PENDING]
+        rows[i, SHORTFALL] = max(amount + rows[i, FEE] - max(has, 0), 0)
         may_repeat = rows[i, REFUSES_REPEAT] and accounts[i, usage.LAST_OUT] >= repeats_since_ns
         out[i] = CLEARED_UNLESS_REPEATED if may_repeat else CLEARED
 
@@ -109,11 +113,13 @@ def write(
 ) -> None:  # fmt: skip
     """Write the payments' records and legs into zeroed arrays, exactly as `plan.pack_legs` and `legs.record_of` do.
 
-    `firsts` receives the index of each payment's first leg, followed by the end of the last payment's legs.
+    `firsts` receives the index of each payment's first leg, followed by the end of the last payment's legs. A
+    payment's legs begin with room for those that fund it.
     """
     end = 0
     for i in range(len(rows)):
-        row, table, first = rows[i], tables[rows[i, TABLE]], end
+        row, table = rows[i], tables[rows[i, TABLE]]
+        first = end = end + row[FUNDING_LEGS]
         payer, payee = row[PAYER], row[PAYEE]
         end = _leg(legs, end, payer, payee, row[AMOUNT] - row[PAYEE_FEE], table[T_CODE])
         end = _leg(legs, end, payer, table[T_FEES], row[FEE] - row[EXCISE], _FEE)
@@ -133,11 +139,15 @@ def write(
         record[4], record[5], record[6], record[7] = row[AMOUNT], row[FEE], row[EXCISE], row[HASH]
         record[FIRST_TRANSFER] = first | table[T_KIND] << 32 | (end - first) << 48
         verdict = _NOT_CHECKED if table[T_SIGNER] else _RIGHT  # the signer is the payer or nobody
-        record[9] = table[T_STATUS] | decision << 16 | verdict << 24 | scores_ppm[i] << 32
-        record[10], record[11] = model | table[T_SIGNER] << 56, table[T_VERSION] | table[T_LEDGER] << 32
-        record[12], record[13], record[14] = row[REFERENCE], row[REFERENCE + 1], row[REFERENCE + 2] | thresholds << 32
+        record[9] = table[T_STATUS] | verdict << 24 | scores_ppm[i] << 32
+        record[10], record[11] = table[T_SIGNER] << 56, table[T_VERSION] | table[T_LEDGER] << 32
+        record[12], record[13], record[14] = row[REFERENCE], row[REFERENCE + 1], row[REFERENCE + 2]
         record[15] = table[T_STOP_S] | sights[i] << 32
-        firsts[i], firsts[i + 1] = first, end
+        if table[T_SCORED_AS]:
+            record[9] |= decision << 16
+            record[10] |= model
+            record[14] |= thresholds << 32
+        firsts[i + 1] = end
 
 
 @njit

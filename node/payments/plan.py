@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from node.ledger.records import TransferFlag, leg_id, split_id
 from node.ledger.statuses import TransferCode
@@ -99,15 +98,15 @@ def pack_legs(
     return packed
 
 
-def pack_chain(payment_id: int, legs: Sequence[Leg], *, continues: bool = False) -> bytes:
-    """Pack arbitrary legs as one linked chain. If it `continues`, the transfer that follows belongs to it too."""
+def pack_chain(payment_id: int, legs: Sequence[Leg]) -> bytes:
+    """Pack arbitrary legs as one linked chain."""
     group_lo, group_hi = split_id(payment_id)
     packed = []
     for number, leg in enumerate(legs):
         id_lo, id_hi = split_id(leg.transfer_id or leg_id(payment_id, number))
         pending_lo, pending_hi = split_id(leg.ends)
         flags = int(leg.end) if leg.ends else _PENDING if leg.timeout_s else 0
-        flags |= _LINKED if continues or number + 1 < len(legs) else 0
+        flags |= _LINKED if number + 1 < len(legs) else 0
         record = _TRANSFER.pack(
             id_lo, id_hi, leg.debit, leg.credit, leg.amount_minor, pending_lo, pending_hi, group_lo, group_hi,
             leg.reference, leg.timeout_s, leg.ledger, leg.code, flags, 0, leg.narrative,
@@ -131,9 +130,15 @@ def funding_id(payment_id: int, leg: int) -> int:
 
 
 def pack_funding(payment_id: int, legs: Sequence[Leg]) -> bytes:
-    """Pack the legs that cover a payment's shortfall, as the beginning of the payment's chain."""
-    numbered = [replace(leg, transfer_id=funding_id(payment_id, number)) for number, leg in enumerate(legs)]
-    return pack_chain(payment_id, numbered, continues=True)
+    """Pack the posted legs that cover a payment's shortfall, as the beginning of the payment's chain."""
+    group_lo, group_hi = split_id(payment_id)
+    packed = b""
+    for number, leg in enumerate(legs):
+        packed += _TRANSFER.pack(
+            *split_id(funding_id(payment_id, number)), leg.debit, leg.credit, leg.amount_minor, 0, 0, group_lo,
+            group_hi, leg.reference, 0, leg.ledger, leg.code, _LINKED, 0, b"",
+        )  # fmt: skip
+    return packed
 
 
 def pack_verdict(payment_id: int, legs: int, analyst: bytes, *, release: bool, first_id: int = 0) -> bytes:

@@ -29,6 +29,7 @@ from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.roles import Permissions
 from node.service.settings.changes import Describer
 from node.service.settings.kinds import Rule
+from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 Job = Coroutine[Any, Any, None]
@@ -87,6 +88,10 @@ class Notification(NamedTuple):
     is_optional: bool = False  # A reader that asks for `all_brief` does not need it.
 
 
+TransferNotification = Callable[[LedgerView, OpenBatch, int], feed_pb2.Event | None]
+"""Derives an optional event from the transfer at an offset of an entry with payments, so that no record is needed."""
+
+
 class Service(NamedTuple):
     """A gRPC service that belongs to one product."""
 
@@ -103,6 +108,7 @@ class Product:
     payment_rules: Sequence[PaymentRule] = ()
     settings: Sequence[Setting] = ()
     notifications: Sequence[Notification] = ()
+    transfer_notifications: Mapping[int, TransferNotification] = field(default_factory=dict)  # by transfer code
     approval_policies: Sequence[Policy] = ()
     services: Sequence[Service] = ()
     permissions: Permissions = field(default_factory=dict)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
+from kibubu.payments.v1.payments_pb2 import Payment
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.statuses import PaymentStatus
@@ -25,12 +26,12 @@ ReversalFinder = Callable[[LedgerView, StoredPayment], bool]
 class RoutedOrders:
     """An `OrderMaker` whose orders are plain but for the payee's account and the posting, and so keep the fast path.
 
-    `payee_account` takes the currency, the payee's number, the amount and the time. It must return 0 for every payment
-    that `make_order` may refuse for a reason of its own.
+    `payee_account` takes the request, the payer's account, the normalised payee and the time. It must return 0 for
+    every payment that `make_order` may refuse for a reason of its own.
     """
 
     make_order: OrderMaker
-    payee_account: Callable[[LedgerView, str, str, int, int], int]
+    payee_account: Callable[[LedgerView, Payment, int, str, int], int]
     posting: Posting
 
     def __call__(self, view: LedgerView, request: Request) -> Order | PaymentStatus:

@@ -65,7 +65,10 @@ class PaymentPipeline:
         self.processor = PaymentProcessor(view, risk, in_flight or InFlight(), admission, metrics)
         self.payee_check: PayeeCheck = NO_PAYEE_CHECK
         self.fast_path = FastValidator(
-            view, lambda account: self.payee_check.may_ask(account), self.processor.merchant_notes.concerns
+            view,
+            lambda account: self.payee_check.may_ask(account),
+            self.processor.merchant_notes.concerns,
+            lambda now_ns: self.processor.risk.blocked_accounts(now_ns),
         )
         self.fast_path_from = FAST_PATH_FROM
         self.on_storage_failure: Callable[[BaseException], None] = lambda error: None  # The node stops its process.

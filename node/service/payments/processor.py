@@ -83,19 +83,21 @@ class PaymentProcessor:
         validate_all(view, staged, context)
         decided = [one for one in staged if not one.waits_for_payee]
         scored = [one for one in decided if one.refusal is OK and one.order.terms.scored_as]
-        places, rows, answers = _model_input(scored, fast)
+        fast_scored = fast and fast.to_score()
+        places, rows, answers = _model_input(scored, fast_scored)
         before, flight = self._in_flight.rows(), self._in_flight.add(rows)
         batches, self._scored_batches = self._scored_batches, self._scored_batches + bool(len(rows))
         if TRACER.is_on:
-            SCORED_STEPS.set(self._trace_steps(scored, fast))
+            SCORED_STEPS.set(self._trace_steps(scored, fast_scored))
         try:
             # The legs are built while the sidecar works, on the assumption that it allows every payment.
             scores = await self.risk.score(rows, answers, before, batches, now_ns, lambda: self._build_legs(decided))
-            passed = fast
-            if fast is not None:
-                allowed = self.risk.allow_fast(*_part(scores, rows, places, fast.places), fast.payee_names, now_ns)
-                passed, doubtful = fast.split(*allowed)
+            if fast and fast_scored:
+                own = _part(scores, rows, places, fast_scored.places)
+                passed, doubtful = fast.split(*self.risk.allow_fast(*own, fast_scored.payee_names, now_ns))
                 decided, scored = _merged(decided, doubtful), _merged(scored, doubtful)
+            else:
+                passed = fast and fast.unscored()
             if scored:
                 self._assess(scored, *_part(scores, rows, places, [one.place for one in scored]), context)
             self._build_legs(decided)
@@ -164,7 +166,7 @@ class PaymentProcessor:
     def _as_logged(self, fast: FastBatch, row: int, number: int, proposal: Proposal) -> StagedPayment:
         """Convert a fast-path payment that the ledger has refused, so that the staged path can explain the refusal."""
         one, record = fast.staged(row), np.frombuffer(proposal.records, PAYMENT)[number]
-        one.risk, one.record_number, first = fast.risks.of(row), number, int(record["first_transfer"])
+        one.risk, one.record_number, first = fast.risk(row), number, int(record["first_transfer"])
         one.legs = slice(first, first + int(record["legs"]))
         build_legs(self._view.parties, one)
         return one

@@ -13,12 +13,12 @@ from typing import Protocol
 
 import numpy as np
 import numpy.typing as npt
+from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
 
 from node.ledger.history import Int64s
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, PinVerdict, Question
-from node.payments.plan import Leg
 from node.payments.tariffs import Fee
 from node.service.payments.order import OK, Order
 from node.service.payments.view import LedgerView
@@ -50,8 +50,8 @@ class Funding(Struct, frozen=True, gc=False):
     amount_minor: int
     cost_minor: int
     daily_cost_minor: int
-    legs: Sequence[Leg]
-    command: raft_pb2.Command  # It is logged with the legs.
+    transfers: bytes  # See plan.pack_funding.
+    command: raft_pb2.Command | None  # It is logged with the legs, which only the staged path can do.
 
 
 NOT_SCORED, _NO_FEE, _NO_LEGS = Risk(), Fee(0, 0), slice(0, 0)
@@ -133,8 +133,20 @@ class Context(Struct):
     payee: list[int] = []  # The current payee's flags and account kind.
 
 
+class FastRows(Struct):
+    """The fast-path payments of one micro-batch, of all kinds, as a rule's `check_rows` sees them."""
+
+    rows: Int64s  # node/payments/fast_path.py defines the columns.
+    kinds: Int64s
+    payers: Int64s  # Each payer's account row.
+    payees: Int64s
+    requests: Sequence[payments_pb2.Payment]  # Empty for quotes.
+    now_ns: int
+    fundings: dict[int, Funding] = {}  # By row. A payment with a shortfall passes only if a rule adds its funding.
+
+
 Check = Callable[[LedgerView, StagedPayment, Context], PaymentStatus]
-PayerMask = Callable[[LedgerView, Int64s, bool], npt.NDArray[np.bool_]]
+RowCheck = Callable[[LedgerView, FastRows], npt.NDArray[np.bool_]]
 
 
 class Phase(IntEnum):
@@ -170,8 +182,8 @@ class PaymentRule:
     it has `may_concern`, a cheap test of the payer's and the payee's account numbers. Quotes run the rules of the
     phases ORDER and ACCOUNTS. `in_quotes` gives a rule another phase and check there.
 
-    `concerned_payers` replaces `may_concern` for a rule that every payment would pay for. It masks an array of payers
-    at once, and its last argument says whether they only ask for quotes.
+    `check_rows` replaces `may_concern` for a rule that concerns many payments. It checks a whole micro-batch at once,
+    and returns the mask of the rows that must take the staged path.
     """
 
     name: str
@@ -181,7 +193,7 @@ class PaymentRule:
     kinds: Container[int] | None = None
     may_concern: Callable[[LedgerView, int, int], bool] | None = None
     in_quotes: tuple[Phase, Check] | None = None
-    concerned_payers: PayerMask | None = None
+    check_rows: RowCheck | None = None
 
     def applies_to(self, kind: int) -> bool:
         return kind != PaymentKind.CHECK_BALANCE if self.kinds is None else kind in self.kinds

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, TypeVar
 
 from kibubu.raft.v1 import raft_pb2
@@ -83,6 +83,12 @@ class RecordType(Generic[K, V]):
         """Return the current value, or the codec's empty value if the record does not exist."""
         document = store.document(self.name, self.key(key))
         return self.codec.empty() if document is None else self.decode(document.body)
+
+    def read_each(self, store: LedgerReader, keys: Iterable[K]) -> list[V]:
+        """Do `read_or_empty` for many keys in one read transaction. Equal records share one value."""
+        bodies = store.document_bodies(self.name, [*map(self.key, keys)])
+        values = {body: self.codec.empty() if body is None else self.decode(body) for body in set(bodies)}
+        return [values[body] for body in bodies]
 
     def version(self, store: LedgerReader, key: K) -> int:
         """Return the current version number, or 0 if the record does not exist."""

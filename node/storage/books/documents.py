@@ -53,6 +53,17 @@ def newest(gaps: Gaps, database: Any, kind: str, key: str) -> Document | None:
     return _document(kind, key, *found) if found is not None else None
 
 
+def newest_bodies(txn: Any, database: Any, kind: str, keys: Iterable[str]) -> Iterator[bytes | None]:
+    """Yield the current body of each of these documents, or None."""
+    with txn.cursor(database) as cursor:
+        for key in keys:
+            if cursor.set_range(prefix := _of_key(kind, key)) and (found := cursor.key()).startswith(prefix):
+                value = verified_value("documents", found, cursor.value())
+                yield bytes(value[_VALUE.size + _VALUE.unpack_from(value)[2] :])
+            else:
+                yield None
+
+
 def versions(txn: Any, database: Any, kind: str, key: str, before_version: int = 0) -> Iterator[Document]:
     """Yield a document's versions below `before_version`, newest first. With 0, yield all of them."""
     prefix = _of_key(kind, key)

@@ -493,6 +493,10 @@ class LedgerDb:
     def document(self, kind: str, key: str) -> Document | None:
         return documents.newest(self._gaps, self._db["documents"], kind, key)
 
+    def document_bodies(self, kind: str, keys: Sequence[str]) -> list[bytes | None]:
+        with self._env.begin() as txn:
+            return list(documents.newest_bodies(txn, self._db["documents"], kind, keys))
+
     def documents(self, kind: str, after_key: str, limit: int) -> list[Document]:
         with self._env.begin() as txn:
             return list(islice(documents.newest_of(txn, self._db["documents"], kind, after_key), limit))

@@ -41,7 +41,7 @@ from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key
 from node.storage.books.payments_made import Batches, PaymentMade, payments_made
-from node.storage.books.personal_data import PersonalData
+from node.storage.books.personal_data import CONVERTERS, PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import reserved_for_in
 from node.storage.books.row_bound import RowBound
@@ -214,6 +214,18 @@ class LedgerReader:
         if not versions and (flushing := self._flushing) is not None:
             versions = flushing.documents.get((kind, key))
         return versions[-1] if versions else self._db.document(kind, key)
+
+    def document_bodies(self, kind: str, keys: Sequence[str]) -> list[bytes | None]:
+        """Return the current body of each of these documents, or None."""
+        if kind in CONVERTERS:
+            return [None if (one := self.document(kind, key)) is None else one.body for key in keys]
+        memtables = self._memtables()
+        bodies = self._db.document_bodies(kind, keys)
+        for memtable in reversed(memtables):
+            for at, key in enumerate(keys):
+                if versions := memtable.documents.get((kind, key)):
+                    bodies[at] = versions[-1].body
+        return bodies
 
     def documents(self, kind: str, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX) -> list[Document]:
         """Return a page of a kind's current documents in key order.

@@ -109,7 +109,7 @@ class _PageBuilder:
         base += len(ends)
         for number in self._take(base, len(batch.expired)) if payments else ():
             self._add(self._single.ending(opened, base + number, batch.expired[number], None, self._shard))
-        if notices and entry.commands and self.room:
+        if notices and self.room:
             for event in self._single.notices(
                 opened, base + len(batch.expired), page.offset, all_brief=self._all_brief
             ):

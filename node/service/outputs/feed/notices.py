@@ -31,6 +31,16 @@ Notice = StoredPayment | ManualDebit | feed_pb2.Event
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView, *, all_brief: bool = False) -> Iterator[Notice]:
     """Yield an entry's notifications in order, skipping commands that were refused or were retries."""
+    if opened.entry.commands:
+        yield from _of_commands(opened, store, view, all_brief)
+    if len(opened.entry.payments) and not all_brief:
+        for code, build in _OF_TRANSFERS:
+            for offset in (opened.entry.transfers["code"] == code).nonzero()[0].tolist():
+                if (event := build(view, opened, offset)) is not None:
+                    yield event
+
+
+def _of_commands(opened: OpenBatch, store: LedgerStore, view: LedgerView, all_brief: bool) -> Iterator[Notice]:
     position, section = opened.batch.position, raft_pb2.Commands.FromString(opened.entry.commands)
     commands = [(one, kind) for one in section.commands[:] if not (kind := one.put_document.kind) or kind in _RANKS]
     if all_brief and not section.audit and all(kind and _NOTIFICATIONS[kind].is_optional for _, kind in commands):
@@ -117,4 +127,5 @@ _NOTIFICATIONS = {
         *(one for product in PRODUCTS.values() for one in product.notifications),
     )
 }
+_OF_TRANSFERS = [(int(code), build) for one in PRODUCTS.values() for code, build in one.transfer_notifications.items()]
 _RANKS = {name: one.rank for name, one in _NOTIFICATIONS.items()}

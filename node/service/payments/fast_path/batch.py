@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
@@ -22,12 +22,14 @@ from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.tariffs import Fee
 from node.service.payments.fast_path.tables import KindTable
 from node.service.payments.order import Order, Posting
-from node.service.payments.rules import NO_ROWS, StagedPayment
+from node.service.payments.rules import NO_ROWS, NOT_SCORED, Funding, Risk, StagedPayment
+from node.service.payments.stages.intake import with_conditions
 from node.service.payments.stages.outcome import STATUS_NAMES, model_name
 from node.service.payments.stages.posting import Proposal
 from node.service.payments.stages.risk import FastRisks, Mask
 from node.service.rpc.admission import Applied
 from node.service.rpc.packing import packed_items
+from node.storage.books.selections import ranges
 
 
 def _fields(*names: str) -> Int64s:
@@ -39,7 +41,7 @@ _NUMBERS = _fields(
     "payer_balance_minor", "payer_available_minor",
     "amount_minor", "fee_minor", "excise_minor", "payee_fee_minor", "commission_minor",
     "status", "stop_until_ns", "expire_time_ns", "position", "timestamp_ns", "decision",
-    "score_ppm", "pin_tries_left",
+    "score_ppm", "pin_tries_left", "borrowed_minor",
 )  # fmt: skip
 _TEXTS = _fields("status_name", "payee_name", "receipt", "model_version")
 _LOW = (1 << 64) - 1
@@ -53,6 +55,7 @@ class FastBatch(Struct, frozen=True):
     tables: Sequence[KindTable]
     payee_names: Sequence[str]
     requests: Sequence[payments_pb2.Payment]
+    fundings: Mapping[int, Funding]  # By row.
     places: Int64s = NO_ROWS  # Each row's place in the micro-batch. `placed` sets it.
     risks: FastRisks = FastRisks()  # `split` and `unscored` set it.
 
@@ -64,6 +67,25 @@ class FastBatch(Struct, frozen=True):
         """Bulk rows have no PIN, get no score, return no balance, and lock the payee's account."""
         return self.tables[0].terms.only_in_batch
 
+    @property
+    def has_unscored(self) -> bool:
+        return not all(table.terms.scored_as for table in self.tables)
+
+    @property
+    def is_scored(self) -> Mask:
+        mask: Mask = self.table_words[self.rows[:, c.TABLE], c.T_SCORED_AS] > 0
+        return mask
+
+    def to_score(self) -> FastBatch | None:
+        """Return the rows of the kinds that the fraud model scores, if there are any."""
+        if not self.has_unscored:
+            return self
+        kept = np.flatnonzero(self.is_scored).tolist()
+        return replace(self._only(kept), places=self.places[kept]) if kept else None
+
+    def risk(self, row: int) -> Risk:
+        return self.risks.of(row) if self.tables[self.rows.item(row, c.TABLE)].terms.scored_as else NOT_SCORED
+
     def placed(self, kept: Sequence[int], staged_places: Sequence[int]) -> FastBatch:
         """Return these rows, at the places of a micro-batch that its staged payments leave free."""
         places = np.arange(len(kept) + len(staged_places))
@@ -74,7 +96,14 @@ class FastBatch(Struct, frozen=True):
         return replace(self, risks=FastRisks.unscored(len(self)))
 
     def split(self, risks: FastRisks, is_allowed: Mask) -> tuple[FastBatch | None, list[StagedPayment]]:
-        """Return the rows that the fraud check allows, and the others as staged payments."""
+        """Return the rows that may go on after the fraud check of `to_score`, and the others as staged payments."""
+        if len(is_allowed) < len(self):
+            is_scored, of_scored = self.is_scored, is_allowed
+            is_allowed = ~is_scored
+            is_allowed[is_scored] = of_scored
+            widened = np.zeros((2, np.count_nonzero(is_allowed)), np.int64)
+            widened[:, is_scored[is_allowed]] = risks.scores_ppm, risks.sights
+            risks = replace(risks, scores_ppm=widened[0], sights=widened[1])
         if len(risks.sights) == len(is_allowed):
             return replace(self, risks=risks), []
         kept = np.flatnonzero(is_allowed).tolist()
@@ -83,7 +112,8 @@ class FastBatch(Struct, frozen=True):
 
     def _only(self, kept: Sequence[int]) -> FastBatch:
         names, requests = [self.payee_names[row] for row in kept], [self.requests[row] for row in kept]
-        return FastBatch(self.rows.take(kept, axis=0), self.table_words, self.tables, names, requests)
+        fundings = self.fundings and {at: self.fundings[row] for at, row in enumerate(kept) if row in self.fundings}
+        return FastBatch(self.rows.take(kept, axis=0), self.table_words, self.tables, names, requests, fundings)
 
     def as_payments(self) -> overlay.Payments:
         payments = np.empty((len(self), overlay.FIELDS), np.int64)
@@ -97,11 +127,12 @@ class FastBatch(Struct, frozen=True):
         table, payment_id = self.tables[words[c.TABLE]], (words[c.ID_HI] & _LOW) << 64 | words[c.ID_LO] & _LOW
         payer, payee = words[c.PAYER], words[c.PAYEE]
         signer, posting = (payee, Posting(first_id=payment_id)) if self.is_bulk else (payer, table.posting)
-        return Order(
+        order = Order(
             payment_id, table.terms, table.tariff.ledger, words[c.HASH] & _LOW, signer, payer, payee,
             self.payee_names[row], words[c.AMOUNT], self.rows[row, c.REFERENCE : c.FEE].tobytes().rstrip(b"\0"),
-            posting=posting, question_max=max(self.requests[row].question_max, 0),
+            posting=posting,
         )  # fmt: skip
+        return with_conditions(order, self.requests[row])
 
     def pin(self, row: int) -> str:
         return "" if self.is_bulk else self.rows.item(row, c.PIN).to_bytes(PIN_DIGITS).decode()
@@ -110,19 +141,25 @@ class FastBatch(Struct, frozen=True):
         """Return a row as a staged payment that is priced and has passed validation."""
         table = self.tables[self.rows.item(row, c.TABLE)]
         return StagedPayment(
-            self.order(row), place=self.places.item(row), fee=Fee(*self.rows[row, c.FEE :].tolist()),
-            tariff_version=table.tariff.version, stop_s=table.stop_s,
-            pin_verdict=PinVerdict.NOT_CHECKED if self.is_bulk else PinVerdict.RIGHT,
+            self.order(row), place=self.places.item(row), fee=Fee(*self.rows[row, c.FEE : c.SHORTFALL].tolist()),
+            tariff_version=self.table_words.item(table.number, c.T_VERSION), stop_s=table.stop_s,
+            pin_verdict=PinVerdict.NOT_CHECKED if self.is_bulk else PinVerdict.RIGHT, funding=self.fundings.get(row),
         )  # fmt: skip
 
     def records_and_legs(self) -> tuple[Int64s, Int64s, Int64s]:
         """Return the payment records, their legs, and the index of each record's first leg followed by the total."""
-        records, legs = np.zeros((len(self), PAYMENT_WORDS), np.int64), np.zeros((len(self) * c.LEGS_MAX, 16), np.int64)
+        funding = _words(
+            bytearray().join([self.fundings[row].transfers for row in sorted(self.fundings)]), TRANSFER_WORDS
+        )
+        records = np.zeros((len(self), PAYMENT_WORDS), np.int64)
+        legs = np.zeros((len(self) * c.LEGS_MAX + len(funding), TRANSFER_WORDS), np.int64)
         firsts, risks = np.zeros(len(self) + 1, np.int64), self.risks
         c.write(
             self.rows, self.table_words, int(risks.decision), risks.scores_ppm, risks.sights, risks.model_version,
             risks.thresholds_version, records, legs, firsts,
         )  # fmt: skip
+        if self.fundings:
+            legs[ranges(firsts[:-1], self.rows[:, c.FUNDING_LEGS])] = funding
         return records, legs, firsts
 
     def outcomes(
@@ -144,16 +181,19 @@ class FastBatch(Struct, frozen=True):
         ]
         values[:, 2:7] = self.rows[:, _OF_ROW]
         values[:, 7:10] = np.array(shared)[of_tables]
-        values[:, 10:13] = applied.position, now_ns, int(self.risks.decision)
+        values[:, 10:12] = applied.position, now_ns
+        values[:, 12] = (is_scored := self.is_scored) * int(self.risks.decision)
         values[:, 13] = self.risks.scores_ppm
         values[:, 14] = np.maximum(PIN_TRIES_MAX - np.array(applied.pin_tries)[numbers], 0)
+        values[:, 15] = self.rows[:, c.BORROWED]
+        model = model_name(self.risks.model_version).encode()
         ledgers, offsets = self.table_words[of_tables, c.T_LEDGER].tolist(), numbers + applied.first_payment
         status_names = [STATUS_NAMES[table.status].encode() for table in self.tables]
         texts = (
             [status_names[table] for table in of_tables.tolist()],
             [name.encode() for name in self.payee_names],
             receipts.of_all(applied.position, offsets, now_ns, ledgers),
-            [model_name(self.risks.model_version).encode()] * len(self),
+            [model if one else b"" for one in is_scored.tolist()],
         )
         return packed_items(_NUMBERS, values, _TEXTS, texts), np.flatnonzero(~went_through).tolist()
 

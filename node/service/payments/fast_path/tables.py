@@ -5,14 +5,16 @@ This is also the fast path's only gate. A kind gets no table if a rule that the 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import numpy as np
 import numpy.typing as npt
+from kibubu.payments.v1.payments_pb2 import Payment
 from msgspec import Struct
 
 from node.ledger.columns import AccountKind
 from node.ledger.history import Int64s
+from node.ledger.records import TRANSFER
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.payments import fast_path as c
@@ -22,7 +24,7 @@ from node.service.limits import REPEAT_WINDOW_S
 from node.service.payments.extensions import ORDER_MAKERS, RoutedOrders
 from node.service.payments.order import Posting
 from node.service.payments.plain_orders import RESERVED_AIRTIME, buy_airtime
-from node.service.payments.rules import PayerMask
+from node.service.payments.rules import FastRows, Funding, RowCheck
 from node.service.payments.stages.validation import rules_of
 from node.service.payments.view import LedgerView
 
@@ -62,7 +64,7 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         self.in_order: list[KindTable] = []
         self._words: list[tuple[int, ...]] = []
         self._bands: list[Int64s] = []
-        self._payer_masks: set[PayerMask] = set()
+        self._row_checks: dict[RowCheck, None] = {}
         self._concerns: list[tuple[int, Callable[[LedgerView, int, int], bool]]] = []  # With the table's number.
 
     def __missing__(self, key: tuple[int, str, str]) -> KindTable | None:
@@ -71,6 +73,7 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         make_order = self._view.order_makers.get(kind) or ORDER_MAKERS.get(kind)
         routed = make_order if isinstance(make_order, RoutedOrders) else None
         is_plain = kind in EVERYDAY and make_order in (None, buy_airtime, routed)
+        is_plain |= routed is not None and not self._for_quotes
         table = self[key] = self.add(KINDS[kind], currency, bearer, routed) if is_plain else None
         return table
 
@@ -78,10 +81,17 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         self, terms: KindTerms, currency: str, bearer: str = "", routed: RoutedOrders | None = None
     ) -> KindTable | None:
         tariff = self._view.tariffs.in_force(self._view.tariffs.ledger_of(currency), self.now_ns)
-        if tariff is None or terms.kind not in tariff.tables:
+        if tariff is None or (terms.is_priced and terms.kind not in tariff.tables):
             return None
-        parties, prices, posting = self._view.parties, tariff.tables[terms.kind], Posting()
-        bands = self._known.of(tariff, terms.kind, bearer)
+        parties, posting = self._view.parties, Posting()
+        bands, version, minimum_minor, stop_s = c.FREE, 0, 1, 0
+        if terms.is_priced:
+            bands, version, prices = (
+                self._known.of(tariff, terms.kind, bearer),
+                tariff.version,
+                tariff.tables[terms.kind],
+            )
+            minimum_minor, stop_s = prices.minimum_minor, 0 if terms.only_in_batch else prices.stop_s
         if not len(bands) or (terms.kind in tariff.commissions and terms.kind is not _K.CASH_OUT):
             return None  # The fast path pays a commission to the payee, which is right only for withdrawals.
         if not self._admit_rules(terms.kind):
@@ -90,15 +100,14 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
             posting = routed.posting
         elif terms.kind is _K.BUY_AIRTIME and self._view.airtime_waits:
             terms, posting = AIRTIME_BY_PROVIDER, RESERVED_AIRTIME
-        stop_s = 0 if terms.only_in_batch else prices.stop_s
         status = PaymentStatus.MAY_STILL_BE_STOPPED if stop_s else posting.waits_as
         first = sum(map(len, self._bands))
         self._bands.append(bands)
         self._words.append((
             terms.kind, terms.scored_as, terms.code, tariff.ledger, *parties.operators(tariff.ledger),
-            parties.system(tariff.ledger, "commissions") if terms.kind in tariff.commissions else 0, tariff.version,
+            parties.system(tariff.ledger, "commissions") if terms.kind in tariff.commissions else 0, version,
             stop_s, posting.waits_s, status, _bits(terms.payer_kinds) or _CUSTOMERS,
-            _bits(terms.payee_kinds) or _ANY_KIND, prices.minimum_minor, first, first + len(bands), terms.signer,
+            _bits(terms.payee_kinds) or _ANY_KIND, minimum_minor, first, first + len(bands), terms.signer,
         ))  # fmt: skip
         self.in_order.append(KindTable(len(self.in_order), terms, posting, tariff, status, stop_s, routed))
         return self.in_order[-1]
@@ -106,21 +115,23 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
     def _admit_rules(self, kind: PaymentKind) -> bool:
         """Return whether each staged-only rule of this kind can name the payments that it may concern."""
         rules = [rule for rule in rules_of(kind).staged_only if not self._for_quotes or rule.quote_check is not None]
-        self._payer_masks.update(rule.concerned_payers for rule in rules if rule.concerned_payers is not None)
-        rules = [rule for rule in rules if rule.concerned_payers is None]
+        self._row_checks |= {rule.check_rows: None for rule in rules if rule.check_rows is not None}
+        rules = [rule for rule in rules if rule.check_rows is None]
         concerns = [(len(self.in_order), rule.may_concern) for rule in rules if rule.may_concern is not None]
         if len(concerns) == len(rules):
             self._concerns += concerns
         return len(concerns) == len(rules)
 
-    def routed_account(self, routed: RoutedOrders, currency: str, payee: str, amount_minor: int) -> int:
-        return routed.payee_account(self._view, currency, payee, amount_minor, self.now_ns)
+    def routed_account(self, routed: RoutedOrders, payment: Payment, payer_account: int, payee: str) -> int:
+        return routed.payee_account(self._view, payment, payer_account, payee, self.now_ns)
 
     def words(self) -> Int64s:
         return np.array(self._words, np.int64)
 
-    def validate(self, rows: Int64s, words: Int64s, accounts: Int64s) -> npt.NDArray[np.uint8]:
-        """Fill in the fees of `rows`, and return for each whether it passes every check that needs no PIN.
+    def validate(
+        self, rows: Int64s, words: Int64s, accounts: Int64s, requests: Sequence[Payment] = ()
+    ) -> tuple[npt.NDArray[np.uint8], dict[int, Funding]]:
+        """Fill in the fees of `rows`. Return whether each passes every check that needs no PIN, and their fundings.
 
         `accounts` holds the account rows of all payers, followed by those of all payees.
         """
@@ -130,12 +141,19 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         for row in np.flatnonzero(passes == c.CLEARED_UNLESS_REPEATED).tolist():
             payer, payee, amount_minor = rows[row, c.PAYER : c.AMOUNT + 1].tolist()
             passes[row] = view.repeats.is_surely_first(payer, payee, amount_minor, since_ns)
-        for concerned in self._payer_masks:
-            passes[concerned(view, rows[:, c.PAYER], self._for_quotes)] = 0
+        kinds = words[rows[:, c.TABLE], c.T_KIND]
+        checked = FastRows(rows, kinds, accounts[: len(rows)], accounts[len(rows) :], requests, now_ns)
+        for check in self._row_checks:
+            passes[check(view, checked)] = 0
+        if fundings := {row: one for row, one in checked.fundings.items() if one.command is None}:
+            rows[[*fundings], c.BORROWED :] = [
+                (one.amount_minor, len(one.transfers) // TRANSFER.itemsize) for one in fundings.values()
+            ]
+        passes[rows[:, c.SHORTFALL] > rows[:, c.BORROWED]] = 0
         for number, may_concern in self._concerns:
             for row in np.flatnonzero(passes & (rows[:, c.TABLE] == number)).tolist():
                 passes[row] = not may_concern(view, rows.item(row, c.PAYER), rows.item(row, c.PAYEE))
-        return passes
+        return passes, fundings
 
 
 def _bits(kinds: frozenset[int]) -> int:

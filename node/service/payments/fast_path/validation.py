@@ -41,7 +41,7 @@ def find_parties(
     if table.routed is None:
         payee_account = parties.payee(ledger, terms, payee)
     else:
-        payee_account = tables.routed_account(table.routed, currency, payee, payment.amount_minor)
+        payee_account = tables.routed_account(table.routed, payment, payer_account, payee)
     if not payer_account or not payee_account or payer_account == payee_account:
         return None
     if (reference or terms.reference_needed) and not reference_is_well_formed(terms, reference):
@@ -55,12 +55,18 @@ class FastValidator:
     """Builds a FastBatch from requests or bulk rows.
 
     Payments go to the staged path if the payee may want to approve them (`may_ask`), or if a product must log a record
-    with them (`needs_notes`).
+    with them (`needs_notes`). So do the unscored payments of accounts on the fraud lists (`blocked`).
     """
 
-    def __init__(self, view: LedgerView, may_ask: Callable[[int], bool], needs_notes: Callable[[int], bool]) -> None:
+    def __init__(
+        self,
+        view: LedgerView,
+        may_ask: Callable[[int], bool],
+        needs_notes: Callable[[int], bool],
+        blocked: Callable[[int], set[int]],
+    ) -> None:
         self._view, self._may_ask, self._needs_notes = view, may_ask, needs_notes
-        self._bands = FeeBands()
+        self._bands, self._blocked = FeeBands(), blocked
 
     def read(
         self, requests: Sequence[Incoming], *, only_ids: bool
@@ -95,8 +101,7 @@ class FastValidator:
             pin = request.pin.encode()
             if not payment_id or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
                 continue
-            # A payment with a confirmed shortfall would fail the check of funds here, and be parsed twice.
-            if payment.borrow_max_minor or (found := find_parties(parties, tables, payment)) is None:
+            if (found := find_parties(parties, tables, payment)) is None:
                 continue
             table, payer, payee, payer_account, payee_account = found
             if payment.quoted_payee_account not in (0, payee_account) or (payer_account, payee_account) in probed:
@@ -127,10 +132,13 @@ class FastValidator:
     ) -> tuple[FastBatch, list[int]]:
         """Return a batch of all the packed rows, and the indexes of the rows that are priced and break no rule."""
         rows = np.frombuffer(bytearray(b"".join(packed)), np.int64).reshape(-1, c.ROW_WORDS)
-        batch = FastBatch(rows, tables.words(), tables.in_order, names, requests)
         numbers = rows[:, c.PAYER : c.PAYEE + 1].T.flatten()
         accounts = self._view.store.columns[numbers]
-        passes = tables.validate(rows, batch.table_words, accounts)
+        passes, fundings = tables.validate(rows, words := tables.words(), accounts, requests)
+        batch = FastBatch(rows, words, tables.in_order, names, requests, fundings)
+        if batch.has_unscored and (blocked := self._blocked(tables.now_ns)):
+            is_clear = [blocked.isdisjoint(pair) for pair in rows[:, c.PAYER : c.PAYEE + 1].tolist()]
+            passes *= batch.is_scored | is_clear
         if not batch.is_bulk:
             passes *= are_right(self._view.key_ring.all, numbers[: len(rows)], rows[:, c.PIN].copy(), accounts)
         for row in np.flatnonzero(accounts[len(rows) :, Column.KIND] != AccountKind.CUSTOMER).tolist():

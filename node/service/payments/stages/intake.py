@@ -42,6 +42,14 @@ def order_of(
     order = _answered(view, payment_id, payment, answer) if answer else _by_kind(view, payment_id, payment, secret)
     if isinstance(order, PaymentStatus):
         return order
+    order = with_conditions(order, payment)
+    if order.terms.reference_needed and payment.save_biller and not order.refusal:
+        return saved_billers.saving(view, order)
+    return order
+
+
+def with_conditions(order: Order, payment: payments_pb2.Payment) -> Order:
+    """Add what the payer was quoted and has agreed to."""
     if payment.HasField("quoted_fee_minor"):
         order = replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
     if payment.borrow_max_minor:
@@ -54,8 +62,6 @@ def order_of(
     if payment.refuse_repeat or payment.again:
         known_until_ns = (payment.as_of_ns or _FOR_EVER_NS) if payment.again else 0
         order = replace(order, refuses_repeat=payment.refuse_repeat, known_until_ns=known_until_ns)
-    if order.terms.reference_needed and payment.save_biller and not order.refusal:
-        return saved_billers.saving(view, order)
     return order
 
 

@@ -14,7 +14,7 @@ from node.ledger.records import PAYMENT, TRANSFER, split_id
 from node.ledger.statuses import Answer, PaymentStatus, PinVerdict, TransferCode
 from node.payments.fast_path import FIRST_TRANSFER
 from node.payments.kinds import Agent
-from node.payments.plan import HOLD_TIMEOUT_S, Leg, Parties, derived_id, pack_chain, pack_funding, pack_legs
+from node.payments.plan import HOLD_TIMEOUT_S, Leg, Parties, derived_id, pack_chain, pack_legs
 from node.payments.tariffs import Fee
 from node.service.accounts.notices import notice_command
 from node.service.accounts.pin_origin import note_of_change
@@ -92,8 +92,8 @@ class Proposal:
         if payment.status in NOT_LOGGED:
             return
         if payment.funding is not None and payment.transfers:
-            self.transfers += pack_funding(payment.order.payment_id, payment.funding.legs)
-            self.commands.append(payment.funding.command)
+            self.transfers += payment.funding.transfers
+            self.commands += filter(None, [payment.funding.command])
         first = len(self.transfers) // TRANSFER.itemsize
         self.transfers += payment.transfers or b""
         payment.record_number = len(self.records) // PAYMENT.itemsize

@@ -172,7 +172,7 @@ RULES = (
     # Fast-path payments have no `last_look` and answer no challenge.
     PaymentRule("order still valid", _recheck, Phase.RECHECK, OnFastPath.NOT_APPLICABLE, EVERY_KIND),
     PaymentRule("order and price", _order_and_price, Phase.ORDER, _CHECKED, EVERY_KIND),  # find_parties, `clear`
-    PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, _LISTED_WITHOUT_PIN),  # bulk/engine.py
+    PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, _LISTED_WITHOUT_PIN),  # FastValidator.validate
     PaymentRule(  # by_column.clear
         "account states", _account_states, Phase.ACCOUNTS, _CHECKED, EVERY_KIND,
         in_quotes=(Phase.ORDER, _account_states),

@@ -17,7 +17,7 @@ from msgspec import Struct
 from kibubu_process.payment_tracing import TRACER
 from node.ledger.records import split_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.fast_path import NO_FEE_MAX, PAYEE, PAYER, ROW
+from node.payments.fast_path import NO_FEE_MAX, ROW
 from node.payments.kinds import MERCHANTS, NOT_AGENTS, KindTerms, Signer
 from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_SLICE_ROWS_MAX, BULK_SLICES_IN_FLIGHT_MAX
 from node.service.payments import long_references
@@ -148,8 +148,6 @@ class Engine:
             return None
         taken, ids, packed, names = zip(*read, strict=True)
         batch, kept = self._pipeline.fast_path.validate(packed, tables, names, [_NO_REQUEST] * len(read))
-        if stopped := self._pipeline.processor.risk.blocked_accounts(tables.now_ns):
-            kept = [at for at in kept if stopped.isdisjoint(batch.rows[at, PAYER : PAYEE + 1].tolist())]
         return FastPathRows(batch, taken, unused(self._store, {at: ids[at] for at in kept}))
 
 

@@ -30,7 +30,7 @@ from node.service.payments.order import Order, Posting
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.validation import dry_run
 from node.service.payments.view import LedgerView
-from node.service.products.overdraft.debts import Debt, read_debt
+from node.service.products.overdraft.debts import Debt, each_owed_minor, read_debt
 from node.service.products.overdraft.drawing import SHUT
 from node.service.products.overdraft.notices import OverdraftNotice, notice_command
 from node.service.products.overdraft.terms import CONTROL, TERMS, OverdraftTerms, lender_of, terms_now
@@ -75,9 +75,7 @@ class Collector:
         return self._index.all_of(AccountKind.DEBT, CURRENCIES[currency].number)
 
     def _owing(self, accounts: Int64s) -> Int64s:
-        columns = self._store.columns
-        owing: Int64s = accounts[columns[accounts, Column.CREDITS_POSTED] > columns[accounts, Column.DEBITS_POSTED]]
-        return owing
+        return accounts[each_owed_minor(self._store, accounts) > 0]
 
     async def _debts(self, currency: str, accounts: list[int]) -> AsyncIterator[tuple[int, Debt, int]]:
         """Yield each account with its debt and its lender, unless that lender is frozen or closed."""

@@ -4,20 +4,25 @@ from __future__ import annotations
 
 from functools import partial
 
+import numpy as np
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
+from msgspec import Struct
 
 from kibubu_client.country_clock import clock_of
 from node.ledger.columns import AccountKind, Column
+from node.ledger.history import Int64s
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.accounts.sub_accounts import SubAccounts
+from node.service.payments.parties import PaymentParties
 from node.service.payments.view import LedgerView
-from node.service.products.overdraft.debts import read_debt
-from node.service.products.overdraft.terms import TERMS
+from node.service.products.overdraft.debts import Debt, each_owed_minor, read_debt
+from node.service.products.overdraft.terms import TERMS, OverdraftTerms
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 
 _HOUR_NS = 3_600 * NS
+_NO_DEBT = Debt(())
 
 
 class Consent(JsonRecord, frozen=True, kw_only=True):
@@ -36,43 +41,66 @@ CONSENT = RecordType("overdraft-consent", NUMBER_KEY, versioned_json(Consent))  
 LIMIT = RecordType("overdraft-limit", NUMBER_KEY, versioned_json(Limit))  # by wallet
 
 
-class CustomerOverdraft:
+class CustomerOverdraft(Struct, frozen=True, gc=False):
     """One wallet's overdraft at one moment."""
 
-    def __init__(self, view: LedgerView, wallet: int, now_ns: int) -> None:
-        store, self._view, self._now_ns, self.wallet = view.store, view, now_ns, wallet
-        self.currency = currency = view.tariffs.currency_of(ledger := store.columns.item(wallet, Column.LEDGER))
-        clock, terms_at = clock_of(currency), partial(view.cached(TERMS).in_force, currency)
-        self.terms = terms = terms_at(now_ns)
-        self.lender = lender = view.parties.account(ledger, "paybill", terms.lender) if terms else 0
-        self.debt_account = view.cached(SubAccounts).of(wallet, AccountKind.DEBT)
-        self.debt = read_debt(store, self.debt_account, clock)
-        self.due_ns = self.debt.due_ns(clock, terms_at, clock.day_number(now_ns))
-        consent, limit = CONSENT.read_or_empty(store, wallet), LIMIT.read_or_empty(store, wallet)
-        self.has_opted_in = consent.has_opted_in and consent.lender == lender
-        self.limit_minor = min(limit.limit_minor, terms.limit_max_minor) if terms and limit.lender == lender else 0
+    wallet: int
+    currency: str
+    terms: OverdraftTerms | None
+    lender: int
+    debt_account: int
+    debt: Debt
+    due_ns: int
+    is_overdue: bool
+    has_opted_in: bool
+    limit_minor: int
+    available_minor: int  # what the customer may borrow now, if the lender has the funds
 
-    @property
-    def available_minor(self) -> int:
-        """What the customer may borrow now, if the lender has the funds."""
-        if self.terms is None or not self.has_opted_in or self._now_ns >= self.due_ns:
-            return 0
-        if self.debt.is_full or (self.debt.entries and self.debt.lender != self.lender):
-            return 0
-        row = self._view.store.columns[self.wallet]
-        changed_ns = max(int(row[Column.PIN_SET_NS]), (int(row[Column.TIER]) >> SIM_SHIFT) * NS)
-        if self.terms.cool_down_hours and self._now_ns < changed_ns + self.terms.cool_down_hours * _HOUR_NS:
-            return 0
-        return max(self.limit_minor - self.debt.owed_minor, 0)
-
-    def described(self) -> pb.Overdraft:
-        parties, debt = self._view.parties, self.debt
+    def described(self, parties: PaymentParties) -> pb.Overdraft:
+        debt = self.debt
         return pb.Overdraft(
             account_number=self.wallet, msisdn=parties.handle_of(self.wallet, "msisdn"),
             name=parties.name_of(self.wallet), currency=self.currency,
             lender_name=parties.name_of(debt.lender or self.lender), has_opted_in=self.has_opted_in,
             limit_minor=self.limit_minor, available_minor=self.available_minor, owed_minor=debt.owed_minor,
             borrowed_minor=debt.borrowed_minor, fees_minor=debt.fees_minor,
-            due_time_ns=self.due_ns if debt.entries else 0, is_overdue=self._now_ns >= self.due_ns,
+            due_time_ns=self.due_ns if debt.entries else 0, is_overdue=self.is_overdue,
             debt_account_number=self.debt_account,
         )  # fmt: skip
+
+
+def overdraft_of(view: LedgerView, wallet: int, now_ns: int) -> CustomerOverdraft:
+    return overdrafts_of(view, np.array([wallet], np.int64), now_ns)[0]
+
+
+def overdrafts_of(view: LedgerView, wallets: Int64s, now_ns: int) -> list[CustomerOverdraft]:
+    """Return the overdrafts of wallets in one currency. Raises ArchiveError if an old debt cannot be read."""
+    store, rows, numbers = view.store, view.store.columns[wallets], wallets.tolist()
+    currency = view.tariffs.currency_of(ledger := rows.item(0, Column.LEDGER))
+    clock, terms_at = clock_of(currency), partial(view.cached(TERMS).in_force, currency)
+    terms, today = terms_at(now_ns), clock.day_number(now_ns)
+    lender = view.parties.account(ledger, "paybill", terms.lender) if terms else 0
+    accounts = view.cached(SubAccounts).of_each(wallets, AccountKind.DEBT)
+    changed_ns = np.maximum(rows[:, Column.PIN_SET_NS], (rows[:, Column.TIER] >> SIM_SHIFT) * NS)
+    cool_down_ns, first_due_ns = (
+        terms.cool_down_hours * _HOUR_NS if terms else 0,
+        _NO_DEBT.due_ns(clock, terms_at, today),
+    )
+    found = []
+    for wallet, account, owes, consent, limit, since_ns in zip(
+        numbers, accounts.tolist(), each_owed_minor(store, accounts).tolist(), CONSENT.read_each(store, numbers),
+        LIMIT.read_each(store, numbers), changed_ns.tolist(), strict=True,
+    ):  # fmt: skip
+        has_opted_in = consent.has_opted_in and consent.lender == lender
+        limit_minor = min(limit.limit_minor, terms.limit_max_minor) if terms and limit.lender == lender else 0
+        debt, due_ns, left_minor = read_debt(store, account, clock) if owes else _NO_DEBT, first_due_ns, limit_minor
+        if debt.entries:
+            due_ns = debt.due_ns(clock, terms_at, today)
+            left_minor = 0 if debt.is_full or debt.lender != lender else max(limit_minor - debt.owed_minor, 0)
+        if not has_opted_in or now_ns >= due_ns or (cool_down_ns and now_ns < since_ns + cool_down_ns):
+            left_minor = 0
+        found.append(CustomerOverdraft(
+            wallet, currency, terms, lender, account, debt, due_ns, now_ns >= due_ns, has_opted_in, limit_minor,
+            left_minor,
+        ))  # fmt: skip
+    return found

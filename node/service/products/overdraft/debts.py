@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from kibubu_client.country_clock import Clock
 from node.ledger.columns import Column
+from node.ledger.history import Int64s
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
 from node.service.products.overdraft.terms import WHOLE_BPS, OverdraftTerms
@@ -91,9 +92,14 @@ def owed_minor(store: LedgerStore, debt_account: int) -> int:
     return columns.item(debt_account, Column.CREDITS_POSTED) - columns.item(debt_account, Column.DEBITS_POSTED)
 
 
+def each_owed_minor(store: LedgerStore, debt_accounts: Int64s) -> Int64s:
+    columns = store.columns
+    owed: Int64s = columns[debt_accounts, Column.CREDITS_POSTED] - columns[debt_accounts, Column.DEBITS_POSTED]
+    return owed
+
+
 def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
-    has_history = store.columns.item(debt_account, Column.LAST_REFERENCE)
-    left_minor, newest = store.newest_move(debt_account) if has_history else (0, 0)
+    left_minor, newest = store.newest_move(debt_account)
     entries = []
     for transfer in store.history(debt_account, newest) if left_minor else ():
         record = transfer.record

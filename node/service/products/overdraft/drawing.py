@@ -2,28 +2,42 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
 import numpy.typing as npt
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
+from msgspec import Struct
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
-from node.ledger.history import Int64s
-from node.ledger.statuses import PaymentStatus, TransferCode
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.payments import fast_path as c
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import available_minor
-from node.payments.plan import Leg
+from node.payments.plan import Leg, pack_funding
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.payments.order import OK
-from node.service.payments.rules import Context, Funding, PaymentRule, Phase, StagedPayment
+from node.service.payments.rules import Context, FastRows, Funding, PaymentRule, Phase, StagedPayment
 from node.service.payments.view import LedgerView
-from node.service.products.overdraft.customers import CustomerOverdraft
-from node.service.products.overdraft.debts import owed_minor
+from node.service.products.overdraft.customers import overdrafts_of
+from node.service.products.overdraft.debts import each_owed_minor, owed_minor
 from node.service.products.overdraft.notices import OverdraftNotice, notice_command
 from node.service.products.overdraft.terms import CONTROL
 from node.storage.archive.catalog import ArchiveError
 
 SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _DEBT = AccountKind.DEBT
+_DRAW, _OWED, _FEE = int(TransferCode.OVERDRAFT_DRAW), int(TransferCode.DEBT), int(TransferCode.DEBT_FEE)
+
+
+class _Shortfall(Struct, frozen=True, gc=False):
+    payment_id: int
+    kind: int
+    wallet: int
+    payee: int
+    has_minor: int
+    amount_minor: int
 
 
 def _check(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
@@ -69,37 +83,72 @@ def _offer(view: LedgerView, payment: StagedPayment, context: Context) -> Fundin
     draw_minor = order.amount_minor + payment.fee.fee_minor - has_minor
     if draw_minor <= 0:
         return None
+    shortfall = _Shortfall(
+        order.payment_id, order.terms.kind, order.payer_account, order.payee_account, has_minor, draw_minor
+    )
+    return _offers(view, order.ledger, [shortfall], context.now_ns)[0]
+
+
+def _offers(view: LedgerView, ledger: int, shortfalls: Sequence[_Shortfall], now_ns: int) -> list[Funding | None]:
+    """Return the draw that covers each shortfall, or None where the customer cannot borrow it."""
+    offers: list[Funding | None] = [None] * len(shortfalls)
     try:
-        own = CustomerOverdraft(view, order.payer_account, context.now_ns)
+        overdrafts = overdrafts_of(view, np.array([one.wallet for one in shortfalls], np.int64), now_ns)
     except ArchiveError:  # An old debt must not fail the other payments of its micro-batch.
-        return None
-    terms, lender, ledger, owed = own.terms, own.lender, order.ledger, own.debt.owed_minor
-    if terms is None or order.terms.kind.name.lower() not in terms.kinds or draw_minor > own.available_minor:
-        return None
-    if (owed and has_minor) or lender == order.payee_account:  # Money in a debtor's wallet is about to be repaid.
-        return None
-    if view.store.columns.item(lender, Column.FLAGS) & SHUT or view.past.available_minor(lender) < draw_minor:
-        return None
-    control, fee_minor = view.parties.system(ledger, CONTROL), terms.access_fee_minor(draw_minor)
-    legs = [
-        Leg(lender, own.wallet, draw_minor, TransferCode.OVERDRAFT_DRAW, ledger),
-        Leg(control, own.debt_account, draw_minor, TransferCode.DEBT, ledger, reference=lender),
-    ]
-    if fee_minor:
-        legs.append(Leg(control, own.debt_account, fee_minor, TransferCode.DEBT_FEE, ledger))
-    notice = OverdraftNotice(change=pb.CHANGE_DRAWN, lender=lender, fee_minor=fee_minor, due_ns=own.due_ns)
-    daily_minor = terms.band(owed + draw_minor + fee_minor).fee_minor
-    return Funding(draw_minor, fee_minor, daily_minor, legs, notice_command(order.payment_id, notice))
+        return offers
+    terms, lender = overdrafts[0].terms, overdrafts[0].lender
+    if terms is None or not lender or view.store.columns.item(lender, Column.FLAGS) & SHUT:
+        return offers
+    kinds, funds_minor = {PaymentKind[name.upper()] for name in terms.kinds}, view.past.available_minor(lender)
+    control, needs_notice = view.parties.system(ledger, CONTROL), view.store.rules < ATOMIC_GROUPS
+    for at, (one, own) in enumerate(zip(shortfalls, overdrafts, strict=True)):
+        draw_minor, owed = one.amount_minor, own.debt.owed_minor if own.debt.entries else 0
+        if one.kind not in kinds or not 0 < draw_minor <= min(own.available_minor, funds_minor):
+            continue
+        if (owed and one.has_minor) or lender == one.payee:  # Money in a debtor's wallet is about to be repaid.
+            continue
+        legs = [
+            Leg(lender, own.wallet, draw_minor, _DRAW, ledger, reference=0 if needs_notice else own.due_ns),
+            Leg(control, own.debt_account, draw_minor, _OWED, ledger, reference=lender),
+        ]
+        if fee_minor := terms.access_fee_minor(draw_minor):
+            legs.append(Leg(control, own.debt_account, fee_minor, _FEE, ledger))
+        command = None
+        if needs_notice:  # A node of release 0.3.0 cannot derive the feed event from the legs.
+            notice = OverdraftNotice(change=pb.CHANGE_DRAWN, lender=lender, fee_minor=fee_minor, due_ns=own.due_ns)
+            command = notice_command(one.payment_id, notice)
+        daily_minor = terms.band(owed + draw_minor + fee_minor).fee_minor
+        offers[at] = Funding(draw_minor, fee_minor, daily_minor, pack_funding(one.payment_id, legs), command)
+    return offers
 
 
-def _concerned(view: LedgerView, payers: Int64s, for_quotes: bool) -> npt.NDArray[np.bool_]:
-    """Select debtors, and for quotes all who ever opted in. A payment with a shortfall leaves the fast path anyway."""
-    accounts = view.cached(SubAccounts).of_each(payers, _DEBT)
-    concerned: npt.NDArray[np.bool_] = accounts > 0
-    if not for_quotes and len(accounts := accounts[concerned]):
-        columns = view.store.columns
-        concerned[concerned] = columns[accounts, Column.CREDITS_POSTED] > columns[accounts, Column.DEBITS_POSTED]
-    return concerned
+def _check_rows(view: LedgerView, batch: FastRows) -> npt.NDArray[np.bool_]:
+    """Lend the confirmed shortfalls. Select the other debtors, and for quotes all who ever opted in."""
+    accounts = view.cached(SubAccounts).of_each(batch.rows[:, c.PAYER], _DEBT)
+    if not batch.requests or not accounts.any():
+        return accounts > 0
+    is_short, ledgers = (batch.rows[:, c.SHORTFALL] > 0) & (accounts > 0), batch.payers[:, Column.LEDGER]
+    for ledger in set(ledgers[is_short].tolist()):
+        _lend(view, batch, ledger, np.flatnonzero(is_short & (ledgers == ledger)).tolist())
+    is_left: npt.NDArray[np.bool_] = (each_owed_minor(view.store, accounts) > 0) & ~is_short
+    return is_left
 
 
-RULE = PaymentRule("overdraft", _check, Phase.FUNDING, concerned_payers=_concerned, in_quotes=(Phase.FUNDING, _quote))
+def _lend(view: LedgerView, batch: FastRows, ledger: int, numbers: list[int]) -> None:
+    requests, shortfalls = [batch.requests[at] for at in numbers], []
+    for request, row, payer in zip(
+        requests, batch.rows[numbers].tolist(), batch.payers[numbers, : Column.FEATURES].tolist(), strict=True
+    ):
+        payment_id, has_minor = int.from_bytes(request.payment_id), available_minor(payer)
+        draw_minor = row[c.AMOUNT] + row[c.FEE] - has_minor
+        shortfalls.append(_Shortfall(payment_id, request.kind, row[c.PAYER], row[c.PAYEE], has_minor, draw_minor))
+    for at, request, offer in zip(numbers, requests, _offers(view, ledger, shortfalls, batch.now_ns), strict=True):
+        if (
+            offer
+            and offer.amount_minor <= request.borrow_max_minor
+            and offer.cost_minor <= request.borrow_fee_max_minor
+        ):
+            batch.fundings[at] = offer
+
+
+RULE = PaymentRule("overdraft", _check, Phase.FUNDING, check_rows=_check_rows, in_quotes=(Phase.FUNDING, _quote))

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import numpy as np
 from kibubu.feed.v1 import feed_pb2
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import Column
+from node.ledger.records import AMOUNT_MINOR_MAX
 from node.payments.plan import derived_id, funding_id
 from node.service.payments.history import receipt_text
 from node.service.payments.view import LedgerView
 from node.service.products.overdraft.customers import CONSENT
 from node.service.records.codecs import ID_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
+from node.storage.batch_codec import OpenBatch
 
 
 class OverdraftNotice(JsonRecord, frozen=True, kw_only=True):
-    """Marks a payment as overdrawn or as a repayment. The ledger may still have refused the payment."""
+    """Marks a repayment, or a draw before rules version 5. The ledger may still have refused the payment."""
 
     change: int
     lender: int
@@ -49,6 +52,25 @@ def payment_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event
     elif (recorded := view.store.lookup_transfer(funding_id(payment_id, 1))) is not None:
         event.amount_minor = int(recorded.record["amount_minor"])
         event.owed_minor = int(recorded.outcome["credit_balance_minor"]) + notice.fee_minor
+    return feed_pb2.Event(overdraft=event)
+
+
+def draw_event(view: LedgerView, opened: OpenBatch, offset: int) -> feed_pb2.Event | None:
+    """Derive a draw's event from its legs. The first leg's reference is the due time, or 0 if a notice has it."""
+    batch, payments, draw = opened.batch, opened.entry.payments, opened.entry.transfers[offset]
+    own = np.flatnonzero((payments["id_lo"] == draw["group_id_lo"]) & (payments["id_hi"] == draw["group_id_hi"]))
+    if not draw["reference"] or not len(own) or batch.outcomes[offset, 0]:
+        return None
+    payment = payments[own[0]]
+    last = int(payment["first_transfer"]) - 1  # The debt and perhaps a fee lie between the draw and the payment.
+    payment_id = int(draw["group_id_hi"]) << 64 | int(draw["group_id_lo"])
+    if last - offset not in (1, 2) or int(draw["id_hi"]) << 64 | int(draw["id_lo"]) != funding_id(payment_id, 0):
+        return None  # An operator's transfer may have any code.
+    event = _event(view, pb.CHANGE_DRAWN, int(payment["payer_account"]), int(draw["debit_account"]))
+    event.receipt = view.store.receipts.of(batch.position, own.item(0), batch.timestamp_ns, int(draw["ledger"]))
+    event.amount_minor, event.due_time_ns = int(draw["amount_minor"]), int(draw["reference"]) & AMOUNT_MINOR_MAX
+    event.fee_minor = int(opened.entry.transfers["amount_minor"][offset + 2 : last + 1].sum())
+    event.owed_minor = int(opened.outcome_records()["credit_balance_minor"][last])
     return feed_pb2.Event(overdraft=event)
 
 

@@ -10,15 +10,15 @@ from node.service.payments.view import LedgerView
 from node.service.product import Notification, PaymentType, Product, Service, Setting
 from node.service.products.overdraft import drawing, notices, terms
 from node.service.products.overdraft.collecting import REPAYMENT, Collector
-from node.service.products.overdraft.customers import CONSENT, CustomerOverdraft
+from node.service.products.overdraft.customers import CONSENT, overdraft_of
 from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.rpc.roles import ALL_METHODS, AUDITOR, BUSINESS, COMPLIANCE, FINANCE, STAFF
 
 
 def _export(view: LedgerView, account: PersonalAccount) -> None:
-    own = CustomerOverdraft(view, account.account_number, view.time_ns())
+    own = overdraft_of(view, account.account_number, view.time_ns())
     if own.debt_account or own.limit_minor:
-        account.overdraft.CopyFrom(own.described())
+        account.overdraft.CopyFrom(own.described(view.parties))
 
 
 PRODUCT = Product(
@@ -30,6 +30,7 @@ PRODUCT = Product(
         Notification(notices.NOTICE.name, notices.payment_event, is_optional=True),
         Notification(CONSENT.name, notices.consent_event),
     ],
+    transfer_notifications={TransferCode.OVERDRAFT_DRAW: notices.draw_event},
     services=[Service(overdraft_pb2_grpc.add_OverdraftServiceServicer_to_server, OverdraftServicer)],
     permissions={
         "kibubu.overdraft.v1.OverdraftService": {

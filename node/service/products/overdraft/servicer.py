@@ -25,7 +25,7 @@ from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.payments.order import OK, Order
 from node.service.product import NodeParts
-from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, CustomerOverdraft, Limit
+from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, CustomerOverdraft, Limit, overdraft_of
 from node.service.products.overdraft.debts import owed_minor
 from node.service.products.overdraft.drawing import SHUT
 from node.service.products.overdraft.terms import CONTROL, lender_of, terms_now
@@ -48,7 +48,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
         self._maker_checker = MakerCheckerRules(self._store)
 
     def _overdraft(self, wallet: int) -> CustomerOverdraft:
-        return CustomerOverdraft(self._view, wallet, self._view.time_ns())
+        return overdraft_of(self._view, wallet, self._view.time_ns())
 
     def _is_customer(self, account: int) -> bool:
         return 0 < account <= self._store.accounts_total and self._view.parties.kind_of(account) == AccountKind.CUSTOMER
@@ -69,7 +69,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
                 return _response(PaymentStatus.PIN_LOCKED)
             response = _response(await self._choose(wallet, request_id, request.action))
             if not response.status:
-                response.overdraft.CopyFrom(self._overdraft(wallet).described())
+                response.overdraft.CopyFrom(self._overdraft(wallet).described(self._view.parties))
             return response
 
     def _pin_try(self, wallet: int, request: pb.ManageOverdraftRequest) -> Order:
@@ -102,7 +102,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             await self._barrier()
             own = self._overdraft(request.account_number) if self._is_customer(request.account_number) else None
             is_known = own is not None and (own.debt_account or own.limit_minor)
-            return pb.GetOverdraftResponse(overdraft=own.described() if own and is_known else None)
+            return pb.GetOverdraftResponse(overdraft=own.described(self._view.parties) if own and is_known else None)
 
     def _lenders_key(self, credential: Credential, lender: int, right: Right.ValueType) -> Key:
         """Raises RefusedError."""
@@ -204,7 +204,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
                 continue
             own = self._overdraft(wallet)
             if (own.debt.entries or own.has_opted_in) and only_lender in (0, own.debt.lender or own.lender):
-                response.overdrafts.append(own.described())
+                response.overdrafts.append(own.described(self._view.parties))
             await asyncio.sleep(0)  # Payments must not wait for a page of histories.
         response.next_after_account_number = wallets.item(end - 1) if end < len(wallets) else 0
         return response

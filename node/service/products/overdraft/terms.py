@@ -53,8 +53,11 @@ class OverdraftTerms(Dated, frozen=True, kw_only=True):
 
     def band(self, owed_minor: int) -> FeeBand:
         """Return the band of a debt. Fees can take a debt beyond the last band, which then still applies."""
-        last = self.daily_fees[-1] if self.daily_fees else FeeBand(0, 0)
-        return next((band for band in self.daily_fees if owed_minor <= band.up_to_minor), last)
+        band = FeeBand(0, 0)
+        for band in self.daily_fees:
+            if owed_minor <= band.up_to_minor:
+                break
+        return band
 
 
 def _check(terms: OverdraftTerms) -> None:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 from kibubu.payments.v1 import payments_pb2
+from kibubu.payments.v1.payments_pb2 import Payment
 from msgspec.structs import replace
 
 from kibubu_client.phones import normalised
@@ -65,8 +66,8 @@ def _airtime_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     return _admitted(view, order, plan.partners[partner])
 
 
-def _airtime_account(view: LedgerView, currency: str, msisdn: str, amount_minor: int, now_ns: int) -> int:
-    routes = routes_of(view)
+def _airtime_account(view: LedgerView, payment: Payment, payer: int, msisdn: str, now_ns: int) -> int:
+    routes, currency, amount_minor = routes_of(view), payment.currency, payment.amount_minor
     if (plan := routes.in_force(currency, now_ns)) is None or not (name := plan.airtime_partner(msisdn)):
         return 0
     partner, account = plan.partners[name], view.parties.system(view.tariffs.ledger_of(currency), ACCOUNT_PREFIX + name)

@@ -8,17 +8,23 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import numpy as np
+from kibubu.payments.v1.payments_pb2 import Payment
+
 from node.ledger.columns import AccountKind, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.ledger.usage import TIER_MASK
+from node.payments.fast_path import AMOUNT
 from node.payments.kinds import KindTerms, new_kind
 from node.payments.limits import limit_broken
 from node.payments.plan import Leg, content_hash
 from node.service.accounts.sub_accounts import OWN_MOVE, SubAccounts
+from node.service.payments.extensions import RoutedOrders
 from node.service.payments.order import OK, Order, Posting, Request
-from node.service.payments.rules import Context, PaymentRule, Phase, StagedPayment
+from node.service.payments.rules import Context, FastRows, PaymentRule, Phase, StagedPayment
 from node.service.payments.view import LedgerView
 from node.service.products.savings.choices import CHOICES, balance_minor, today
+from node.service.products.savings.interest import Mask
 from node.service.products.savings.terms import terms_now
 
 SAVE = KindTerms(new_kind("SAVE", 22), "", code=OWN_MOVE, is_priced=False, checks_lists=True)
@@ -56,6 +62,25 @@ def make_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     )  # fmt: skip
 
 
+def _savings_account(view: LedgerView, payment: Payment, wallet: int, payee: str, now_ns: int) -> int:
+    return 0 if payee or payment.reference else view.cached(SubAccounts).of(wallet, AccountKind.SAVINGS)
+
+
+make_deposit = RoutedOrders(make_order, _savings_account, Posting())
+
+
+def _check_deposits(view: LedgerView, batch: FastRows) -> Mask:
+    """Select the deposits that may exceed the largest balance. The fast path itself checks dormancy and the lists."""
+    is_deposit, ledgers = batch.kinds == SAVE.kind, batch.payers[:, Column.LEDGER]
+    tiers, largest_minor = batch.payers[:, Column.TIER] & TIER_MASK, np.zeros(len(ledgers), np.int64)
+    for ledger, tier in set(zip(ledgers[is_deposit].tolist(), tiers[is_deposit].tolist(), strict=True)):
+        if (terms := terms_now(view, view.tariffs.currency_of(ledger))) is not None:
+            largest_minor[(ledgers == ledger) & (tiers == tier)] = terms.balance_max_of(tier)
+    saved_minor = np.maximum(batch.payees[:, Column.CREDITS_POSTED] - batch.payees[:, Column.DEBITS_POSTED], 0)
+    is_over: Mask = is_deposit & (batch.rows[:, AMOUNT] > largest_minor - saved_minor)
+    return is_over
+
+
 def _account_states(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
     order = payment.order
     if order.terms.kind == LOCK.kind:
@@ -89,6 +114,6 @@ def _limit_broken(view: LedgerView, context: Context, from_at: int, to_at: int, 
 
 _KINDS = frozenset({SAVE.kind, WITHDRAW.kind, LOCK.kind})
 RULES = (
-    PaymentRule("savings account states", _account_states, kinds=_KINDS),
-    PaymentRule("savings balances", _balances, Phase.FUNDS, kinds=_KINDS),
+    PaymentRule("savings account states", _account_states, kinds=_KINDS, check_rows=_check_deposits),
+    PaymentRule("savings balances", _balances, Phase.FUNDS, kinds=_KINDS, check_rows=_check_deposits),
 )

@@ -21,7 +21,7 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 PRODUCT = Product(
     exporters=[_export],
     payment_types=[
-        PaymentType(orders.SAVE, ("Moved to savings", "Saved"), orders.make_order),
+        PaymentType(orders.SAVE, ("Moved to savings", "Saved"), orders.make_deposit),
         PaymentType(orders.WITHDRAW, ("Moved to the wallet", "Withdrawn from savings"), orders.make_order),
         PaymentType(orders.LOCK, ("Moved to locked savings", "Locked"), orders.make_order),
     ],

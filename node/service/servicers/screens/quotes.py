@@ -79,7 +79,7 @@ class Quotes:
         # No response before the PIN may depend on a balance, so these copies hide the payer's funds and the payee's
         # cap.
         accounts[:count, Column.CREDITS_POSTED], accounts[count:, usage.TIER] = _ENOUGH_MINOR, 0
-        return tables.validate(rows, tables.words(), accounts).tolist(), accounts[:count, usage.LAST_OUT].tolist()
+        return tables.validate(rows, tables.words(), accounts)[0].tolist(), accounts[:count, usage.LAST_OUT].tolist()
 
     def _staged(self, payment: payments_pb2.Payment, quote: payments_pb2.QuotePaymentResponse) -> None:
         staged = quote_of(self._view, payment)

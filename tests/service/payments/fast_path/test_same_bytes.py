@@ -47,6 +47,7 @@ async def test_any_mixture_gives_the_same_bytes(tmp_path, caplog) -> None:
     seen = await compare_all(tmp_path)
     assert not caplog.records, "a reader that fails leaves everything to the stages"
     assert seen["column"] > (seen["column"] + seen["stages"]) / 5
+    assert min(seen["borrowed"], seen["saved"]) > 20, seen
     assert set(seen) >= {
         "ok", "may_still_be_stopped", "provider_has_not_answered", "held_for_review", "payment_challenged", "pin_wrong",
         "pin_locked", "pin_is_temporary", "insufficient_funds", "day_limit_exceeded", "payee_balance_limit_exceeded",

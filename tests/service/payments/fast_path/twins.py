@@ -16,14 +16,18 @@ from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules
+from node.service.accounts.sub_accounts import opening
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import PAYMENTS_IN_SCORE_MAX
 from node.service.payments.calls import response_of
 from node.service.payments.pipeline import PaymentPipeline
+from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.one_node import PIN, PIN_KEY, START_NS, raw
-from tests.service.town import CURRENCY, KES, MINOR, UGX, Town
+from tests.service.products.overdraft.lending import terms_for
+from tests.service.products.savings.bank import document, offer, put_terms
+from tests.service.town import CURRENCY, KES, MINOR, UGX, Party, Town
 
 K = AccountKind
 TIERS = b"""
@@ -96,6 +100,7 @@ class Twin:
         paybills = [one for one in self.people if one.kind is K.PAYBILL]
         for paybill, bearer in zip(paybills, (b"customer", b"business"), strict=False):
             town.document("biller", f"KES/paybill/{paybill.number}", b'bearer = "%s"' % bearer)
+        self._offer_products(paybills[2])
         lists = [Listed(rng.choice(self.people).phone, rule, START_NS + 86_400 * NS) for rule in list(Rule)[:3]]
         rules = FraudRules(cap_minor=rng.choice((0, 900_000)), lists=tuple(lists[: rng.choice((0, 3))]))
         self.leader = leader = town.leader(airtime_waits=rng.random() < 0.5)
@@ -108,6 +113,27 @@ class Twin:
         self.sent: list[p.MakePaymentRequest] = []
         self.ways: Counter[str] = Counter()
 
+    def _offer_products(self, lender: Party) -> None:
+        """Most customers have savings. The borrowers' limits, consents and balances vary."""
+        rng, town, store = self.rng, self.town, self.town.node.store
+        offer(town.node)
+        put_terms(town.node, document() + b"tiers = [{ tier = 1, balance_max_minor = 200_000 }]")
+        town.document("overdraft", *terms_for(lender.number))
+        town.node.account("system", "KES/overdrafts", kind=K.DEBT, flags=0)
+        self.borrowers = town.parties([K.CUSTOMER] * 24, shillings=40, tier=1)
+        commands = [
+            opening(store, one.account, K.SAVINGS, "Savings") for one in self.people[5:] if one.kind is K.CUSTOMER
+        ]
+        for one in self.borrowers:
+            commands += [
+                opening(store, one.account, K.DEBT, "Overdraft"),
+                CONSENT.command(one.account, Consent(lender=lender.account, has_opted_in=rng.random() < 0.9)),
+                LIMIT.command(one.account, Limit(lender=lender.account, limit_minor=rng.choice((9_000, 900_000)))),
+            ]
+        town.commands(commands)
+        store.checkpoint(wait=True)
+        self.people += self.borrowers[:6]
+
     async def wave(self) -> list[bytes]:
         """Something happens in the town, then a few calls come together. Returns the responses."""
         self._happen()
@@ -115,6 +141,10 @@ class Twin:
         asked = [[(one, one.payment) for one in call] for call in calls]
         answers = await asyncio.gather(*map(self.pipeline.answer_all, asked))
         self.ways.update("column" if isinstance(one, bytes) else "stages" for call in answers for one in call)
+        for item in response_of([one for call in answers for one in call if isinstance(one, bytes)]).items:
+            self.ways.update(
+                borrowed=int(item.outcome.borrowed_minor > 0), saved=int(item.outcome.payee_name == "Savings")
+            )
         return [response_of(call) for call in answers]
 
     def log(self) -> list[bytes]:
@@ -162,6 +192,12 @@ class Twin:
             reference=rng.choice(("A 17", "ñ" * 10)) if kind == p.PAYMENT_KIND_PAY_BILL else "",
             refuse_repeat=rng.random() < 0.5, question_max=rng.choice((0, 5)),
         )  # fmt: skip
+        if (luck := rng.random()) < 0.1:
+            payment.kind, payment.payee = p.PAYMENT_KIND_SAVE, ""
+        elif luck < 0.25 and ledger == KES:
+            payment.payer_msisdn = rng.choice(self.borrowers).phone
+            payment.borrow_max_minor = rng.choice((0, 10_000, 10**6, 10**6, 10**6))
+            payment.borrow_fee_max_minor = rng.choice((100, 10**5, 10**5))
         if rng.random() < 0.3:
             payment.quoted_fee_minor = rng.choice((0, 7, 13, 400)) * MINOR[ledger]
         return p.MakePaymentRequest(payment=payment, pin=PIN if rng.random() < 0.97 else "2469")
@@ -184,7 +220,7 @@ class Twin:
         field, values = rng.choice((
             ("pin", ("1357", "2469", "246", "24680", "٢٤", "", "246\n")),
             ("payment_id", (b"", bytes(16), b"\xff" * 16, b"\1" * 17)),
-            ("kind", (0, 5, 6, 7, 10, 12, 16, 99)),
+            ("kind", (0, 5, 6, 7, 10, 12, 16, 22, 23, 24, 99)),
             ("payer_msisdn", ("", "254799999999", "+" + request.payment.payer_msisdn, somebody.phone)),
             ("payee", ("", "x" * 30, request.payment.payer_msisdn, somebody.phone, somebody.number)),
             ("amount_minor", (0, -5, -(1 << 63), (1 << 63) - 1)),
