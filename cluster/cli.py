@@ -37,6 +37,7 @@ COMMANDS = {
     "fraud": ".fraud:fraud",
     "host": ".host:host",
     "hsm": ".hsm:hsm",
+    "job": ".job:job",
     "kill": ".local:kill",
     "logs": ".logs:logs",
     "overdraft": ".overdraft:overdraft",
@@ -80,7 +81,7 @@ SECTIONS = {
     "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit", "rails"),
     "Configuration and access": ("tariff", "document", "approvals", "proposal", "api", "console", "certificate", "hsm"),
     "Check a cluster": ("status", "doctor", "logs", "verify"),
-    "Operations": ("restart", "host", "backup", "restore", "backups", "archive", "connector"),
+    "Operations": ("restart", "job", "host", "backup", "restore", "backups", "archive", "connector"),
     "Compliance": ("sanctions",),
     "Testing and measuring": ("bench", "chaos", "simulate"),
 }

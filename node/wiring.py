@@ -6,8 +6,7 @@ import asyncio
 import logging
 import signal
 import sys
-from collections.abc import Callable, Coroutine
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
 from typing import Any, cast
 
 import grpc
@@ -15,14 +14,6 @@ import uvloop
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from kibubu.admin.v1 import admin_pb2_grpc
-from kibubu.audit.v1 import audit_pb2_grpc
-from kibubu.config.v1 import config_pb2_grpc
-from kibubu.feed.v1 import feed_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2_grpc
-from kibubu.payments.v1 import payments_pb2_grpc
-from kibubu.review.v1 import review_pb2_grpc
-from kibubu.screens.v1 import screens_pb2_grpc
-from kibubu.staff.v1 import staff_pb2_grpc
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
 from kibubu_client.tls_source import source_of
@@ -45,18 +36,13 @@ from node.ledger.statuses import TransferCode
 from node.payments.tariffs import TariffError
 from node.replica import build_engine, die
 from node.service import background
-from node.service.accounts.sub_accounts import SubAccounts
-from node.service.business_wiring import BusinessApi
+from node.service.assembly import Services, Surroundings
 from node.service.config import NodeConfig, erasure_lists
 from node.service.fraud.client import FraudClient
-from node.service.fraud.in_flight import InFlight
-from node.service.fraud.rules import rules_in_force
 from node.service.fraud.thresholds import Thresholds, thresholds_in_force
-from node.service.installed import APPROVAL_POLICIES, PRODUCTS
 from node.service.jobs.archiving import Archiver
 from node.service.jobs.expiry import Expiry
-from node.service.jobs.personal_data import PersonalDataJob, keep_erasure_lists
-from node.service.jobs.rules import RulesRunner
+from node.service.jobs.personal_data import keep_erasure_lists
 from node.service.jobs.scrubbing import ScrubThread
 from node.service.limits import (
     FEED_FOLLOWERS_MAX,
@@ -64,43 +50,24 @@ from node.service.limits import (
     QUEUED_PAYMENTS_MAX,
     QUEUED_TRANSFERS_MAX,
 )
-from node.service.outputs.audit.servicer import AuditServicer
-from node.service.outputs.feed.events import FeedReader
-from node.service.outputs.feed.outbox_lease import OutboxServicer
-from node.service.outputs.feed.servicer import FeedServicer
 from node.service.payments.health import PaymentsHealth
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.stop_window_job import StopWindowJob
-from node.service.payments.view import LedgerView
-from node.service.products.fraud_review.labels import Labels
-from node.service.products.fraud_review.queue import ReviewQueue
-from node.service.products.fraud_review.verdicts import Verdicts
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, server_options
-from node.service.rpc.edge_limits import EdgeLimiter
-from node.service.rpc.encrypting import CommandEncryption
 from node.service.rpc.guard import Guard
 from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
-from node.service.rpc.read_barrier import ReadBarrier
-from node.service.rpc.report_threads import ReportThreads
 from node.service.rpc.roles import ROLES_BY_SERVICE
 from node.service.rpc.tls import load_server_credentials
 from node.service.servicers.admin import AdminServicer
-from node.service.servicers.config import ConfigServicer
-from node.service.servicers.ledger import LedgerServicer
-from node.service.servicers.payments import PaymentsServicer
-from node.service.servicers.review import ReviewServicer
-from node.service.servicers.screens.servicer import ScreenReadsServicer
-from node.service.servicers.staff import StaffServicer
 from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
 from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_key
-from node.service.settings.master_key import MasterKeyCheck, MasterKeyRunner
+from node.service.settings.master_key import MasterKeyCheck
 from node.service.settings.pin_key import KeyFile, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
-from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.service.transfers.pipeline import TransferPipeline
 from node.storage.books.checkpoint_times import turn_of
 from node.storage.books.day_backfill import BYTES_PER_S, PASS_S_MIN, DayBackfill
 from node.storage.books.ledger_db import ForeignDataError
@@ -172,7 +139,6 @@ class Node:
             "kibubu_ledger_unused_bytes", "Space in the ledger's file that holds no data", registry=self._registry
         )
         unused.set_function(data.store.database.unused_bytes)
-        self._reports = ReportThreads(self._metrics.queue_full)
         self._applied = AppliedSignal(lambda: self._store.applied_position)
         self._room = FreeSpaceMonitor(
             config.data_dir, config.reserve_mib << 20, map_room=data.store.database.map_room,
@@ -234,14 +200,14 @@ class Node:
         if await transfer_leadership(self._engine):
             _log.info("transferred leadership to %s", self._engine.status().leader_id)
         await self._health.enter_graceful_shutdown()
-        self._feed.close()
-        self._screen_reads.close()
+        self._services.feed.close()
+        self._services.screen_reads.close()
         await server.stop(_STOP_GRACE_S)
         if fraud is not None:
             await fraud.close()
         for scrub in scrubs:
             await asyncio.to_thread(scrub.stop)
-        for end in (metrics_page.close, days_thread.stop, self._admin.close, self._reports.close):
+        for end in (metrics_page.close, days_thread.stop, self._admin.close, self._services.reports.close):
             await asyncio.to_thread(end)
         await asyncio.to_thread(keep_earlier_releases_out, self._config.data_dir, self._store.rules)
         await asyncio.to_thread(self._engine.stop)
@@ -250,107 +216,27 @@ class Node:
 
     def _build_server(self) -> tuple[grpc.aio.Server, FraudClient | None]:
         config, metrics, time_ns = self._config, self._metrics, self._engine.time_ns
-        guard = Guard(self._engine, metrics, self._leader_address)
-        guard.on_storage_failure = self._die
-        admission = Admission(
-            self._engine, metrics, leader_address=self._leader_address, time_ns=time_ns,
-            shortage=lambda: self._room.shortage, encryption=CommandEncryption(self._store),
-        )  # fmt: skip
-        barrier = ReadBarrier(self._engine, self._leader_address)
-        thresholds = thresholds_in_force(self._store)
-        fraud = build_fraud_client(config, metrics, thresholds)
-        view = LedgerView(
-            self._store, self._tariffs, self._pin_key, time_ns, airtime_waits=config.airtime_provider != "instant",
-            voucher_needs_number=config.voucher_needs_number,
-        )  # fmt: skip
-        view.cached(SubAccounts)  # It reads every sub-account, for which no request should wait.
-        in_flight, rules = InFlight(), rules_in_force(self._store, config.fraud_rules)
-        pipeline = PaymentPipeline(
-            view, admission, fraud, metrics, unscored_allow_max_minor=config.unscored_allow_max_minor,
-            rules=rules, thresholds=thresholds, in_flight=in_flight,
-        )  # fmt: skip
-        pipeline.on_storage_failure = self._die
-        policy = ScoringPolicy(config.scored_codes, config.unscored_allow_max_minor, rules, thresholds)
-        thread = ThreadPoolExecutor(1, "kibubu-features")
-        transfers = TransferPipeline(
-            self._store, admission, fraud, metrics, policy,
-            in_flight=in_flight, listed=view.parties.listed, thread=thread, time_ns=time_ns,
-        )  # fmt: skip
-        self._runners = self._leaders_work(view, pipeline, admission)
-        server = grpc.aio.server(options=server_options())
-        edges = EdgeLimiter(config.edge_limits, metrics)
-        is_withdrawn, distrusts = RefusedCertificates(self._store), self._tls.distrusts
-        services: Any = RoleChecks(server, lambda caller: is_withdrawn(caller) or distrusts(caller), edges)
-        ledger_pb2_grpc.add_LedgerServiceServicer_to_server(
-            LedgerServicer(self._store, admission, barrier, guard, self._pin_key, transfers, time_ns, self._reports),
-            services,
-        )
-        self._add_payers(services, view, pipeline, admission, barrier, guard)
-        self._screen_reads = ScreenReadsServicer(view, self._engine, guard, edges)
-        screens_pb2_grpc.add_ScreenReadsServiceServicer_to_server(self._screen_reads, services)
-        held = ReviewQueue(self._store, self._tariffs, thresholds)
-        review = ReviewServicer(
-            held, admission, barrier, guard, view, pipeline, Verdicts(self._store, admission, thresholds),
-            Labels(self._store, held),
-        )  # fmt: skip
-        review_pb2_grpc.add_ReviewServiceServicer_to_server(review, services)
-        configuration = ConfigServicer(
-            self._store, admission, barrier, guard, self._tariffs, time_ns, config.fraud_rules, APPROVAL_POLICIES
-        )
-        config_pb2_grpc.add_ConfigServiceServicer_to_server(configuration, services)
-        # The feed gets its own view, because it is read from other threads.
-        reader = FeedReader(self._store, LedgerView(self._store, self._tariffs, self._pin_key, time_ns))
-        self._feed = FeedServicer(self._store, reader, self._applied, self._engine, guard)
-        feed_pb2_grpc.add_FeedServiceServicer_to_server(self._feed, services)
-        staff = StaffServicer(self._store, admission, barrier, guard, transfers, reader, time_ns)
-        staff_pb2_grpc.add_StaffServiceServicer_to_server(staff, services)
-        audit = AuditServicer(self._store, barrier, guard, self._reports)
-        audit_pb2_grpc.add_AuditServiceServicer_to_server(audit, services)
-        outbox = OutboxServicer(self._store, admission, barrier, guard)
-        feed_pb2_grpc.add_OutboxServiceServicer_to_server(outbox, services)
-        self._collect(admission, transfers, pipeline)
-        look = PaymentsHealth(guard.is_ready, self._room, pipeline, self._tariffs, fraud, time_ns)
-        self._add_operations(services, guard, admission, look)
-        self._listen(server)
-        return server, fraud
-
-    def _leaders_work(
-        self, view: LedgerView, pipeline: PaymentPipeline, admission: Admission
-    ) -> list[Coroutine[Any, Any, None]]:
         engine, store = self._engine, self._store
-        personal_data = PersonalDataJob(store, admission)
-        self._registry.register(personal_data)
-        return [
-            MasterKeyRunner(engine, store, admission, lambda: self._all_have(MASTER_KEY_SETTING)).run(),
-            personal_data.run(),
-            RulesRunner(engine, store, admission, engine.rules_known, lambda: view.pin_key).run(),
-            StopWindowJob(engine, store, admission, engine.time_ns).run(),
-            PinKeyRunner(
-                engine,
-                store,
-                admission,
-                self._key_watch,
-                self._all_have_the_key,
-                lambda: pipeline.processor.pin_was_right,
-            ).run(),
-        ]
-
-    def _add_payers(
-        self, services: Any, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
-        guard: Guard,
-    ) -> None:  # fmt: skip
-        """Add the services for customers and businesses, and the products' jobs and metrics."""
-        payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
-            PaymentsServicer(view, pipeline, barrier, guard, admission, self._pin_key), services
+        fraud = build_fraud_client(config, metrics, thresholds_in_force(store))
+        around = Surroundings(
+            store, engine, time_ns, self._tariffs, self._pin_key, metrics, fraud, self._applied, self._leader_address,
+            lambda: self._room.shortage, engine.rules_known, lambda: self._all_have(MASTER_KEY_SETTING), self._die,
+        )  # fmt: skip
+        self._services = services = Services(config, around)
+        guard, admission, pipeline = services.guard, services.admission, services.pipeline
+        server = grpc.aio.server(options=server_options())
+        is_withdrawn, distrusts = RefusedCertificates(store), self._tls.distrusts
+        checked = RoleChecks(server, lambda caller: is_withdrawn(caller) or distrusts(caller), services.edges)
+        services.add_to(checked)
+        self._collect(admission, services.transfers, pipeline)
+        look = PaymentsHealth(guard.is_ready, self._room, pipeline, self._tariffs, fraud, time_ns)
+        self._add_operations(checked, guard, admission, look)
+        self._listen(server)
+        pin_key = PinKeyRunner(
+            engine, store, admission, self._key_watch, self._all_have_the_key, lambda: pipeline.processor.pin_was_right
         )
-        business = BusinessApi(view, pipeline, admission, barrier, guard)
-        business.add_to(services)
-        self._runners += business.runners()
-        for product in PRODUCTS.values():
-            view.order_makers.update(product.order_makers(business.parts, self._config))
-            self._runners += product.jobs(business.parts, self._engine, self._config)
-            for collector in product.collectors(business.parts):
-                self._registry.register(collector)
+        self._runners = [pin_key.run(), *services.runners()]
+        return server, fraud
 
     def _announce_key(self) -> None:
         self._settings.own[PIN_KEY] = self._key_watch.own
@@ -370,13 +256,15 @@ class Node:
             return admission.queues | {
                 "scoring": (transfers.queue_length, QUEUED_TRANSFERS_MAX),
                 "payments": (pipeline.queue_length, QUEUED_PAYMENTS_MAX),
-                "feed": (self._feed.followers, FEED_FOLLOWERS_MAX),
+                "feed": (self._services.feed.followers, FEED_FOLLOWERS_MAX),
             }
 
         def held() -> tuple[int, int]:
             ending_by_ns = self._engine.time_ns() + HELD_ENDING_S * 1_000_000_000
             return self._store.count_held((TransferCode.PRINCIPAL,), ending_by_ns)
 
+        for collector in self._services.collectors:
+            self._registry.register(collector)
         self._registry.register(StorageCollector(self._room, self._config.data_dir))
         self._registry.register(self._key_watch)
         self._registry.register(self._archiver)
@@ -397,7 +285,8 @@ class Node:
         config = self._config
         self._admin = AdminServicer(
             config, self._engine, self._store, guard, self._rate, lambda: admission.queue_length, self._scrubber,
-            self._journal, payments, lambda: self._room.free.disk, self._settings.own, self._reports, self._archiver,
+            self._journal, payments, lambda: self._room.free.disk, self._settings.own, self._services.reports,
+            self._archiver, self._services.jobs,
         )  # fmt: skip
         admin_pb2_grpc.add_AdminServiceServicer_to_server(self._admin, services)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, services)

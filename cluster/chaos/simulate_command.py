@@ -16,7 +16,8 @@ from cluster import output
 @click.option("--seeds", type=click.IntRange(1, 10_000_000), default=200, show_default=True, help="Seeds to run.")
 @click.option("--start", type=click.IntRange(0), default=1, show_default=True, help="The first seed.")
 @click.option("--jobs", type=click.IntRange(1, 256), default=2, show_default=True, help="The number of processes.")
-def simulate(*, seeds: int, start: int, jobs: int) -> None:
+@click.option("--platform", is_flag=True, help="Let customers use the products together, over many days.")
+def simulate(*, seeds: int, start: int, jobs: int, platform: bool) -> None:
     """Run simulated clusters with faults in virtual time.
 
     A failing seed is reduced to a minimal case, and can be replayed.
@@ -30,6 +31,7 @@ def simulate(*, seeds: int, start: int, jobs: int) -> None:
         raise click.ClickException(advice)
     root = home.PROGRAM_FOLDER if home.is_checkout() else home.PROGRAM_FOLDER / "cluster" / "simulator"
     arguments = ["--seeds", str(seeds), "--start", str(start), "--jobs", str(jobs)]
+    arguments += ["--profile", "platform"] if platform else []
     with tempfile.NamedTemporaryFile() as summary:
         code = _relayed([sys.executable, "-u", "-m", "tests.simulation", *arguments, "--summary", summary.name], root)
         output.result(ok=not code, **json.loads(summary.read() or "{}"))

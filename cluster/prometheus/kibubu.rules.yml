@@ -592,3 +592,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejected its new {{ $labels.setting }} files and still uses the previous ones."
           runbook: "The process's log gives the reason. Install valid files before the process is next restarted."
+  - name: kibubu-jobs
+    rules:
+      - alert: KibubuJobFails
+        expr: sum by (name) (increase(kibubu_job_failures_total[15m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The background job {{ $labels.name }} has failed, or has set an item aside."
+          runbook: "Run `kibubu job list`, and read the traceback in the leader's log. See docs/operate/jobs.md"
+      - alert: KibubuJobPaused
+        expr: max by (name) (kibubu_job_paused) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The background job {{ $labels.name }} has been paused for an hour."
+          runbook: "Run `kibubu job resume` once the cause is resolved. See docs/operate/jobs.md"

@@ -24,6 +24,7 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.api_keys import CredentialsServicer, KeysServicer
 from node.service.servicers.business_accounts import AccountsServicer
+from node.service.supervision import Jobs
 
 
 class BusinessApi:
@@ -59,4 +60,5 @@ class BusinessApi:
             add_to_server(servicer, server)
 
     def runners(self) -> list[Coroutine[Any, Any, None]]:
-        return [self.operations.rounds.run(), self.callbacks.run()]
+        jobs = self.parts.view.cached(Jobs)
+        return [jobs["operations"].restart(self.operations.rounds.run), jobs["callbacks"].restart(self.callbacks.run)]

@@ -6,12 +6,13 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable
 
 from kibubu_client.country_clock import clock_of
-from node.service.background import repeat
+from node.service import sources
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import DECIMAL, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
+from node.service.supervision import SET_ASIDE_S, Jobs
 
 _log = logging.getLogger("kibubu.service")
 POLL_S = 1.0
@@ -24,6 +25,9 @@ class DailyRun:
     A day counts as finished only after `work` has returned, so a new leader may repeat it, and `work` must then pay
     nothing twice. A currency's first day is the one on which `currencies` first names it. When `work` starts, every
     entry of its day has been applied.
+
+    `work` may add failed items to `set_aside`, and must skip those that are there. Later days then run for the other
+    items, but no day counts as finished. The unfinished days are repeated every SET_ASIDE_S seconds.
     """
 
     def __init__(
@@ -31,17 +35,17 @@ class DailyRun:
         work: Callable[[str, int], Awaitable[None]],
     ) -> None:  # fmt: skip
         self._name, self._view, self._admission, self._currencies, self._work = name, view, admission, currencies, work
+        self.job, self.set_aside = view.cached(Jobs)[name], set[str]()
+        self._retry_at: dict[str, float] = {}  # by currency
 
     def last_day(self, currency: str) -> int | None:
         return LAST_DAY.read(self._view.store, f"{self._name}/{currency}")
 
-    async def run(self) -> None:
-        await repeat(self.look, POLL_S)
-
     async def look(self) -> None:
         for currency in self._currencies() if self._admission.ready_term else ():
             try:
-                await self._catch_up(currency)
+                if sources.monotonic() >= self._retry_at.get(currency, 0.0):
+                    await self._catch_up(currency)
             except ServiceError as error:
                 _log.warning("the daily run %s will be repeated: %s", self._name, type(error).__name__)
 
@@ -49,10 +53,15 @@ class DailyRun:
         store, key, term = self._view.store, f"{self._name}/{currency}", self._admission.ready_term
         yesterday = clock_of(currency).day_number(self._view.time_ns()) - 1
         last = LAST_DAY.newest(store, key)
-        while last is None or last.value < yesterday:
+        self.set_aside.clear()
+        version = 0 if last is None else last.version
+        for day in range(yesterday if last is None else last.value + 1, yesterday + 1):
+            self.job.require_running()
             if last is not None:
                 await self._admission.submit(term=term)  # Entries are ordered by time, so this one follows the day's.
-                await self._work(currency, last.value + 1)
-            day, version = (yesterday, 0) if last is None else (last.value + 1, last.version)
-            await self._admission.submit(commands=[LAST_DAY.put(key, day, replaces_version=version)], term=term)
-            last = LAST_DAY.newest(store, key)
+                await self._work(currency, day)
+            if not self.set_aside:
+                await self._admission.submit(commands=[LAST_DAY.put(key, day, replaces_version=version)], term=term)
+                version += 1
+        if self.set_aside:
+            self._retry_at[currency] = sources.monotonic() + SET_ASIDE_S

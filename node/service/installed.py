@@ -10,7 +10,7 @@ import importlib
 import pkgutil
 
 from node.payments import kinds, tariffs
-from node.service import products
+from node.service import products, supervision
 from node.service.approvals import allowances, maker_checker_rules
 from node.service.operations.account_lookup import DELEGATIONS
 from node.service.operations.approvals import PAYOUT
@@ -47,6 +47,7 @@ def _install(product: Product) -> Product:
     extensions.REVERSAL_FINDERS.extend(product.reversal_finders)
     extensions.EXPORTERS.extend(product.exporters)
     DELEGATIONS.extend(product.delegations)
+    supervision.PAUSABLE.update(product.jobs)
     return product
 
 
@@ -66,6 +67,7 @@ def _check_maker_checker_rules(key: str, body: bytes) -> str:
 _install_setting(Setting(maker_checker_rules.KIND, _check_maker_checker_rules))
 _install_setting(Setting(allowances.KIND, allowances.check_document))
 _install_setting(Setting(style.KIND, style.check_document))
+_install_setting(Setting(supervision.KIND, supervision.check_document, supervision.describe_change))
 
 PRODUCTS: dict[str, Product] = {
     name: _install(importlib.import_module(f"{products.__name__}.{name}.product").PRODUCT)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar, cast
 
@@ -29,10 +29,10 @@ from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.roles import Permissions
 from node.service.settings.changes import Describer
 from node.service.settings.kinds import Rule
+from node.service.supervision import Job
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-Job = Coroutine[Any, Any, None]
 T = TypeVar("T")
 
 
@@ -113,7 +113,7 @@ class Product:
     services: Sequence[Service] = ()
     permissions: Permissions = field(default_factory=dict)
     api_orders: Callable[[NodeParts], Mapping[str, OrderKind]] = lambda parts: {}  # by their field in Order
-    jobs: Callable[[NodeParts, Consensus, NodeConfig], Iterable[Job]] = lambda parts, consensus, config: ()
+    jobs: Mapping[str, Callable[[NodeParts, Consensus, NodeConfig], Job | None]] = field(default_factory=dict)
     collectors: Callable[[NodeParts], Iterable[Collector]] = lambda parts: ()
     merchant_notes: Sequence[Callable[[LedgerStore], MerchantNotes]] = ()
     reference_finders: Sequence[Callable[[LedgerStore, StoredPayment], str]] = ()

@@ -61,7 +61,7 @@ def test_help_is_grouped_by_task() -> None:
 
 VERBS = {
     "Approve", "Block", "Cancel", "Change", "Check", "Close", "Compare", "Copy", "Create", "Decide", "Delete", "Detach",
-    "Estimate", "Export",
+    "Estimate", "Export", "Pause",
     "Freeze", "Generate", "Import", "Initialise", "Inject", "Inspect", "Install", "Invite", "Issue", "Kill",
     "Label", "List", "Load", "Look", "Make", "Manage", "Measure", "Move", "Open", "Pay", "Prepare", "Print", "Propose",
     "Quote", "Re-enable", "Read", "Receive", "Recompute", "Record", "Register", "Reject", "Release", "Remove", "Renew",

@@ -132,6 +132,7 @@ WITHOUT_A_QUESTION = {
     "overdraft": "report",
     "proposal": "list show",
     "rails": "allocate bank-account pending report resolve show suspense",
+    "job": "list pause resume",
     "sanctions": "import status",
     "savings": "open-accounts",
     "reversal": "list propose",

@@ -28,6 +28,7 @@ GROUPS = {
     "archive": ("kibubu-archive",),
     "felt": ("kibubu-felt",),
     "callbacks": ("kibubu-callbacks",),
+    "jobs": ("kibubu-jobs",),
     "rails": ("kibubu-rails",),
     "days": ("kibubu-days",),
 }

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.simulation.plan import Plan, make_plan
 from tests.simulation.points import POINTS
+from tests.simulation.profiles import PROFILES
 from tests.simulation.run import Result, Summary, run_many, run_plan
 from tests.simulation.shrink import numbers, ranges, shrink
 
@@ -30,7 +31,7 @@ def main() -> int:
     print(f"seeds {asked.start} to {asked.start + asked.seeds - 1} in {asked.jobs} processes{canary}", flush=True)
     seeds = range(asked.start, asked.start + asked.seeds)
     summary, seconds = run_many(
-        seeds, asked.jobs, canary=asked.canary, stop_at_first=not asked.keep_going, say=_progress
+        seeds, asked.jobs, canary=asked.canary, profile=asked.profile, stop_at_first=not asked.keep_going, say=_progress
     )
     _report(summary, seconds)
     if asked.summary:
@@ -49,6 +50,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--seeds", type=int, default=200, help="how many")
     parser.add_argument("--start", type=int, default=1, help="the first seed")
     parser.add_argument("--jobs", type=int, default=min(2, os.cpu_count() or 1))
+    parser.add_argument("--profile", default="", choices=PROFILES, help="by default, each seed draws its own")
     parser.add_argument("--keep-going", action="store_true", help="after a violation too")
     parser.add_argument("--no-shrink", action="store_true")
     parser.add_argument("--canary", default="", help="a known bug to switch on, see tests/simulation/canaries.py")
@@ -60,7 +62,7 @@ def _arguments() -> argparse.Namespace:
 
 
 def _plan(asked: argparse.Namespace) -> Plan:
-    return make_plan(asked.start).only(faults=numbers(asked.faults), ops=numbers(asked.ops))
+    return make_plan(asked.start, asked.profile).only(faults=numbers(asked.faults), ops=numbers(asked.ops))
 
 
 def _replay(asked: argparse.Namespace) -> int:
@@ -88,6 +90,8 @@ def _report(summary: Summary, seconds: float) -> None:
         f"{summary.acknowledgements} acknowledged writes, {summary.reads} reads checked"
     )
     print("faults: " + ", ".join(f"{kind} {count}" for kind, count in sorted(summary.faults.items())))
+    if summary.events:
+        print("events: " + ", ".join(f"{kind} {count}" for kind, count in sorted(summary.events.items())))
     missed = [point for point in POINTS if not summary.died[point]]
     print(f"died at {len(POINTS) - len(missed)} of {len(POINTS)} crash points, {sum(summary.died.values())} times")
     if missed:
@@ -98,17 +102,18 @@ def _failure(result: Result, asked: argparse.Namespace) -> None:
     print(f"VIOLATION in seed {result.seed}")
     for violation in result.violations:
         print(f"  {violation}")
-    plan = make_plan(result.seed)
+    plan = make_plan(result.seed, asked.profile)
     if not asked.no_shrink:
         plan = shrink(plan, asked.canary)
         print(f"shrunk to {len(plan.faults)} faults and {len(plan.ops)} operations:")
         for fault in plan.faults:
             print(f"  {fault.line()}")
     canary = f" --canary {asked.canary}" if asked.canary else ""
+    profile = f" --profile {asked.profile}" if asked.profile else ""
     faults, ops = ranges([fault.number for fault in plan.faults]), ranges([op.number for op in plan.ops])
     if "site-packages" in Path(__file__).parts:
         print(f"in {Path(__file__).parents[2]}, with {sys.executable} as python:")
-    print(f"python -m tests.simulation --trace --start {plan.seed} --faults {faults} --ops {ops}{canary}")
+    print(f"python -m tests.simulation --trace{profile} --start {plan.seed} --faults {faults} --ops {ops}{canary}")
 
 
 if __name__ == "__main__":

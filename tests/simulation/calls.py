@@ -6,21 +6,38 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import cache
 from typing import Any, Protocol
 
 import grpc
+from google.protobuf import descriptor_pool, message_factory
 
 from node.service.rpc.errors import LEADER_ADDRESS_KEY, NOT_APPLIED_KEY
+from node.service.rpc.roles import ROLES_BY_SERVICE
 from tests.simulation.clock import Timeline
 from tests.simulation.loop import SimLoop
 
 DELAY_S = (0.000_2, 0.002)
 
 
+@cache
+def method_named(name: str) -> Any:
+    """Return the descriptor of the only gRPC method with this name."""
+    services = (
+        descriptor_pool.Default().FindServiceByName(one) for one in ROLES_BY_SERVICE if one.startswith("kibubu.")
+    )
+    (method,) = (one.methods_by_name[name] for one in services if name in one.methods_by_name)
+    return method
+
+
+def request_for(name: str, fields: dict[str, Any]) -> Any:
+    return message_factory.GetMessageClass(method_named(name).input_type)(**fields)
+
+
 class CallError(Exception):
-    def __init__(self, code: str, *, definite: bool, leader: str = "") -> None:
-        super().__init__(code)
+    def __init__(self, code: str, *, definite: bool, leader: str = "", details: str = "") -> None:
+        super().__init__(f"{code} {details}")
         self.code, self.definite, self.leader = code, definite, leader
 
 
@@ -31,7 +48,8 @@ class AbortedError(Exception):
 class SimContext:
     """The part of grpc.aio.ServicerContext that servicers use."""
 
-    def __init__(self) -> None:
+    def __init__(self, who: str) -> None:
+        self._who = who
         self.error = CallError("UNKNOWN", definite=False)
         self._metadata: dict[str, str] = {}
 
@@ -39,11 +57,16 @@ class SimContext:
         self._metadata = dict(metadata)
 
     def auth_context(self) -> dict[str, tuple[bytes, ...]]:
-        return {"peer_uri": (b"spiffe://kibubu/operator/simulator",)}
+        return {"peer_uri": (f"spiffe://kibubu/{self._who}".encode(),)}
+
+    def invocation_metadata(self) -> tuple[()]:
+        return ()
 
     async def abort(self, code: grpc.StatusCode, details: str = "") -> None:
         definite = self._metadata.get(NOT_APPLIED_KEY) == "1"
-        self.error = CallError(code.name, definite=definite, leader=self._metadata.get(LEADER_ADDRESS_KEY, ""))
+        self.error = CallError(
+            code.name, definite=definite, leader=self._metadata.get(LEADER_ADDRESS_KEY, ""), details=details
+        )
         raise AbortedError(details)
 
 
@@ -54,8 +77,8 @@ class Exchange:
     method: str
     request: Any
     future: asyncio.Future[Any]
+    context: SimContext
     handler: asyncio.Task[Any] | None = None
-    context: SimContext = field(default_factory=SimContext)
 
 
 class Server(Protocol):
@@ -74,9 +97,11 @@ class CallNetwork:
         self.lost = 0.0
         self.unreachable: set[str] = set()  # nodes that no client reaches
 
-    async def call(self, target: str, method: str, request: Any, deadline_s: float) -> Any:
+    async def call(
+        self, target: str, method: str, request: Any, deadline_s: float, who: str = "operator/simulator"
+    ) -> Any:
         """The response. Raises CallError."""
-        exchange = Exchange(method, request, self._loop.create_future())
+        exchange = Exchange(method, request, self._loop.create_future(), SimContext(who))
         if target in self.unreachable:
             self._faults["client_cut"] += 1
         else:

@@ -51,6 +51,7 @@ from tests.consensus.canaries import (
 )
 from tests.simulation.disk import DiskFailedError, SimDisk
 from tests.simulation.files import HostFile, HostFolder
+from tests.simulation.platform import planted
 
 Patch = Callable[[ExitStack], None]
 
@@ -285,6 +286,8 @@ def switched_on(name: str) -> Iterator[type[SafeRaft]]:
     with ExitStack() as stack:
         if name in PATCHES:
             PATCHES[name](stack)
+        elif name in planted.FAULTS:
+            planted.plant(name, stack)
         elif name and name not in CORES:
             raise KeyError(f"there is no canary {name!r}; there are {', '.join(NAMES)}")
         yield CORES.get(name, SafeRaft)

@@ -16,7 +16,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     """Only what the service and the clients call; whatever else asyncio offers raises NotImplementedError."""
 
     def __init__(self, timeline: Timeline, clock: NodeClock, on_error: Callable[[str], None]) -> None:
-        self._timeline, self._clock, self._on_error = timeline, clock, on_error
+        self._timeline, self.clock, self._on_error = timeline, clock, on_error
         self._ready: deque[asyncio.Handle] = deque()
         self._turn: Timer | None = None
         self._tasks: dict[asyncio.Task[Any], None] = {}
@@ -25,7 +25,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     # What asyncio asks
 
     def time(self) -> float:
-        return self._clock.monotonic()
+        return self.clock.monotonic()
 
     def get_debug(self) -> bool:
         return False
@@ -42,6 +42,8 @@ class SimLoop(asyncio.AbstractEventLoop):
     def create_task(self, coro: Any, *, name: str | None = None, context: Any = None) -> asyncio.Task[Any]:
         task = asyncio.Task(coro, loop=self, name=name, context=context)
         task._log_destroy_pending = False  # type: ignore[attr-defined]  # a crash ends tasks without a word
+        if self._dead:  # A coroutine that is being closed has started it.
+            coro.close()
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
         return task
@@ -57,13 +59,13 @@ class SimLoop(asyncio.AbstractEventLoop):
         """From the engine's thread, which may be ahead of this one."""
         handle = asyncio.Handle(callback, args, self, context)
         if not self._dead:
-            self._timeline.after(self._clock.ahead_s + TURN_S, lambda: self._push(handle))
+            self._timeline.after(self.clock.ahead_s + TURN_S, lambda: self._push(handle))
         return handle
 
     def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> asyncio.TimerHandle:  # type: ignore[override]
         handle = asyncio.TimerHandle(self.time() + delay, callback, args, self, context)
         if not self._dead:
-            self._timeline.after(max(0.0, self._clock.world_delay_s(delay)), lambda: self._push(handle))
+            self._timeline.after(max(0.0, self.clock.world_delay_s(delay)), lambda: self._push(handle))
         return handle
 
     def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> asyncio.TimerHandle:  # type: ignore[override]

@@ -6,6 +6,7 @@ from typing import Any
 
 from node.consensus.contract import EngineStatus, LogEntry
 from node.ledger.entry import decode_entry
+from node.storage.books.customer_keys import split_keys
 from node.storage.books.ledger_store import EntryResult, LedgerStore
 from tests.simulation.book import Book
 from tests.simulation.clock import EPOCH_NS
@@ -29,6 +30,8 @@ class Oracles:
         self._first: dict[int, Reply] = {}  # transfer id -> its one outcome
         self._payments: dict[int, int] = {}  # payment id -> position
         self.book = Book()
+        self.skipped_s = 0  # by which all clocks were moved forward together
+        self.on_entry = lambda entry, result, store: None
         self.entries = 0
         self.acknowledgements = 0
         self.reads = 0
@@ -73,7 +76,8 @@ class Oracles:
     def _first_time(self, entry: LogEntry, result: EntryResult, store: LedgerStore) -> None:
         if entry.data:
             self._judge_time(result)
-            decoded = decode_entry(entry.data)
+            self.on_entry(entry, result, store)
+            decoded = decode_entry(split_keys(bytes(entry.data))[0])
             self._note_payments(decoded.payments, entry.position)
             replies = replies_of(result.replies)
             for record, reply in zip(decoded.transfers.tolist(), replies, strict=True):
@@ -83,7 +87,7 @@ class Oracles:
 
     def _judge_time(self, result: EntryResult) -> None:
         """It can never be taken back, and whatever waits for a time has ended by then."""
-        ahead_s = (result.timestamp_ns - EPOCH_NS) / 1e9 - self._trace.now
+        ahead_s = (result.timestamp_ns - EPOCH_NS) / 1e9 - self._trace.now - self.skipped_s
         if ahead_s > AHEAD_S_MAX and len(self.wrong_clocks) <= 1:
             self.violation(f"the ledger's time at {result.position} is {ahead_s:.0f} s ahead, by one wrong clock")
 

@@ -7,7 +7,7 @@ import random
 from dataclasses import dataclass, replace
 
 from node.consensus.interfaces import ConsensusConfig
-from tests.simulation.profiles import PROFILES
+from tests.simulation.profiles import PLATFORM, PROFILES
 from tests.simulation.sidecar import MODES
 
 CALM_S = 2.0  # election and accounts, before anything goes wrong
@@ -34,6 +34,10 @@ class Settings:
     score_transfers: bool  # raw ones, too
     restart_s: tuple[float, float]  # until whoever watches a process starts it again
     old_programs: int = 0  # nodes that know only the first rules until they are upgraded
+
+    @property
+    def has_products(self) -> bool:
+        return self.profile == PLATFORM
 
     def consensus(self, node_id: str, cluster_id: str, node_ids: list[str]) -> ConsensusConfig:
         return ConsensusConfig(
@@ -107,6 +111,8 @@ def make_plan(seed: int, profile: str = "") -> Plan:
     settings = replace(
         _settings(rng, profile), score_transfers=scored, old_programs=seed % 2 + 1 if PROFILES[profile].upgrades else 0
     )
+    if settings.has_products:
+        settings = replace(settings, seconds=10.0, clients=6, old_programs=int(seed % 3 == 0))
     ops = tuple(_op(rng, number, settings) for number in range(rng.randint(40, PROFILES[profile].ops_max)))
     return Plan(seed, settings, ops, tuple(_faults(rng, settings)))
 

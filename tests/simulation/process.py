@@ -1,12 +1,14 @@
-"""One process of a node, from start to death: production's engine, journal, ledger store and servicers, wired as
-node/wiring does, over the simulated clock, disk and network."""
+"""One process of a node, from start to death: production's engine, journal, ledger store and services, over
+the simulated clock, disk and network."""
 
 from __future__ import annotations
 
 import asyncio
+import copy
 import random
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from prometheus_client import CollectorRegistry
@@ -14,30 +16,25 @@ from prometheus_client import CollectorRegistry
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.interfaces import InstallSnapshotNow
-from node.service.fraud.in_flight import InFlight
+from node.ledger.columns import AccountKind
+from node.service import background
+from node.service.accounts.sub_accounts import SubAccounts
+from node.service.assembly import Services, Surroundings
+from node.service.config import NodeConfig
 from node.service.jobs.expiry import Expiry
-from node.service.jobs.rules import RulesRunner
-from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.view import LedgerView
-from node.service.rpc.admission import Admission
+from node.service.rpc.applied import AppliedSignal
+from node.service.rpc.auth import RoleChecks
 from node.service.rpc.errors import ServiceError
-from node.service.rpc.guard import Guard
 from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.read_barrier import ReadBarrier
-from node.service.rpc.report_threads import ReportThreads
-from node.service.servicers.config import ConfigServicer
-from node.service.servicers.ledger import LedgerServicer
-from node.service.servicers.payments import PaymentsServicer
 from node.service.settings.tariffs import TariffsInForce
-from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.scrub import Scrubber
 from node.storage.damage import DAMAGE
 from node.storage.disk.host import Host
 from node.storage.tariff_files import load_tariffs
 from tests.simulation import requests
-from tests.simulation.calls import AbortedError, CallError, Exchange
+from tests.simulation.calls import AbortedError, CallError, Exchange, method_named
 from tests.simulation.clock import Timer
 from tests.simulation.loop import SimLoop
 from tests.simulation.points import LOSES_POWER, PowerCutError
@@ -66,7 +63,7 @@ ROWS_HELD = (4, 1_000_000)  # each start draws one: nodes that drop their rows a
 SCRUB_EVERY_S = 0.2
 POWER_CUT_BEFORE_INSTALL = 0.3  # how often
 _TARIFFS = load_tariffs()
-_METRICS = NodeMetrics(CollectorRegistry())  # only written to
+MASTER_KEY = b"m" * 32
 
 
 class Process:
@@ -106,6 +103,7 @@ class Process:
             CLUSTER_ID, self.node_id,
             checkpoint_interval_s=plan.checkpoint_interval_s, state_hash_every=STATE_HASH_EVERY,
             rows_written_min=0, redo_bytes=REDO_BYTES, rows_held_min=rows_held,
+            master_key=MASTER_KEY if plan.has_products else None,
         )  # fmt: skip
         self.store = LedgerStore(Path("ledger"), config, host)
         self.reach("start.ledger")
@@ -137,36 +135,43 @@ class Process:
         self.engine._wakeup = Wakeup(self.wake)  # type: ignore[assignment]
 
     def _build_service(self) -> None:
-        """As node/wiring does it, without the sockets."""
-        self.consensus = consensus = WatchedConsensus(self, self.engine)
-        time_ns = self.engine.time_ns
-        guard = Guard(consensus, _METRICS, self._leader)
-        guard.on_storage_failure = self._found_damage
-        admission = Admission(consensus, _METRICS, leader_address=self._leader, time_ns=time_ns)
-        barrier = ReadBarrier(consensus, self._leader)
-        fraud = SimFraudClient(self, _METRICS)
-        view = LedgerView(self.store, _TARIFFS, PIN_KEY, time_ns)
-        in_flight = InFlight()
-        pipeline = PaymentPipeline(
-            view, admission, fraud, _METRICS,
-            unscored_allow_max_minor=UNSCORED_ALLOW_MAX_MINOR, in_flight=in_flight,
+        settings, store, metrics = self.world.settings, self.store, NodeMetrics(CollectorRegistry())
+        self.consensus = WatchedConsensus(self, self.engine)
+        config = NodeConfig(
+            self.node_id, CLUSTER_ID, Path(), "", "", "", (), None, Path(), None,
+            airtime_provider="connectors" if settings.has_products else "instant",
+            unscored_allow_max_minor=UNSCORED_ALLOW_MAX_MINOR,
+            scored_codes=(requests.CODE,) if settings.score_transfers else (),
         )  # fmt: skip
-        pipeline.on_storage_failure = self._found_damage
-        codes = (requests.CODE,) if self.world.settings.score_transfers else ()
-        policy = ScoringPolicy(codes, UNSCORED_ALLOW_MAX_MINOR)
-        transfers = TransferPipeline(
-            self.store, admission, fraud, _METRICS, policy, in_flight=in_flight, time_ns=time_ns
+        around = Surroundings(
+            store, self.consensus, self.engine.time_ns, TariffsInForce(store, _TARIFFS), PIN_KEY, metrics,
+            SimFraudClient(self, metrics), AppliedSignal(lambda: store.applied_position), self._leader, str,
+            self._rules_known_by_all, lambda: True, self._found_damage,
+        )  # fmt: skip
+        self.services, self._handlers = Services(config, around), []
+        server = SimpleNamespace(
+            add_generic_rpc_handlers=self._handlers.extend, add_registered_method_handlers=lambda *_: None
         )
-        reports = ReportThreads(guard.queue_full, lambda: 0.0)
-        self._servicers = (
-            LedgerServicer(self.store, admission, barrier, guard, PIN_KEY, transfers, time_ns, reports),
-            PaymentsServicer(view, pipeline, barrier, guard, admission, PIN_KEY),
-            ConfigServicer(self.store, admission, barrier, guard, TariffsInForce(self.store, _TARIFFS), time_ns),
-        )
-        expiry = Expiry(WatchedConsensus(self, self.engine, "expire"), lambda: self.store.next_expiry_ns, time_ns)
-        self.loop.create_task(expiry.run())
-        runner = RulesRunner(consensus, self.store, admission, self._rules_known_by_all, lambda: PIN_KEY)
-        self.loop.create_task(runner.run())
+        self.services.add_to(RoleChecks(server) if settings.has_products else server)
+        expiry = Expiry(WatchedConsensus(self, self.engine, "expire"), lambda: store.next_expiry_ns, around.time_ns)
+        # Without products the other jobs have no work, and their polling would only slow the run down.
+        for work in (
+            expiry.run(),
+            *(self.services.runners() if settings.has_products else [self.services.rules.run()]),
+        ):
+            background.start(work, lambda error: self._loop_failed(f"a job stopped the node: {error!r}"))
+        self._read_inside_apply()
+
+    def _read_inside_apply(self) -> None:
+        """Let a reader run when a new account has a number but no content yet, as another thread can."""
+        rows, index = self.store._state.rows, self.services.view.cached(SubAccounts)
+
+        def add(add_row: Callable[[], int] = rows.add) -> int:
+            number = add_row()
+            index.of(number, AccountKind.SAVINGS)
+            return number
+
+        rows.add = add
 
     def _rules_known_by_all(self) -> int:
         """As the engine of this process's release says it."""
@@ -304,9 +309,12 @@ class Process:
     async def _serve(self, exchange: Exchange) -> None:
         if not self.reach_in_loop("serve.arrived"):
             return
-        servicer: Any = next(s for s in self._servicers if hasattr(s, exchange.method))
+        details = SimpleNamespace(
+            method=f"/{method_named(exchange.method).containing_service.full_name}/{exchange.method}"
+        )
+        handler = next(filter(None, (one.service(details) for one in self._handlers)))
         try:
-            response: Any = await getattr(servicer, exchange.method)(exchange.request, exchange.context)
+            response: Any = await handler.unary_unary(copy.deepcopy(exchange.request), exchange.context)
         except AbortedError as aborted:
             response = exchange.context.error
             if not isinstance(aborted.__context__, ServiceError):

@@ -16,6 +16,7 @@ OP_KINDS = {
     "transfer": 30, "bundle": 9, "hold": 8, "pay": 16, "reuse": 4,
     "read_accounts": 16, "read_transfer": 7, "statement": 4, "check_balance": 3,
 }  # fmt: skip
+PLATFORM = "platform"  # the profile in which customers use the products; no seed draws it unless it is asked for
 
 
 def _points(*beginnings: str) -> tuple[str, ...]:
@@ -126,5 +127,22 @@ PROFILES = {
         kinds=(1, 3),
         faults_a_second=1.0,
         upgrades=True,
+    ),
+    PLATFORM: Profile(
+        weight=0,
+        faults={
+            "crash": 4, "power_cut": 3, "crash_at_point": 10, "handover": 8, "isolate": 3, "pause": 3, "sidecar": 2,
+            "answers_lost": 4, "clean_restart": 2, "disk_lost": 1, "cluster_power_cut": 1,
+        },
+        kinds=(3, 7),
+        faults_a_second=1.0,
+        points=_points("score.", "propose.", "serve.", "apply", "ledger."),
+        ops_max=200,
+        five_nodes=0.0,
+        delays_max_s=(0.001, 0.003),
+        deadlines_s=(0.3, 1.0),
+        restart_s=(0.05, 0.5),
+        durations_s=(0.05, 0.3, 1.0),
+        scored=0.0,
     ),
 }  # fmt: skip

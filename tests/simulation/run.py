@@ -12,7 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from multiprocessing import get_context
 from pathlib import Path
+from unittest import mock
 
+from node.service import sources
 from tests.simulation.canaries import switched_on
 from tests.simulation.plan import Plan, make_plan
 from tests.simulation.world import World
@@ -34,6 +36,7 @@ class Result:
     faults: Counter[str]
     reached: Counter[str]
     died: Counter[str]
+    events: Counter[str]
     lines: list[str] = field(default_factory=list)
 
 
@@ -50,6 +53,7 @@ class Summary:
     faults: Counter[str] = field(default_factory=Counter)
     reached: Counter[str] = field(default_factory=Counter)
     died: Counter[str] = field(default_factory=Counter)
+    events: Counter[str] = field(default_factory=Counter)
 
     def add(self, result: Result) -> None:
         self.seeds += 1
@@ -60,6 +64,7 @@ class Summary:
         self.faults += result.faults
         self.reached += result.reached
         self.died += result.died
+        self.events += result.events
         if result.violations:
             self.failed.append(result)
 
@@ -88,7 +93,7 @@ def run_plan(plan: Plan, canary: str = "", *, keep_trace: bool = False, disk_fol
     with switched_on(canary) as core_class:
         world = World(plan, core_class=core_class, keep_trace=keep_trace, disk_folder=disk_folder)
         try:
-            with _logged_errors(world.oracles.violation):
+            with _logged_errors(world.oracles.violation), mock.patch.object(sources, "in_use", world.sources()):
                 world.run()
         finally:
             world.close()
@@ -103,30 +108,31 @@ def run_plan(plan: Plan, canary: str = "", *, keep_trace: bool = False, disk_fol
         faults=world.faults,
         reached=world.points.reached,
         died=world.points.died,
+        events=world.events,
         lines=world.trace.lines,
     )
 
 
-def run_seed(seed: int, canary: str = "") -> Result:
-    return run_plan(make_plan(seed), canary)
+def run_seed(seed: int, canary: str = "", profile: str = "") -> Result:
+    return run_plan(make_plan(seed, profile), canary)
 
 
-def _run_seeds(seeds: list[int], canary: str) -> list[Result]:
+def _run_seeds(seeds: list[int], canary: str, profile: str) -> list[Result]:
     """A whole world becomes garbage at once, so it is collected once in a while, not all the time."""
     gc.disable()
     try:
-        return [run_seed(seed, canary) for seed in seeds]
+        return [run_seed(seed, canary, profile) for seed in seeds]
     finally:
         gc.collect()
 
 
 def run_many(
-    seeds: range, jobs: int, *, canary: str = "", stop_at_first: bool = True,
+    seeds: range, jobs: int, *, canary: str = "", profile: str = "", stop_at_first: bool = True,
     say: Callable[[Summary, float], None] = lambda summary, seconds: None,
 ) -> tuple[Summary, float]:  # fmt: skip
     """The summary and the wall-clock seconds."""
     summary, started_at = Summary(), time.perf_counter()
-    for result in _results(seeds, jobs, canary):
+    for result in _results(seeds, jobs, canary, profile):
         summary.add(result)
         say(summary, time.perf_counter() - started_at)
         if summary.failed and stop_at_first:
@@ -134,13 +140,13 @@ def run_many(
     return summary, time.perf_counter() - started_at
 
 
-def _results(seeds: range, jobs: int, canary: str) -> Iterator[Result]:
+def _results(seeds: range, jobs: int, canary: str, profile: str) -> Iterator[Result]:
     if jobs <= 1:
-        yield from (run_seed(seed, canary) for seed in seeds)
+        yield from (run_seed(seed, canary, profile) for seed in seeds)
         return
     tasks: Iterable[list[int]] = [list(seeds[at : at + SEEDS_IN_TASK]) for at in range(0, len(seeds), SEEDS_IN_TASK)]
     with ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
-        futures = [pool.submit(_run_seeds, task, canary) for task in tasks]
+        futures = [pool.submit(_run_seeds, task, canary, profile) for task in tasks]
         try:
             for future in futures:
                 yield from future.result()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections import Counter
 from pathlib import Path
 
 from node.consensus.core import SafeRaft
 from node.ledger import ruleset
+from node.service.sources import Sources
 from tests.simulation.calls import CallNetwork
 from tests.simulation.clients import Clients
 from tests.simulation.clock import NodeClock, Timeline
@@ -18,6 +20,7 @@ from tests.simulation.machine import Machine
 from tests.simulation.network import SimNetwork
 from tests.simulation.oracles import Oracles
 from tests.simulation.plan import CALM_S, Plan
+from tests.simulation.platform.people import People
 from tests.simulation.points import CrashPoints
 from tests.simulation.real_disk import RealDisk
 from tests.simulation.sidecar import SidecarScript
@@ -42,6 +45,7 @@ class World:
         self.timeline = Timeline()
         self.trace = Trace(self.timeline, keep=keep_trace)
         self.faults: Counter[str] = Counter()
+        self.events: Counter[str] = Counter()  # of the products' workloads
         self.points = CrashPoints()
         self.oracles = Oracles(self.trace)
         self.node_ids = [f"n{number + 1}" for number in range(self.settings.nodes)]
@@ -51,15 +55,23 @@ class World:
         self.calls = CallNetwork(self.timeline, self.rng("calls"), self.client_loop, self.faults)
         self.machines = {node: Machine(self, node) for node in self.node_ids}
         for machine in self.rng("old programs").sample([*self.machines.values()], self.settings.old_programs):
-            machine.rules_known = ruleset.FIRST
+            machine.rules_known = ruleset.SAFEGUARDS if self.settings.has_products else ruleset.FIRST
         self.network.connect_all(self.machines)
         self.calls.servers = self.machines
         self.injector = FaultInjector(self)
-        self.clients = Clients(self)
+        self.clients = People(self) if self.settings.has_products else Clients(self)
 
     def rng(self, *name: str) -> random.Random:
         """A stream of its own for each part, so that one part's draws do not move another's."""
         return random.Random(f"{self.plan.seed}/{'/'.join(name)}")
+
+    def sources(self) -> Sources:
+        """Return the services' clocks, which are those of the node that runs at the moment, and their randomness."""
+
+        def clock() -> NodeClock:
+            return (asyncio._get_running_loop() or self.client_loop).clock
+
+        return Sources(lambda: clock().time_ns(), lambda: clock().monotonic(), float, self.rng("services").randbytes)
 
     def make_disk(self, node_id: str) -> SimDisk:
         rng = self.rng("disk", node_id)

@@ -18,6 +18,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.plan import derived_id
 from node.storage.books.ledger_store import LedgerStore
 
+SCANNED_MAX = 500_000  # wallets for one page
 OWN_MOVE = TransferCode.SAVINGS_RELEASED
 """The code of every transfer between a wallet and its savings accounts.
 
@@ -69,12 +70,23 @@ class SubAccounts:
         return numbers.take(owners * (owners < len(numbers)))
 
     def all_of(self, kind: AccountKind, ledger: int) -> Int64s:
-        """Return all sub-accounts of a kind and currency, in the order of their owners."""
-        self._catch_up()
-        numbers = self._by_owner.get(kind, np.zeros(0, np.int64))
+        """Return all sub-accounts of a kind and currency, in the order of their owners. Call this in a thread."""
+        pages = [self.page(kind, ledger, 0, SCANNED_MAX)]
+        while after_owner := pages[-1][1]:
+            pages.append(self.page(kind, ledger, after_owner, SCANNED_MAX))
+        return np.concatenate([accounts for accounts, _ in pages])
+
+    def page(self, kind: AccountKind, ledger: int, after_owner: int, count_max: int) -> tuple[Int64s, int]:
+        """Return the sub-accounts of the next owners, and the owner to continue after, or 0. A page may be empty."""
+        if self._read_to != self._store.accounts_total:
+            self._catch_up()
+        by_owner, last = self._by_owner.get(kind, np.zeros(0, np.int64)), after_owner + SCANNED_MAX
+        numbers = by_owner[after_owner + 1 : last + 1]
         numbers = numbers[numbers > 0]
         found: Int64s = numbers[self._store.columns[numbers, Column.LEDGER] == ledger]
-        return found
+        if len(found) > count_max:
+            return found[:count_max], self._owners.item(found[count_max - 1])
+        return found, last if last < min(len(by_owner) - 1, self._read_to) else 0
 
     def owners_of(self, accounts: Int64s) -> Int64s:
         """Return the wallets of sub-accounts that this index has returned."""
@@ -83,7 +95,7 @@ class SubAccounts:
     def _catch_up(self) -> None:
         with self._reading:
             store, first = self._store, self._read_to + 1
-            total = store.settled_accounts_total()
+            total = store.accounts_total
             kinds = store.columns[first : total + 1, Column.KIND]
             for kind in SUB_ACCOUNT_KINDS:
                 accounts = first + np.flatnonzero(kinds == kind)

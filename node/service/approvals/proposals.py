@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import hashlib
 import re
-import time
 import zlib
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -27,6 +26,7 @@ from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX
 from node.ledger.history import Int64s
 from node.ledger.records import TRANSFER, TRANSFER_WORDS, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
+from node.service import sources
 from node.service.accounts.closings import closing_records
 from node.service.api_keys.claims import claims_on_approval
 from node.service.approvals import staff_rules
@@ -140,7 +140,7 @@ class Proposals:
     """Creates, decides and lists proposals."""
 
     def __init__(
-        self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int] = time.time_ns,
+        self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int] = sources.time_ns,
         policies: Sequence[Policy] = (),
     ) -> None:  # fmt: skip
         """`policies` are the products' policies.

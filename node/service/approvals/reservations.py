@@ -5,8 +5,6 @@ Approval posts the reservation, and rejection voids it. The ledger ends a reserv
 
 from __future__ import annotations
 
-import secrets
-
 import numpy as np
 from kibubu.review.v1 import review_pb2
 
@@ -15,6 +13,7 @@ from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.records import TRANSFER, Records, reference_of
 from node.ledger.statuses import Status
+from node.service import sources
 from node.service.approvals.maker_checker import State
 from node.service.rpc.admission import Admission
 from node.storage.books.held_chains import HeldChain
@@ -57,7 +56,7 @@ async def end_reservation(store: LedgerStore, admission: Admission, transfers: b
     if np.isin(replies["status"], _ID_IS_USED).any():
         reserved = store.lookup_transfer(int(ends["pending_id_hi"][0]) << 64 | int(ends["pending_id_lo"][0]))
         if reserved is not None and not store.pending_end(reference_of(reserved.position, reserved.offset)):
-            ids = np.frombuffer(secrets.token_bytes(16 * len(ends)), "<u8")
+            ids = np.frombuffer(sources.random_bytes(16 * len(ends)), "<u8")
             ends["id_lo"], ends["id_hi"] = ids[::2], ids[1::2]
             replies = (await admission.submit(transfers=ends.tobytes())).replies
     first: Records = replies[0]

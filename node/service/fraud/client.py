@@ -26,6 +26,7 @@ from kibubu_client.channels import KEEPALIVE_S, TO_SIDECAR, TlsFiles, TlsIdentit
 from kibubu_process.payment_tracing import Step
 from node.ledger import features
 from node.ledger.statuses import FraudDecision
+from node.service import sources
 from node.service.fraud.score_stream import ScoreStream
 from node.service.fraud.thresholds import Thresholds
 from node.service.rpc.metrics import NodeMetrics
@@ -70,7 +71,7 @@ class BadAnswerError(Exception):
 class Breaker:
     """A circuit breaker. After repeated failures it blocks calls for `OPEN_S` seconds, then allows one trial call."""
 
-    def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, monotonic: Callable[[], float] = sources.monotonic) -> None:
         self._monotonic = monotonic
         self._misses = 0
         self._closed_again_at = 0.0

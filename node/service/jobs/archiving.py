@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-import time
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from kibubu.admin.v1 import admin_pb2
 from prometheus_client.core import GaugeMetricFamily, Metric
 
+from node.service import sources
 from node.service.background import repeat
 from node.service.rpc.errors import NotAppliedError
 from node.service.rpc.report_threads import OneAtATime
@@ -74,15 +74,15 @@ class Archiver:
         return admin_pb2.MoveToArchiveResponse(archive=self.state(), is_done=not has_moved)
 
     def _move_once_stored(self, cutoff: Cutoff) -> bool:
-        end_s = time.monotonic() + CHECKPOINT_S_MAX
+        end_s = sources.monotonic() + CHECKPOINT_S_MAX
         while self._store.durable_position < cutoff.position:
             self._store.write_soon()
-            if self._stopping.wait(_POLL_S) or time.monotonic() > end_s:
+            if self._stopping.wait(_POLL_S) or sources.monotonic() > end_s:
                 raise NotMovedError(f"this node has not stored position {cutoff.position} yet; try again")
         return self._mover.move_next(cutoff)
 
     def _rest(self) -> None:
-        worked_s, self._rested_at_cpu_s = time.thread_time() - self._rested_at_cpu_s, time.thread_time()
+        worked_s, self._rested_at_cpu_s = sources.thread_time() - self._rested_at_cpu_s, sources.thread_time()
         if self._stopping.wait(min(worked_s * REST_PER_WORK, 1.0)):
             raise NotMovedError("this node is shutting down; try again")
 

@@ -6,11 +6,11 @@ The ledger's clock advances only with log entries, so the leader proposes an ent
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 
 from node.consensus.contract import Consensus, ProposalOutcome
 from node.ledger.entry import encode_entry
+from node.service import sources
 
 POLL_S = 0.1
 
@@ -23,7 +23,7 @@ class Expiry:
     """
 
     def __init__(
-        self, consensus: Consensus, next_expiry_ns: Callable[[], int], time_ns: Callable[[], int] = time.time_ns
+        self, consensus: Consensus, next_expiry_ns: Callable[[], int], time_ns: Callable[[], int] = sources.time_ns
     ) -> None:
         self._consensus = consensus
         self._next_expiry_ns = next_expiry_ns

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
@@ -17,8 +16,8 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from node.ledger import encrypted_text
 from node.ledger.history import Erasure
+from node.service import sources
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION
-from node.service.background import repeat
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
 from node.service.settings.master_key import ENCRYPTION
@@ -61,9 +60,6 @@ class PersonalDataJob:
 
     def __init__(self, store: LedgerStore, admission: Admission) -> None:
         self._store, self._admission = store, admission
-
-    async def run(self) -> None:
-        await repeat(self.look, POLL_S)
 
     @property
     def is_migrated(self) -> bool:
@@ -118,7 +114,7 @@ class PersonalDataJob:
 
     async def _submit(self, commands: list[raft_pb2.Command], term: int) -> None:
         # IDs that begin with the time lie together on disk.
-        id_prefix = self._store.last_timestamp_ns.to_bytes(8, "big") + os.urandom(6)
+        id_prefix = self._store.last_timestamp_ns.to_bytes(8, "big") + sources.random_bytes(6)
         for number, command in enumerate(commands):
             command.request_id = id_prefix + number.to_bytes(2, "big")
         await self._admission.submit(commands=commands, term=term)

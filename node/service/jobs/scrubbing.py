@@ -7,10 +7,10 @@ builds missing daily totals (node/storage/books/day_backfill.py).
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from typing import Protocol
 
+from node.service import sources
 from node.storage.books.scrub import STEP_BYTES
 
 
@@ -43,12 +43,12 @@ class ScrubThread:
 
     def _run(self) -> None:
         try:
-            pass_began_s = time.monotonic()
+            pass_began_s = sources.monotonic()
             while not self._stopping.is_set():
-                step_began_s = time.monotonic()
+                step_began_s = sources.monotonic()
                 next_s = step_began_s + self._pause_s
                 if not self._scrubber.step():
                     next_s = pass_began_s = max(next_s, pass_began_s + self._pass_s_min)
-                self._stopping.wait(max(0.0, next_s - time.monotonic()))
+                self._stopping.wait(max(0.0, next_s - sources.monotonic()))
         except BaseException as error:
             self._on_damage(error)

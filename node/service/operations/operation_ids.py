@@ -10,9 +10,8 @@ every node runs a newer release, and earlier operations keep their IDs.
 
 from __future__ import annotations
 
-import os
-
 from node.ledger.ruleset import SAFEGUARDS
+from node.service import sources
 from node.service.operations import stored
 from node.service.operations.draft import Draft
 from node.service.operations.stored import OPERATION
@@ -58,7 +57,7 @@ class OperationIds:
         if not has_secret(draft):
             # A savepoint above zero means that this batch may already have created an operation.
             has_unkeyed_ids = bool(draft.savepoint() or OPERATION.page(self._store, limit=1))
-            draft.put(ID_SECRET, KEY, IdSecret(os.urandom(32), has_unkeyed_ids))
+            draft.put(ID_SECRET, KEY, IdSecret(sources.random_bytes(32), has_unkeyed_ids))
 
 
 def has_secret(draft: Draft) -> bool:

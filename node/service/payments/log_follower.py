@@ -14,6 +14,7 @@ from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
 
 BATCHES_IN_LOOK_MAX = 1_000  # Log entries per read.
+OLDER_PAYMENTS_MAX = 5_000  # A read of earlier reservations ends with the entry that reaches this many.
 BATCHES_BYTES_MAX = 8 << 20
 
 
@@ -54,11 +55,14 @@ class LogFollower:
         """Return all newly reserved payments, and the next part of those from before this node became the leader."""
         if self._read_to < 0:
             await self._begin()
-        found: list[Reserved] = []
+        found, read = list[Reserved](), 0
         for position in self._older[: self._older_in_look_max]:
             for opened in self._opened(position, position):
                 found += (one for one in self._reserved(opened) if one.reference in self._waiting)
-        del self._older[: self._older_in_look_max]
+            read += 1
+            if len(found) >= OLDER_PAYMENTS_MAX:
+                break
+        del self._older[:read]
         if not self._older:
             self._waiting = ()
         last = self._store.applied_position

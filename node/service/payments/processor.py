@@ -7,7 +7,6 @@ the ledger objects to becomes a staged payment and keeps its place, so both path
 
 from __future__ import annotations
 
-import time
 from collections import Counter, deque
 from collections.abc import Sequence, Set
 from operator import attrgetter
@@ -21,6 +20,7 @@ from node.ledger.overlay import Payments
 from node.ledger.records import PAYMENT, TRANSFER
 from node.ledger.statuses import PaymentKind, PaymentStatus, PinVerdict
 from node.payments.fast_path import PAYER
+from node.service import sources
 from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
@@ -152,7 +152,7 @@ class PaymentProcessor:
         return outcomes
 
     async def _submit(self, proposal: Proposal, staged: Sequence[StagedPayment], term: int) -> Applied:
-        started_ns = time.time_ns() if TRACER.is_on else 0
+        started_ns = sources.time_ns() if TRACER.is_on else 0
         # There is no time-out. The accounts stay locked until the entry is applied or certainly lost, so that no PIN
         # is compared while the count of wrong attempts may still change.
         applied = await self._admission.submit(

@@ -6,7 +6,6 @@ They are based on accounts, so the next holder of a phone number neither sees a 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Any
@@ -19,6 +18,7 @@ from node.ledger.records import TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import NS
 from node.payments.kinds import KINDS
+from node.service import sources
 from node.service.accounts import blocks
 from node.service.limits import (
     HABITS_BURST_S,
@@ -167,7 +167,7 @@ class HistoryCache:
 class CpuBudget:
     """Limits the leader's time for these lists while payments wait. One list costs as much as many payments."""
 
-    def __init__(self, payments_waiting: Callable[[], int], monotonic: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, payments_waiting: Callable[[], int], monotonic: Callable[[], float] = sources.monotonic) -> None:
         self._payments_waiting = payments_waiting
         self._monotonic = monotonic
         self._paid_off_s = 0.0  # The time by which the allowed share covers the CPU time spent.

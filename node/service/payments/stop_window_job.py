@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import heapq
 import logging
-import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -20,7 +19,7 @@ from node.consensus.contract import Consensus
 from node.ledger import layout
 from node.ledger.statuses import Status, TransferCode
 from node.payments.plan import pack_stop_end
-from node.service.background import repeat
+from node.service import sources
 from node.service.payments.history import PaymentHistory
 from node.service.payments.log_follower import LogFollower
 from node.service.rpc.admission import Admission
@@ -40,8 +39,8 @@ class StopWindowJob:
         consensus: Consensus,
         store: LedgerStore,
         admission: Admission,
-        time_ns: Callable[[], int] = time.time_ns,
-        monotonic_ns: Callable[[], int] = time.monotonic_ns,
+        time_ns: Callable[[], int] = sources.time_ns,
+        monotonic_ns: Callable[[], int] = sources.monotonic_ns,
     ) -> None:
         self._consensus = consensus
         self._log = LogFollower(store, (TransferCode.PRINCIPAL,), lambda payments: payments["stop_s"] > 0, timed=False)
@@ -50,9 +49,6 @@ class StopWindowJob:
         self._time_ns = time_ns
         self._monotonic_ns = monotonic_ns
         self._due: list[_Due] = []  # A heap.
-
-    async def run(self) -> None:
-        await repeat(self.look, POLL_S)
 
     async def look(self) -> int:
         """Post the sends that are due, and return how many were posted."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import TypeVar, cast
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentStatus
 from node.payments.tariffs import Tariffs
+from node.service import sources
 from node.service.accounts.customer_settings import KIND, NOTHING_OFFERED, settings_from
 from node.service.payments.cap_probes import CapProbes
 from node.service.payments.history import PaymentHistory
@@ -28,7 +28,7 @@ class LedgerView:
 
     def __init__(
         self, store: LedgerStore, tariffs: Tariffs, pin_key: KeySource | bytes,
-        time_ns: Callable[[], int] = time.time_ns, *, airtime_waits: bool = False,
+        time_ns: Callable[[], int] = sources.time_ns, *, airtime_waits: bool = False,
         voucher_needs_number: bool = False,
     ) -> None:  # fmt: skip
         self.store = store

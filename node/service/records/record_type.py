@@ -20,7 +20,6 @@ read, and empty once the person is erased:
 from __future__ import annotations
 
 import hashlib
-import os
 from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, TypeVar
 
@@ -29,6 +28,7 @@ from msgspec import Struct
 
 from node.ledger.documents import KIND_FORM
 from node.ledger.history import Document
+from node.service import sources
 from node.service.records.codecs import Codec
 from node.storage.books.ledger_reader import DOCUMENTS_PAGE_MAX, LedgerReader
 from node.storage.books.personal_data import CONVERTERS, Fields
@@ -140,7 +140,7 @@ class RecordType(Generic[K, V]):
             request_id = hashlib.blake2b(content, digest_size=16).digest()
         elif isinstance(request_id, int):
             request_id = request_id.to_bytes(16, "big")
-        command.request_id = os.urandom(16) if request_id is None else request_id
+        command.request_id = sources.random_bytes(16) if request_id is None else request_id
         return command
 
     def command(

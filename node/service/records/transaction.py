@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from itertools import accumulate, pairwise
 
@@ -10,6 +9,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.documents import BODY_BYTES_MAX, KEY_FORM
 from node.ledger.records import TRANSFER
+from node.service import sources
 from node.service.limits import OUTCOME_WAIT_S
 from node.service.records.record_type import K, RecordType, V, put_command
 from node.service.rpc.admission import Admission, Applied
@@ -87,7 +87,7 @@ class Transaction:
         A transaction is never applied twice, so its request IDs only have to be new. IDs that begin with the time lie
         together on disk, whereas each random ID would make a checkpoint write another page.
         """
-        id_prefix = self.now_ns.to_bytes(8, "big") + os.urandom(6)
+        id_prefix = self.now_ns.to_bytes(8, "big") + sources.random_bytes(6)
         bodies = {(name, version): body for name, _, version, body in self._writes}
         commands = list[raft_pb2.Command]()
         for ((kind, key), version), body in bodies.items():

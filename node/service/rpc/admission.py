@@ -24,6 +24,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.consensus.contract import Consensus, ProposalOutcome, ProposalStatus
 from node.ledger.entry import BATCH_PAYMENTS_MAX, COMMANDS_BYTES_MAX, encode_entry
 from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records, TransferFlag
+from node.service import sources
 from node.service.limits import (
     CROWD_ENTRIES,
     CROWD_MIN,
@@ -139,7 +140,7 @@ class Admission:
         metrics: NodeMetrics,
         *,
         leader_address: Callable[[], str],
-        time_ns: Callable[[], int] = time.time_ns,
+        time_ns: Callable[[], int] = sources.time_ns,
         shortage: Callable[[], str] = lambda: "its disk is nearly full",
         encryption: CommandEncryption | None = None,
     ) -> None:

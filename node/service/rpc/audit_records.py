@@ -10,7 +10,6 @@ at its own entry, and a stream of writes costs about one version a second.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Protocol
@@ -20,6 +19,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.entry import PAYMENT_TICK_NS
 from node.ledger.records import TRANSFER
+from node.service import sources
 from node.service.rpc.actors import Actor, Authors, Share
 
 INDEX_KIND, INDEX_KEY = "audit_index", "all"
@@ -102,7 +102,7 @@ class AuditWriter:
             window_ms, self._proposed_until_ns = WINDOW_MS, now_ns + WINDOW_MS * 1_000_000
             self._proposed[entry] = self._proposed_until_ns, term
         put = raft_pb2.PutDocument(kind=INDEX_KIND, key=INDEX_KEY, body=b"%d" % window_ms, author="audit")
-        return raft_pb2.Command(request_id=now_ns.to_bytes(8, "big") + os.urandom(8), put_document=put)
+        return raft_pb2.Command(request_id=now_ns.to_bytes(8, "big") + sources.random_bytes(8), put_document=put)
 
     def settled(self, items: Sequence[Submission], *, is_applied: bool) -> None:
         """Record an entry's outcome. Later entries may rely on its window only if it was applied."""

@@ -12,8 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
@@ -33,6 +31,7 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as standing
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KINDS
+from node.service import sources
 from node.service.rpc.customer_statuses import CustomerStatus
 from node.service.rpc.errors import NOT_APPLIED_KEY
 from node.service.rpc.metrics import NodeMetrics
@@ -113,7 +112,7 @@ class EdgeLimiter:
 
     def __init__(
         self, limits: EdgeLimits | None = None, metrics: NodeMetrics | None = None,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = sources.monotonic,
     ) -> None:  # fmt: skip
         self._limits = limits or EdgeLimits()
         self._metrics = metrics
@@ -148,7 +147,9 @@ class EdgeLimiter:
             self._log_once(name, window, reason)
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
             await context.abort(PERMISSION_DENIED, f"this certificate {reason}; nothing was applied")
-        is_counted = window.proved.count < BUSY_PHONES or random.random() < BUSY_SHARE
+        is_counted = window.proved.count < BUSY_PHONES or int.from_bytes(sources.random_bytes(2)) < BUSY_SHARE * (
+            1 << 16
+        )
         if is_counted and (phones_of := _PHONES_OF.get(type(request))):
             for phone in phones_of(request):
                 window.phones.add(phone)

@@ -6,7 +6,6 @@ encrypted to the same bytes whenever it is retried.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from weakref import WeakValueDictionary
 
@@ -14,6 +13,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import encrypted_text
 from node.ledger.commands import content_of
+from node.service import sources
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.storage.books.ledger_reader import LedgerReader
 from node.storage.books.personal_data import CONVERTERS, KEY_BYTES, Fields, LedgerKeys, encrypt
@@ -26,7 +26,7 @@ class NewKey:
     """A customer key that is not in the ledger store yet. Each submission that uses it also carries it."""
 
     def __init__(self, key_id: bytes, keys: LedgerKeys) -> None:
-        self.key_id, self.key = key_id, os.urandom(KEY_BYTES)
+        self.key_id, self.key = key_id, sources.random_bytes(KEY_BYTES)
         self.wrapped = keys.wrap(self.key)
 
 

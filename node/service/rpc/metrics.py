@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter as Counts
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -14,6 +13,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from node.consensus.contract import EngineStatus
 from node.payments.faults import FAULTS, Fault
+from node.service import sources
 from node.service.rpc.errors import InvalidRequestError, QueueFullError, ServiceError, UnknownOutcomeError
 from node.storage.disk.free_space import FreeSpaceMonitor
 from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, STORE_DAMAGED, read_mark
@@ -250,7 +250,7 @@ class RateMeter:
         self._samples: deque[tuple[float, int]] = deque()
 
     def sample(self) -> None:
-        now = time.monotonic()
+        now = sources.monotonic()
         self._samples.append((now, self._total()))
         while len(self._samples) > 2 and now - self._samples[1][0] >= self._window_s:
             self._samples.popleft()

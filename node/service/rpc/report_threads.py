@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from node.service import limits
+from node.service import limits, sources
 from node.service.rpc.errors import QueueFullError
 
 T = TypeVar("T")
@@ -24,7 +23,7 @@ IsOver = Callable[[], bool]
 
 class ReportThreads:
     def __init__(
-        self, queue_full: Callable[[str, str], QueueFullError], monotonic: Callable[[], float] = time.monotonic
+        self, queue_full: Callable[[str, str], QueueFullError], monotonic: Callable[[], float] = sources.monotonic
     ) -> None:
         """`queue_full` counts a refusal and returns its error, like `NodeMetrics.queue_full`."""
         self._queue_full = queue_full

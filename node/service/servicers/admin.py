@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
+import hmac
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from functools import partial
@@ -15,6 +15,7 @@ from kibubu_process.memory import spare_bytes
 from node.consensus.contract import Consensus
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START
+from node.service import sources
 from node.service.config import NodeConfig
 from node.service.jobs.archiving import Archiver
 from node.service.limits import EXPORT_PAGE_BYTES_MAX
@@ -23,6 +24,7 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import RateMeter
 from node.service.rpc.report_threads import IsOver, OneAtATime, ReportThreads
+from node.service.supervision import Jobs
 from node.storage.archiver.mover import Cutoff
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.long_readers import ReaderCancelledError
@@ -51,6 +53,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         settings: Mapping[str, str] | None = None,
         reports: ReportThreads | None = None,
         archiver: Archiver | None = None,
+        jobs: Jobs | None = None,
     ) -> None:
         self._config, self._settings = config, settings
         self._consensus = consensus
@@ -60,9 +63,9 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._queue_length = queue_length
         self._scrubber, self._journal = scrubber, journal
         self._payments, self._free_bytes = payments, free_bytes
-        self._started_at = time.monotonic()
+        self._started_at = sources.monotonic()
         self._reports = reports or ReportThreads(guard.queue_full)
-        self._archiver = archiver or Archiver(store)
+        self._archiver, self._jobs = archiver or Archiver(store), jobs or Jobs(store)
         self._proof = OneAtATime(self._verify, "kibubu-verify")
         node_ids = [config.node_id, *(peer.node_id for peer in config.peers)]
         self._beginning = ClusterBootstrap(node_ids, consensus, lambda: store.applied_position)
@@ -71,6 +74,10 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         """Stop verification and archiving. Call this before the store is closed."""
         self._proof.close()
         self._archiver.close()
+
+    async def ListJobs(self, request: admin_pb2.ListJobsRequest, context: Any) -> admin_pb2.ListJobsResponse:
+        async with self._guard.call("ListJobs", context, leader_only=True):
+            return admin_pb2.ListJobsResponse(jobs=self._jobs.described())
 
     async def GetStatus(self, request: admin_pb2.GetStatusRequest, context: Any) -> admin_pb2.GetStatusResponse:
         async with self._guard.call("GetStatus", context):
@@ -95,7 +102,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
                 transfers_per_second=self._rate.per_second(),
                 queue_length=self._queue_length(),
                 peers_connected=status.peers_connected,
-                uptime_ms=int((time.monotonic() - self._started_at) * 1_000),
+                uptime_ms=int((sources.monotonic() - self._started_at) * 1_000),
                 voter=status.voter,
                 storage=status.room,
                 log_first_index=status.log_first_index,
@@ -145,9 +152,9 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
 
     def _verify(self, is_unwanted: Callable[[], bool]) -> VerifyReport:
         """Verify the ledger against its history up to the last applied entry, then verify all stored checksums."""
-        applied, end_s = self._store.applied_position, time.monotonic() + CHECKPOINT_S_MAX
+        applied, end_s = self._store.applied_position, sources.monotonic() + CHECKPOINT_S_MAX
         self._store.write_soon()
-        while self._store.durable_position < applied and time.monotonic() < end_s and not is_unwanted():
+        while self._store.durable_position < applied and sources.monotonic() < end_s and not is_unwanted():
             time.sleep(_POLL_S)
         try:
             report = self._store.verify(is_unwanted, spare_bytes())
@@ -243,7 +250,7 @@ class ClusterBootstrap:
 
     def __init__(self, node_ids: Collection[str], consensus: Consensus, applied_position: Callable[[], int]) -> None:
         self._node_ids, self._consensus, self._applied_position = sorted(node_ids), consensus, applied_position
-        self._ticket = secrets.token_bytes(_TICKET_BYTES)
+        self._ticket = sources.random_bytes(_TICKET_BYTES)
 
     def ticket(self, node_ids: Collection[str]) -> bytes:
         """Return this node's bootstrap ticket, or b"" if the node has seen an election or holds a ledger.
@@ -256,7 +263,7 @@ class ClusterBootstrap:
 
     async def take_vote(self, ticket: bytes) -> None:
         """Make this node a voter. Raise InvalidRequestError unless this process issued the ticket."""
-        if not secrets.compare_digest(ticket, self._ticket):
+        if not hmac.compare_digest(ticket, self._ticket):
             raise InvalidRequestError("ticket: must be the ticket that this node issued since its last start")
         self._consensus.begin()
         while not self._consensus.status().voter:

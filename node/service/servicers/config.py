@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -19,6 +18,7 @@ from node.ledger.tiers import KIND as TIERS
 from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.tariff_changes import Changes
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
+from node.service import sources
 from node.service.accounts.freezes import check_legal_freezes
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import counted_approvals, find_approval, pending_approvals
@@ -53,7 +53,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         barrier: ReadBarrier,
         guard: Guard,
         tariffs: TariffsInForce,
-        time_ns: Callable[[], int] = time.time_ns,
+        time_ns: Callable[[], int] = sources.time_ns,
         fraud_rules: FraudRules = NO_LISTS,
         policies: Sequence[Policy] = (),
     ) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
@@ -19,6 +18,7 @@ from node.ledger.history import Int64s
 from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
 from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
+from node.service import sources
 from node.service.accounts import freezes
 from node.service.accounts.blocks import marks_for
 from node.service.accounts.closings import closing_records
@@ -77,7 +77,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         guard: Guard,
         pin_key: KeySource | bytes,
         pipeline: TransferPipeline,
-        time_ns: Callable[[], int] = time.time_ns,
+        time_ns: Callable[[], int] = sources.time_ns,
         reports: ReportThreads | None = None,
     ) -> None:
         self._time_ns = time_ns

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Any
 
 from kibubu.payments.v1 import payments_pb2 as p
@@ -14,6 +13,7 @@ from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, PIN_ALONE
 from node.payments.plan import content_hash
 from node.payments.receipts import parse_receipt
+from node.service import sources
 from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, REPEAT_WINDOW_S_MAX
 from node.service.payments import saved_billers
 from node.service.payments.number_types import identity_of
@@ -83,10 +83,10 @@ class HabitsServicer:
     def _habits(self, query: p.HabitsQuery) -> p.Habits:
         if self._budget.is_spent():
             return _BUSY
-        view, began_s = self._view, time.thread_time()
+        view, began_s = self._view, sources.thread_time()
         account = view.parties.customer(query.currency, query.msisdn)
         habits = RecentPayees(view, account, query.as_of_ns, self._trails).habits(query.only)
-        self._budget.spend(time.thread_time() - began_s)
+        self._budget.spend(sources.thread_time() - began_s)
         return habits
 
     async def ForgetBiller(self, request: p.ForgetBillerRequest, context: Any) -> p.OwnAccountResponse:

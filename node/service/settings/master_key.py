@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,6 +11,7 @@ import msgspec
 from kibubu_process.master_key_file import MASTER_KEY_SETTING
 from node.consensus.contract import Consensus
 from node.ledger import ruleset
+from node.service import sources
 from node.service.background import repeat
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
@@ -73,7 +73,7 @@ class MasterKeyRunner:
         recorded = ENCRYPTION.newest(store, MASTER_KEY)
         if recorded is not None and msgspec.json.decode(recorded.body, type=MasterKeyInUse).fingerprint == own:
             return False
-        used = msgspec.json.encode(MasterKeyInUse(own, os.urandom(SALT_BYTES)))
+        used = msgspec.json.encode(MasterKeyInUse(own, sources.random_bytes(SALT_BYTES)))
         version = recorded.version if recorded is not None else 0
         try:
             await self._admission.submit(commands=[ENCRYPTION.put(MASTER_KEY, used, replaces_version=version)])

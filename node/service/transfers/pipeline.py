@@ -30,6 +30,7 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, Status
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
+from node.service import sources
 from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.policy import decisions_without_score
@@ -102,7 +103,7 @@ class TransferPipeline:
         in_flight: InFlight | None = None,
         listed: Callable[[Sequence[Listed]], Mapping[int, Sequence[Listed]]] = lambda _: {},
         thread: Executor | None = None,
-        time_ns: Callable[[], int] = time.time_ns,
+        time_ns: Callable[[], int] = sources.time_ns,
     ) -> None:
         self._store = store
         self._admission = admission

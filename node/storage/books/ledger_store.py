@@ -125,6 +125,7 @@ class LedgerStore(LedgerReader):
         self._writer: Background | None = None
         self._writer_error: BaseException | None = None
         self.on_failure: Callable[[BaseException], None] = lambda error: None  # called at once, on the writer's thread
+        self._accounts_total = self._state.accounts_total
         self._profiles_version = 0
         self._documents_version = 0
         self._kind_versions: dict[str, int] = {}
@@ -171,12 +172,8 @@ class LedgerStore(LedgerReader):
 
     @property
     def accounts_total(self) -> int:
-        return self._state.accounts_total
-
-    def settled_accounts_total(self) -> int:
-        """Return `accounts_total` between two entries, when every account has its whole row and its profile."""
-        with self._applying:
-            return self._state.accounts_total
+        """Return the number of accounts whose entries are fully applied, so that each has its row and its profile."""
+        return self._accounts_total
 
     @property
     def transfers_total(self) -> int:
@@ -242,6 +239,7 @@ class LedgerStore(LedgerReader):
         with self._applying:
             batch = self._state.apply(position, data, self._history, self._active)
             self._active.add(batch)
+            self._accounts_total = self._state.accounts_total
             self._applied_position = position
             if batch.command_outcomes:
                 for erasure in self._active.erasures[erased:]:

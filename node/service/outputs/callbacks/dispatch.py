@@ -35,6 +35,7 @@ from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.errors import NotAppliedError
+from node.service.supervision import Jobs
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
 
@@ -60,7 +61,7 @@ class Dispatcher:
 
     def __init__(self, shared: CallbackContext, term: int) -> None:
         self._shared, self._view, self._store = shared, shared.view, shared.view.store
-        self._term = term
+        self._term, self._job = term, shared.view.cached(Jobs)["callbacks"]
         self.schedule = Schedule(self._store)
         self.writer = DeliveryWriter(shared.view, shared.admission, term, self._on_written)
         self._intake = Intake(self._store, shared.causes, self.schedule, self.writer)
@@ -107,7 +108,7 @@ class Dispatcher:
         self._announce()
 
     def _announce(self) -> None:
-        if self.schedule.may_have_due:
+        if self.schedule.may_have_due and not self._job.is_paused():
             self._shared.has_news.set()
 
     def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
@@ -140,7 +141,7 @@ class Dispatcher:
 
         Slow receivers go first, because heavy load would otherwise starve them. Their share and concurrency are small.
         """
-        while room > 0 and not self.writer.is_behind:
+        while room > 0 and not self.writer.is_behind and not self._job.is_paused():
             item = self.schedule.take(now_ns, slow=True) if room_for_slow > 0 else None
             item = item or self.schedule.take(now_ns, slow=False)
             if item is None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import os
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,6 +17,7 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 
 from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, TransferCode
+from node.service import sources
 from node.service.operations import stored as operations
 from node.service.operations.payment_orders import content_hash_of
 from node.service.outputs.callbacks import limits, records
@@ -120,7 +120,7 @@ class Validations:
             raise self._guard.queue_full(
                 "validations", "too many payments are awaiting validation by their payee; nothing was applied"
             )
-        ticket = pb.Ticket(business=business, validation_id=os.urandom(16))
+        ticket = pb.Ticket(business=business, validation_id=sources.random_bytes(16))
         parcel = pb.Parcel(ticket=ticket, event=event, signing_keys=signing_keys(self._view, business))
         question = _PendingValidation(parcel, self._loop.create_future(), self._loop.time() + limits.VALIDATION_S)
         self._open[ticket.validation_id] = self._unclaimed[ticket.validation_id] = question

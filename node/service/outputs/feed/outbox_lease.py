@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -17,6 +16,7 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress
 
 from node.ledger.documents import AUTHOR_BYTES_MAX
+from node.service import sources
 from node.service.limits import OUTBOX_HEARD_S, OUTBOX_LEASE_S, OUTBOX_SHARDS_MAX, OUTBOX_WAITING_MAX
 from node.service.outputs.feed.outbox_progress import SMS_OUTBOX, StoredProgress
 from node.service.outputs.feed.shards import Shard, shard_of
@@ -39,7 +39,7 @@ Holders = Mapping[Shard, bytes]  # the holder of each shard that was ever held; 
 class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
     def __init__(
         self, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = sources.monotonic,
     ) -> None:  # fmt: skip
         self._store, self._admission, self._barrier, self._guard = store, admission, barrier, guard
         self._monotonic = monotonic

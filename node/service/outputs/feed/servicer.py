@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +16,7 @@ from typing import Any
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 
 from node.consensus.contract import Consensus
+from node.service import sources
 from node.service.limits import FEED_FOLLOWERS_MAX, FEED_GATHER_S, FEED_HEARTBEAT_S, FEED_LEADERLESS_S, FEED_THREADS
 from node.service.outputs.feed.events import FeedReader, Page
 from node.service.outputs.feed.shards import shard_of
@@ -78,9 +78,9 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         both = not (request.payments or request.transfers or request.screening)
         payments, transfers = request.payments or both, request.transfers or both
         end = self._store.applied_position
-        sent_at, led_at = -math.inf, time.monotonic()  # so that a new subscriber gets a first page at once
+        sent_at, led_at = -math.inf, sources.monotonic()  # so that a new subscriber gets a first page at once
         while not self._is_closed:
-            began_at = time.monotonic()
+            began_at = sources.monotonic()
             last = end if request.only_stored else self._store.applied_position
             if has_entries := position <= last:
                 read = partial(
@@ -94,14 +94,14 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 return
             else:
                 led_at = self._check_leader(led_at)
-                if time.monotonic() - sent_at < FEED_HEARTBEAT_S:
+                if sources.monotonic() - sent_at < FEED_HEARTBEAT_S:
                     await self._signal.wait(position, FEED_HEARTBEAT_S / 2)
                 page = Page(position, offset)
-            if page.has_content or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
-                sent_at = time.monotonic()
+            if page.has_content or sources.monotonic() - sent_at >= FEED_HEARTBEAT_S:
+                sent_at = sources.monotonic()
                 yield self._response(page, has_screening=request.screening)
             if has_entries and position > last and not request.only_stored:
-                await asyncio.sleep(began_at + FEED_GATHER_S - time.monotonic())
+                await asyncio.sleep(began_at + FEED_GATHER_S - sources.monotonic())
         raise NotAppliedError("this node is shutting down; subscribe at another node")
 
     async def _check_place(self, position: int, offset: int) -> None:
@@ -130,7 +130,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
 
         A partitioned node would never send another event, so its subscribers should move to another node.
         """
-        now = time.monotonic()
+        now = sources.monotonic()
         if self._consensus.status().leader_id:
             return now
         if now - led_at >= FEED_LEADERLESS_S:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import heapq
 import logging
-import time
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -17,7 +16,7 @@ from node.consensus.contract import Consensus
 from node.ledger import layout
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentStatus, TransferCode
-from node.service.background import repeat
+from node.service import sources
 from node.service.payments.history import id_of
 from node.service.payments.log_follower import LogFollower
 from node.service.payments.stored import StoredPayments
@@ -50,7 +49,7 @@ class AirtimeRunner:
         view: LedgerView,
         admission: Admission,
         provider: AirtimeProvider,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = sources.monotonic,
     ) -> None:
         self._consensus = consensus
         self._store = store
@@ -66,9 +65,6 @@ class AirtimeRunner:
             timed=True,  # A purchase without a time-out belongs to the connectors.
         )
         self._waiting: list[_Waiting] = []  # a heap
-
-    async def run(self) -> None:
-        await repeat(self.look, POLL_S)
 
     async def look(self) -> int:
         """Call the provider for the purchases that are due, and return how many of them ended."""

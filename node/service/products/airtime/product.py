@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from node.consensus.contract import Consensus
 from node.service.config import NodeConfig
-from node.service.product import Job, NodeParts, Product
-from node.service.products.airtime.delivery import AirtimeRunner
+from node.service.product import NodeParts, Product
+from node.service.products.airtime.delivery import POLL_S, AirtimeRunner
 from node.service.products.airtime.providers import PROVIDERS
+from node.service.supervision import Job
 
 
-def _jobs(parts: NodeParts, consensus: Consensus, config: NodeConfig) -> Iterator[Job]:
-    if (provider := PROVIDERS.get(config.airtime_provider)) is not None:
-        yield AirtimeRunner(consensus, parts.view.store, parts.view, parts.admission, provider()).run()
+def _job(parts: NodeParts, consensus: Consensus, config: NodeConfig) -> Job | None:
+    if (provider := PROVIDERS.get(config.airtime_provider)) is None:
+        return None
+    return Job(AirtimeRunner(consensus, parts.view.store, parts.view, parts.admission, provider()).look, POLL_S)
 
 
-PRODUCT = Product(jobs=_jobs)
+PRODUCT = Product(jobs={"simulated-airtime": _job})

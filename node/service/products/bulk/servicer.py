@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any
@@ -13,6 +12,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus
+from node.service import sources
 from node.service.approvals.allowances import BULK as BULK_ALLOWANCE
 from node.service.approvals.allowances import Use
 from node.service.approvals.maker_checker import ApprovalRequest, Decision, MakerChecker, Objection, Policy, State
@@ -78,7 +78,7 @@ def _request_of(stored: BatchHeader) -> ApprovalRequest:
 class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
     def __init__(
         self, bulk: Batches, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
-        guard: Guard, time_ns: Callable[[], int] = time.time_ns,
+        guard: Guard, time_ns: Callable[[], int] = sources.time_ns,
     ) -> None:  # fmt: skip
         self._bulk = bulk
         self._admission = admission

@@ -7,18 +7,18 @@ progress, a batch therefore sleeps after each slice for as long as the slice too
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TypeVar
 
+from node.service import sources
 from node.service.limits import BULK_REST_S_MAX
 
 _Item = TypeVar("_Item")
 
 
 class TimeSlicer:
-    def __init__(self, queue_length: Callable[[], int], cpu_s: Callable[[], float] = time.thread_time) -> None:
+    def __init__(self, queue_length: Callable[[], int], cpu_s: Callable[[], float] = sources.thread_time) -> None:
         """`queue_length` returns the number of payments in progress, including the rows of batches."""
         self._queue_length = queue_length
         self._cpu_s = cpu_s

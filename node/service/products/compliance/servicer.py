@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Sequence
 from typing import Any
 
@@ -13,6 +12,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.usage import TIER_MASK
+from node.service import sources
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.freezes import FREEZE, LEGAL_FREEZE, LegalFreeze, has_legal_freeze
 from node.service.accounts.suspensions import takeovers
@@ -104,7 +104,10 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
             record, change = LegalFreeze(), raft_pb2.ChangeFlags(account_number=account, remove=_FROZEN)
             if before.was_frozen or others != before.freeze_version:
                 return [LEGAL_FREEZE.put(account, record)]
-        return [LEGAL_FREEZE.put(account, record), raft_pb2.Command(request_id=os.urandom(16), change_flags=change)]
+        return [
+            LEGAL_FREEZE.put(account, record),
+            raft_pb2.Command(request_id=sources.random_bytes(16), change_flags=change),
+        ]
 
     def _holders(self, numbers: Sequence[int]) -> list[pb.AccountHolder]:
         store, holders = self._store, []

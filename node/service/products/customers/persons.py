@@ -6,7 +6,7 @@ the same phone number. Anybody can type another person's ID number when register
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -25,6 +25,8 @@ from node.service.operations.personal_context import refused_registration_id
 from node.service.products.customers.registration_state import claims_on
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore
+
+SCANNED_AT_ONCE = 4_096  # accounts
 
 
 class Person(NamedTuple):
@@ -88,10 +90,8 @@ def settings_of(store: LedgerStore, currency: str) -> CustomerSettings:
 def _by_phone(store: LedgerStore, currency: str, typed: str) -> Person:
     if not (phone := normalised(typed, currency)):
         raise InvalidRequestError("msisdn: must be a phone number")
-    ledger, rows = CURRENCIES[currency].number, store.columns[: store.accounts_total + 1]
-    is_closed = (rows[:, Column.KIND] == AccountKind.CUSTOMER) & (rows[:, Column.FLAGS] & AccountFlag.CLOSED > 0)
-    closed = np.flatnonzero(is_closed & (rows[:, Column.LEDGER] == ledger)).tolist()
-    former = [one for one in closed if phone in phones_of(store, one)]
+    ledger = CURRENCIES[currency].number
+    former = [one for one in _closed_wallets(store, ledger) if phone in phones_of(store, one)]
     current = store.account_by_handle(ledger, PHONE, phone)
     if current and store.columns.item(current, Column.KIND) == AccountKind.CUSTOMER:
         person = holder_of(store, current)
@@ -109,6 +109,18 @@ def _by_phone(store: LedgerStore, currency: str, typed: str) -> Person:
     raise InvalidRequestError(
         f"msisdn: no customer in {currency} has this phone number or has closed an account with it"
     )
+
+
+def _closed_wallets(store: LedgerStore, ledger: int) -> Iterator[int]:
+    """Scan in chunks, so that other threads run in between. Only an empty wallet can be closed."""
+    columns, end = store.columns, store.accounts_total + 1
+    for first in range(1, end, SCANNED_AT_ONCE):
+        numbers = np.arange(first, min(first + SCANNED_AT_ONCE, end))
+        is_wallet = (columns[numbers, Column.KIND] == AccountKind.CUSTOMER) & (
+            columns[numbers, Column.LEDGER] == ledger
+        )
+        empty = numbers[is_wallet & (columns[numbers, Column.CREDITS_POSTED] == columns[numbers, Column.DEBITS_POSTED])]
+        yield from empty[columns[empty, Column.FLAGS] & AccountFlag.CLOSED > 0].tolist()
 
 
 def _by_id(store: LedgerStore, wanted: pb.Person) -> Person:

@@ -24,7 +24,6 @@ from node.ledger.tiers import NS
 from node.payments.kinds import KindTerms, Signer, new_kind
 from node.payments.plan import Leg, content_hash, derived_id, pack_chain
 from node.service.accounts.sub_accounts import SubAccounts, owner_of
-from node.service.background import repeat
 from node.service.daily_run import DailyRun
 from node.service.payments.order import Order, Posting
 from node.service.payments.pipeline import PaymentPipeline
@@ -39,7 +38,7 @@ from node.service.rpc.errors import ServiceError
 from node.storage.archive.catalog import ArchiveError
 
 _log = logging.getLogger("kibubu.service")
-POLL_S = 0.5
+JOB, POLL_S = "overdraft", 0.5
 ACCOUNTS_IN_LOOK_MAX = 50_000  # of each currency
 DEBTS_IN_STEP_MAX = 64
 ENTRIES_IN_TURN_MAX = 256  # Reading histories keeps the event loop from payments.
@@ -56,12 +55,9 @@ class Collector:
     def __init__(self, view: LedgerView, admission: Admission, pipeline: PaymentPipeline) -> None:
         self._view, self._store, self._admission, self._pipeline = view, view.store, admission, pipeline
         self._timeline, self._index = view.cached(TERMS), view.cached(SubAccounts)
-        self._daily = DailyRun("overdraft", view, admission, lambda: self._timeline.currencies, self._charge_day)
-        self._unseen: dict[str, Int64s] = {}  # by currency: the debt accounts that this round has still to look at
+        self._daily = DailyRun(JOB, view, admission, lambda: self._timeline.currencies, self._charge_day)
+        self._after_wallet: dict[str, int] = {}  # by currency: where this round continues
         self._waiting, self._retry_ns = set[int](), 0  # the debt accounts that are left alone until that time
-
-    async def run(self) -> None:
-        await repeat(self.look, POLL_S)
 
     async def look(self) -> None:
         await self._daily.look()
@@ -71,8 +67,8 @@ class Collector:
             except (ServiceError, ArchiveError) as error:
                 _log.warning("overdraft repayments will be tried again: %s", type(error).__name__)
 
-    def _accounts(self, currency: str) -> Int64s:
-        return self._index.all_of(AccountKind.DEBT, CURRENCIES[currency].number)
+    def _accounts(self, currency: str, after_wallet: int) -> tuple[Int64s, int]:
+        return self._index.page(AccountKind.DEBT, CURRENCIES[currency].number, after_wallet, ACCOUNTS_IN_LOOK_MAX)
 
     def _owing(self, accounts: Int64s) -> Int64s:
         return accounts[each_owed_minor(self._store, accounts) > 0]
@@ -80,11 +76,9 @@ class Collector:
     async def _debts(self, currency: str, accounts: list[int]) -> AsyncIterator[tuple[int, Debt, int]]:
         """Yield each account with its debt and its lender, unless that lender is frozen or closed."""
         store, clock, entries = self._store, clock_of(currency), 0
+        self._daily.job.require_running()
         for account in accounts:
-            try:
-                debt = read_debt(store, account, clock)
-            except ArchiveError:  # One old debt must not stop the others.
-                _log.error("the debt of account %d is skipped, because the archive cannot be read", account)
+            if (debt := self._daily.job.attempt(f"debt account {account}", read_debt, store, account, clock)) is None:
                 continue
             lender = debt.lender or lender_of(store, terms_now(self._view, currency))
             if 0 < lender <= store.accounts_total and not store.columns.item(lender, Column.FLAGS) & SHUT:
@@ -94,9 +88,14 @@ class Collector:
                 await asyncio.sleep(0)
 
     async def _charge_day(self, currency: str, day: int) -> None:
-        term = self._admission.ready_term
-        for accounts in _steps(self._owing(self._accounts(currency))):
-            await self._charge(currency, accounts, day - 1, day, term)
+        term, after_wallet = self._admission.ready_term, 0
+        while True:
+            page, after_wallet = self._accounts(currency, after_wallet)
+            for accounts in _steps(self._owing(page)):
+                await self._charge(currency, accounts, day - 1, day, term)
+            if not after_wallet:
+                return
+            await asyncio.sleep(0)
 
     async def _charge(self, currency: str, accounts: list[int], after_day: int, last_day: int, term: int) -> None:
         """Post each fee as a chain of its own, so that a refused one stops no other."""
@@ -122,16 +121,16 @@ class Collector:
         await asyncio.sleep(0)
 
     async def _collect(self, currency: str) -> None:
-        unseen = self._unseen.pop(currency) if currency in self._unseen else self._accounts(currency)
-        if len(unseen) > ACCOUNTS_IN_LOOK_MAX:
-            self._unseen[currency] = unseen[ACCOUNTS_IN_LOOK_MAX:]
-        owing, columns = self._owing(unseen[:ACCOUNTS_IN_LOOK_MAX]), self._store.columns
-        wallets, term = self._index.owners_of(owing), self._admission.ready_term
-        spent_minor = columns[wallets, Column.DEBITS_POSTED] + columns[wallets, Column.DEBITS_PENDING]
-        has_money = columns[wallets, Column.CREDITS_POSTED] > spent_minor
+        page, self._after_wallet[currency] = self._accounts(currency, self._after_wallet.get(currency, 0))
+        owing, columns, term = self._owing(page), self._store.columns, self._admission.ready_term
+        wallets = self._index.owners_of(owing)
+        # Posted amounts are in memory, so only the few debtors with a balance need their rows read.
+        balances_minor = columns[wallets, Column.CREDITS_POSTED] - columns[wallets, Column.DEBITS_POSTED]
+        owing, rows = owing[balances_minor > 0], columns[wallets[balances_minor > 0]]
+        has_money = balances_minor[balances_minor > 0] > rows[:, Column.DEBITS_PENDING]
         if self._view.time_ns() >= self._retry_ns:
             self._waiting, self._retry_ns = set(), self._view.time_ns() + RETRY_S * NS
-        may_repay = has_money & (columns[wallets, Column.FLAGS] & SHUT == 0) & ~np.isin(owing, [*self._waiting])
+        may_repay = has_money & (rows[:, Column.FLAGS] & SHUT == 0) & ~np.isin(owing, [*self._waiting])
         for accounts in _steps(owing[may_repay]):
             # A repayment can end a debt, so the fees of the days that the daily run has not reached come first.
             done_day, yesterday = (

@@ -9,10 +9,11 @@ from node.ledger.statuses import TransferCode
 from node.service.payments.view import LedgerView
 from node.service.product import Notification, PaymentType, Product, Service, Setting
 from node.service.products.overdraft import drawing, notices, terms
-from node.service.products.overdraft.collecting import REPAYMENT, Collector
+from node.service.products.overdraft.collecting import JOB, POLL_S, REPAYMENT, Collector
 from node.service.products.overdraft.customers import CONSENT, overdraft_of
 from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.rpc.roles import ALL_METHODS, AUDITOR, BUSINESS, COMPLIANCE, FINANCE, STAFF
+from node.service.supervision import Job
 
 
 def _export(view: LedgerView, account: PersonalAccount) -> None:
@@ -41,7 +42,7 @@ PRODUCT = Product(
             "ListOverdrafts": {"api", BUSINESS, FINANCE},
         }
     },
-    jobs=lambda parts, consensus, config: [Collector(parts.view, parts.admission, parts.pipeline).run()],
+    jobs={JOB: lambda parts, *_: Job(Collector(parts.view, parts.admission, parts.pipeline).look, POLL_S)},
     transfer_texts={
         TransferCode.OVERDRAFT_DRAW: ("Overdraft lent", "Overdraft used"),
         TransferCode.DEBT: ("Overdraft lent", "Overdraft used"),

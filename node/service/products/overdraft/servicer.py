@@ -195,18 +195,16 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             return response
 
     async def _page(self, request: pb.ListOverdraftsRequest, only_lender: int) -> pb.ListOverdraftsResponse:
-        accounts = self._view.cached(SubAccounts).all_of(AccountKind.DEBT, CURRENCIES[request.currency].number)
-        wallets = self._view.cached(SubAccounts).owners_of(accounts)
-        first = int(wallets.searchsorted(min(request.after_account_number, self._store.accounts_total), "right"))
-        end, response = first + ACCOUNTS_IN_PAGE_MAX, pb.ListOverdraftsResponse()
-        for wallet, account in zip(wallets[first:end].tolist(), accounts[first:end].tolist(), strict=True):
+        index, ledger = self._view.cached(SubAccounts), CURRENCIES[request.currency].number
+        accounts, after = index.page(AccountKind.DEBT, ledger, request.after_account_number, ACCOUNTS_IN_PAGE_MAX)
+        response = pb.ListOverdraftsResponse(next_after_account_number=after)
+        for wallet, account in zip(index.owners_of(accounts).tolist(), accounts.tolist(), strict=True):
             if request.only_debts and not owed_minor(self._store, account):
                 continue
             own = self._overdraft(wallet)
             if (own.debt.entries or own.has_opted_in) and only_lender in (0, own.debt.lender or own.lender):
                 response.overdrafts.append(own.described(self._view.parties))
             await asyncio.sleep(0)  # Payments must not wait for a page of histories.
-        response.next_after_account_number = wallets.item(end - 1) if end < len(wallets) else 0
         return response
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import Any
 
 from kibubu.business.v1 import common_pb2 as common
@@ -14,6 +13,7 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.payments.kinds import BUSINESS_KEYS
+from node.service import sources
 from node.service.accounts.blocks import SHUT
 from node.service.operations import account_lookup, parties
 from node.service.operations.refusals import RefusedError
@@ -63,7 +63,7 @@ class QrServicer(qr_pb2_grpc.QrServiceServicer):
         code = codes.Code(terms.currency, payee.kind, payee.number, request.reference)
         if request.amount_minor:
             code = code._replace(
-                amount_minor=request.amount_minor, serial=os.urandom(codes.SERIAL_BYTES).hex(),
+                amount_minor=request.amount_minor, serial=sources.random_bytes(codes.SERIAL_BYTES).hex(),
                 expire_time_s=view.time_ns() // NS + (request.expire_s or terms.expire_s),
             )  # fmt: skip
             code = code._replace(signature=codes.signature_of(code, payee.account_number, view.key_ring.current))

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus, TransferCode
+from node.service import sources
 from node.service.approvals.proposals import PROPOSAL
-from node.service.background import repeat
 from node.service.payments.log_follower import LogFollower
 from node.service.product import NodeParts
 from node.service.products.rails import booking, states, tokens
@@ -29,16 +29,18 @@ from node.service.products.rails.schedule import OutgoingSchedule
 from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
 from node.service.records.transaction import Transaction, submit_each
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
+from node.service.supervision import SET_ASIDE_S, Jobs
 
 _log = logging.getLogger("kibubu.service")
 BATCH_MAX = 200  # payments in one call or log entry
-POLL_S = 0.2
+JOB, POLL_S = "partner-payments", 0.2
 OVERDUE_CHECK_NS = 5 * 10**9
 BOOKING_PAUSE_NS = 600 * 10**9  # after the ledger has refused a refund
 CONFLICTS_MAX = 5
 _CONNECTOR, _NODE = "connector", "kibubu"  # the authors of records
 _NOT_SENT = "not sent: no connector took it in time"
 _PROPOSAL_MARK = PROPOSAL.wire_name
+_Pending = tuple[int, int]  # a payment's ID, and its log reference or 0
 
 
 class OutgoingEngine:
@@ -51,6 +53,9 @@ class OutgoingEngine:
             lambda new: new["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
             timed=False, on_commands=self._note_commands,
         )  # fmt: skip
+        self._job = parts.view.cached(Jobs)[JOB]
+        self._unread: list[_Pending] = []  # the payments that are set aside
+        self._retry_at = 0.0
         self._following = asyncio.Lock()
         self._term = 0  # the term for which the schedule was built
         self._has_read_follow_ups = False
@@ -58,9 +63,6 @@ class OutgoingEngine:
         self._overdue_check_ns = 0
 
     # --- following the log --------------------------------------------------------------------------------------------
-
-    async def run(self) -> None:
-        await repeat(self.look, POLL_S)
 
     async def look(self) -> None:
         """Do the leader's periodic work: end overdue payments or send them to review, and book what is outstanding."""
@@ -85,17 +87,41 @@ class OutgoingEngine:
                 self._term, self.schedule, self._overdue_check_ns = term, OutgoingSchedule(), 0
                 self.routes.backlogs = self.schedule.backlogs
                 self._follower.forget()
-                self._has_read_follow_ups = False
-            if not term:
-                return
-            new = (self._store.payment_at(one.payment_reference) for one in await self._follower.look())
-            self._refresh(filter(None, (states.outgoing_of(self._view, one) for one in new)))
-            ids = []
-            if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
-                self._has_read_follow_ups = True
-                ids += await asyncio.to_thread(self._open_follow_ups)
-            ids, self._decided = ids + self._decided, []
-            self._refresh(filter(None, (states.find(self._view, one) for one in ids)))
+                self._has_read_follow_ups, self._unread = False, []
+            try:
+                if term:
+                    await self._read_news()
+            except Exception:
+                self._term = 0  # Payments may have been skipped, so the next call starts again.
+                raise
+
+    async def _read_news(self) -> None:
+        """Add pending payments to the schedule in slices, because a new leader may find a long backlog."""
+        news = [(one.payment_id, one.payment_reference) for one in await self._follower.look()]
+        if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
+            self._has_read_follow_ups = True
+            news += [(one, 0) for one in await asyncio.to_thread(self._open_follow_ups)]
+        news, self._decided = news + [(one, 0) for one in self._decided], []
+        if self._unread and sources.monotonic() >= self._retry_at:
+            news, self._unread = news + self._unread, []
+        for first in range(0, len(news), BATCH_MAX):
+            if first:
+                await asyncio.sleep(0)
+            self._add(news[first : first + BATCH_MAX])
+
+    def _add(self, news: Sequence[_Pending]) -> None:
+        view, store, now_ns = self._view, self._store, self._view.time_ns()
+        for number, reference in news:
+            try:
+                payment = (
+                    states.outgoing_of(view, store.payment_at(reference)) if reference else states.find(view, number)
+                )
+                if payment is not None:
+                    self.schedule.update(states.standing_of(store, payment), now_ns)
+            except Exception as error:
+                self._job.set_aside(f"payment {number:032x}", error)
+                self._retry_at = self._retry_at if self._unread else sources.monotonic() + SET_ASIDE_S
+                self._unread.append((number, reference))
 
     def _note_commands(self, commands: bytes) -> None:
         """Note the payments that staff have resolved. The whole review queue can be too long to read again."""
@@ -158,7 +184,8 @@ class OutgoingEngine:
         A payment is returned for sending only if this very call wrote its intent to send.
         """
         await self.catch_up()
-        taken = [one for each in capacities for one in self.schedule.take_sends(each.partner, each.sends_max)]
+        senders = () if self._job.is_paused() else capacities
+        taken = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
 
         intended: list[Standing] = []
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
 from kibubu.rails.v1 import rails_pb2 as pb
+
+from node.service import sources
 
 ANSWER_S = 5.0  # how long a payer waits for the partner
 CLAIM_WAIT_S = 1.0  # how long a connector's call waits for a look-up
@@ -49,7 +50,7 @@ class Lookups:
         self._asked.move_to_end(subject)
         while len(self._asked) > REMEMBERED_MAX or self.earlier(next(iter(self._asked))) is None:
             self._asked.popitem(last=False)
-        lookup_id = os.urandom(16)
+        lookup_id = sources.random_bytes(16)
         self._unclaimed[partner][lookup_id] = payment, loop.time() + ANSWER_S
         self._waiting[lookup_id] = partner, subject, asked
         self._waiting_counts[partner] += 1

@@ -23,11 +23,12 @@ from node.service.products.rails import (
 )
 from node.service.products.rails.connector_servicer import ConnectorServicer
 from node.service.products.rails.destinations_servicer import DestinationsServicer
-from node.service.products.rails.engine import OutgoingEngine
+from node.service.products.rails.engine import JOB, POLL_S, OutgoingEngine
 from node.service.products.rails.metrics import RailsMetrics
 from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.products.rails.states import FOLLOW_UP, is_taken_back
 from node.service.rpc.roles import ALL_METHODS, APPROVERS, BUSINESS, CARE, CONNECTOR, STAFF
+from node.service.supervision import Job
 
 
 def _order_makers(parts: NodeParts, config: NodeConfig) -> dict[int, OrderMaker]:
@@ -77,6 +78,6 @@ PRODUCT = Product(
         },
     },
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.
-    jobs=lambda parts, consensus, config: [parts.shared(OutgoingEngine).run()],
+    jobs={JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).look, POLL_S)},
     collectors=lambda parts: [RailsMetrics(parts)],
 )

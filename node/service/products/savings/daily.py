@@ -1,8 +1,8 @@
 """The daily run: pays interest, withholds tax, and releases the locked savings whose last day has ended.
 
 A currency's savings accounts are divided into pages in the order in which they were opened, so an account never changes
-its page. One atomic group holds a page's transfers, its notices and its record, with the day and each account's carry.
-A new leader therefore skips exactly the pages that are done.
+its page. One atomic group holds a page's transfers, its notices and its record, with the day, the accounts and each
+one's carry. A new leader therefore skips exactly the pages that are done.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import struct
-import time
 from itertools import count
 from typing import NamedTuple
 
@@ -26,8 +25,10 @@ from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.state import words_of
 from node.ledger.statuses import Status, TransferCode
 from node.payments.plan import derived_id
+from node.service import sources
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.daily_run import DailyRun
+from node.service.payments.rules import NO_ROWS
 from node.service.payments.view import LedgerView
 from node.service.products.savings.choices import NOTICE, Choices, SavingsNotice
 from node.service.products.savings.day_end import DayEnd, choices_at
@@ -40,29 +41,35 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError
 
 _log = logging.getLogger("kibubu.service")
+JOB = "savings"
 PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
 # After each page the run rests this many times as long as the page took, which leaves the node to ordinary payments.
 REST_FACTOR, REST_MAX_S = 4, 0.08
 REFUSALS_MAX = 8  # Each refused account repeats its page. After this many, the later accounts' interest waits a day.
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
-_HEADER, _FORMAT = struct.Struct("<BI"), 1
+_HEADER, _UNNAMED, _FORMAT = struct.Struct("<BI"), 1, 2
+_ACCOUNT = np.dtype("<u4")
 _CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
 
 
 class DailyPage(NamedTuple):
     day: int  # the last day that is done
     carry: Records
+    accounts: Int64s = NO_ROWS  # whose carry it is; empty in the format of release 0.3.0
 
 
 def _decode(body: bytes) -> DailyPage:
     found, day = _HEADER.unpack_from(body)
-    if found != _FORMAT:
+    if found not in (_UNNAMED, _FORMAT):
         raise ValueError(f"savings page: format {found} is that of a newer release")
-    return DailyPage(day, np.frombuffer(body, CARRY, offset=_HEADER.size))
+    named = 0 if found == _UNNAMED else (len(body) - _HEADER.size) // (_ACCOUNT.itemsize + CARRY.itemsize)
+    accounts = np.frombuffer(body, _ACCOUNT, named, _HEADER.size)
+    return DailyPage(day, np.frombuffer(body, CARRY, offset=_HEADER.size + accounts.nbytes), accounts.astype(np.int64))
 
 
 def _encode(page: DailyPage) -> bytes:
-    return _HEADER.pack(_FORMAT, page.day) + page.carry.tobytes()
+    header = _HEADER.pack(_FORMAT if len(page.accounts) else _UNNAMED, page.day)
+    return header + page.accounts.astype(_ACCOUNT).tobytes() + page.carry.tobytes()
 
 
 # by currency and page number
@@ -73,9 +80,10 @@ def daily_run(view: LedgerView, admission: Admission) -> DailyRun:
     async def work(currency: str, day: int) -> None:
         midnight_ns, term = CURRENCIES[currency].clock.day_start_ns(day + 1), admission.ready_term
         if (terms := view.cached(TERMS).in_force(currency, midnight_ns - 1)) is not None:
-            await _OneDay(view, admission, term, terms, day).run(midnight_ns)
+            await _OneDay(view, admission, term, terms, day).run(midnight_ns, run)
 
-    return DailyRun("savings", view, admission, lambda: view.cached(TERMS).currencies, work)
+    run = DailyRun(JOB, view, admission, lambda: view.cached(TERMS).currencies, work)
+    return run
 
 
 class _OneDay:
@@ -85,18 +93,24 @@ class _OneDay:
         self._day, self._ledger, self._index = day, CURRENCIES[terms.currency].number, view.cached(SubAccounts)
         self._bank, self._tax = (system_account(view.store, terms.currency, name) for name in (BANK, TAX))
 
-    async def run(self, midnight_ns: int) -> None:
+    async def run(self, midnight_ns: int, run: DailyRun) -> None:
         kinds = AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS
         accounts = await asyncio.to_thread(
             lambda: np.sort(np.concatenate([self._index.all_of(kind, self._ledger) for kind in kinds]))
         )
-        choices, day_end = await choices_at(self._store, midnight_ns), DayEnd(self._store, midnight_ns)
+        choices, day_end = await choices_at(self._store, midnight_ns), DayEnd(self._store, midnight_ns, self._day)
         rest_s = 0.0
         for number, first in enumerate(range(0, len(accounts), PAGE_ACCOUNTS)):
             await asyncio.sleep(rest_s)
-            started_at = time.perf_counter()
-            await self._page(f"{self._terms.currency}/{number}", accounts[first:][:PAGE_ACCOUNTS], choices, day_end)
-            rest_s = min((time.perf_counter() - started_at) * REST_FACTOR, REST_MAX_S)
+            run.job.require_running()
+            started_at, key = sources.monotonic(), f"{self._terms.currency}/{number}"
+            try:
+                if key not in run.set_aside:
+                    await self._page(key, accounts[first:][:PAGE_ACCOUNTS], choices, day_end)
+            except Exception as error:
+                run.job.set_aside(f"page {key}", error)
+                run.set_aside.add(key)
+            rest_s = min((sources.monotonic() - started_at) * REST_FACTOR, REST_MAX_S)
 
     async def _page(self, key: str, accounts: Int64s, choices: dict[int, Choices], day_end: DayEnd) -> None:
         """Pay a page. If the ledger refuses an account, carry its interest forward and pay the others."""
@@ -105,6 +119,10 @@ class _OneDay:
             transaction = Transaction(self._store, self._time_ns(), PAGE.author)
             if (stored := transaction.read_or_empty(PAGE, key)).day >= self._day:
                 break
+            if len(stored.carry) > len(accounts) or not np.array_equal(
+                stored.accounts, accounts[: len(stored.accounts)]
+            ):
+                raise LookupError("the stored page holds the interest of other accounts")
             before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
             rows, balances_minor = await day_end.read(accounts)
             day, release_to = self._state(rows, owners, balances_minor, choices)
@@ -112,7 +130,7 @@ class _OneDay:
             transfers, places = self._transfers(accounts, earned, release_to, released_minor)
             if self._store.rules >= ATOMIC_GROUPS:
                 transaction.transfers = self._with_unused_ids(transfers).tobytes()
-                self._write(transaction, key, earned, owners, released_minor)
+                self._write(transaction, key, DailyPage(self._day, earned.carry, accounts), owners, released_minor)
                 (is_paid,), applied = await submit_each(self._admission, [transaction], term=self._raft_term)
                 is_cause = ~np.isin(applied.replies["status"], (Status.OK, Status.LINKED_CHAIN_FAILED))
                 if not is_paid and not is_cause.any():
@@ -127,7 +145,7 @@ class _OneDay:
             is_refused[places[applied.replies["status"] != 0]] = True
             earned, released_minor = self._due(day, before, release_to, is_refused)
             transaction = Transaction(self._store, self._time_ns(), PAGE.author)
-            self._write(transaction, key, earned, owners, released_minor)
+            self._write(transaction, key, DailyPage(self._day, earned.carry), owners, released_minor)
             if transaction.savepoint():
                 await submit_each(self._admission, [transaction], term=self._raft_term)
         if refused := np.count_nonzero(is_refused):
@@ -139,9 +157,9 @@ class _OneDay:
         return earned, (day.balance_minor + earned.interest_minor - earned.tax_minor) * ((release_to > 0) & ~is_refused)
 
     def _write(
-        self, transaction: Transaction, key: str, earned: Earnings, owners: Int64s, released_minor: Int64s
+        self, transaction: Transaction, key: str, page: DailyPage, owners: Int64s, released_minor: Int64s
     ) -> None:
-        transaction.put_if_changed(PAGE, key, DailyPage(self._day, earned.carry))
+        transaction.put_if_changed(PAGE, key, page)
         for at in np.flatnonzero(released_minor > 0).tolist():
             transaction.overwrite(
                 NOTICE, owners.item(at), SavingsNotice(SAVINGS_ACTION_RELEASE, released_minor.item(at))

@@ -23,11 +23,12 @@ _STEP_BYTES = 1 << 20
 class DayEnd:
     """Undoes the money that has moved since a midnight, by following the log.
 
-    The run's own postings stay. They belong to earlier days, and would have been made before this midnight without
+    The run's own postings for earlier days stay. They would have been made before this midnight without
     downtime, so downtime changes nobody's interest.
     """
 
-    def __init__(self, store: LedgerStore, midnight_ns: int) -> None:
+    def __init__(self, store: LedgerStore, midnight_ns: int, day: int) -> None:
+        self._day = day
         self._store, self._read_to = store, store.position_at(midnight_ns) - 1
         self._gained_minor = np.zeros(store.accounts_total + 1, np.int64)  # by account
 
@@ -52,7 +53,7 @@ class DayEnd:
                 transfers = open_batch(batch).entry.transfers
                 # A customer's own move has the same code as a release, but no day as its reference.
                 own = np.isin(transfers["code"], _OF_THE_RUN) & (transfers["reference"] != 0)
-                own &= batch.outcomes[:, 0] & _NOT_APPLIED == 0
+                own &= (transfers["reference"] < self._day) & (batch.outcomes[:, 0] & _NOT_APPLIED == 0)
                 self._add(*(transfers[name][own] for name in ("credit_account", "debit_account", "amount_minor")))
 
     def _add(self, debited: Int64s, credited: Int64s, amounts_minor: Int64s) -> None:

@@ -6,11 +6,13 @@ from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.savings.v1 import savings_pb2_grpc
 
 from node.ledger.statuses import TransferCode
+from node.service.daily_run import POLL_S
 from node.service.payments.view import LedgerView
 from node.service.product import Notification, PaymentType, Product, Service, Setting
 from node.service.products.savings import choices, daily, orders, terms
 from node.service.products.savings.servicer import SavingsServicer
 from node.service.rpc.roles import ALL_METHODS, STAFF
+from node.service.supervision import Job
 
 
 def _export(view: LedgerView, account: PersonalAccount) -> None:
@@ -36,7 +38,7 @@ PRODUCT = Product(
             "GetSavings GetSavingsTerms": STAFF,
         }
     },
-    jobs=lambda parts, consensus, config: [daily.daily_run(parts.view, parts.admission).run()],
+    jobs={daily.JOB: lambda parts, *_: Job(daily.daily_run(parts.view, parts.admission).look, POLL_S)},
     transfer_texts={
         TransferCode.INTEREST: ("Interest paid", "Interest"),
         TransferCode.WITHHOLDING_TAX: ("Withholding tax", "Withholding tax"),

@@ -13,11 +13,12 @@ from node.service.product import Notification, Product, Service, Setting
 from node.service.products.standing_orders import schedule
 from node.service.products.standing_orders.api_orders import AskStandingOrderKind
 from node.service.products.standing_orders.instalments import NOTICE, event_of, payee_name
-from node.service.products.standing_orders.run import OrderRun
+from node.service.products.standing_orders.run import JOB, POLL_S, OrderRun
 from node.service.products.standing_orders.servicer import StandingOrdersServicer
 from node.service.products.standing_orders.settings import SETTINGS, settings_now
 from node.service.products.standing_orders.store import ORDER, OrderStore, key_of
 from node.service.rpc.roles import ALL_METHODS, APPROVERS, STAFF
+from node.service.supervision import Job
 
 
 def _addressed(view: LedgerView, event: pb.StandingOrderEvent) -> feed_pb2.Event:
@@ -61,6 +62,6 @@ PRODUCT = Product(
         }
     },
     api_orders=lambda parts: {"ask_standing_order": AskStandingOrderKind(parts.view)},
-    jobs=lambda parts, consensus, config: [OrderRun(parts).run()],
+    jobs={JOB: lambda parts, *_: Job(OrderRun(parts).look, POLL_S)},
     is_offered=lambda view, currency: settings_now(view, currency) is not None,
 )

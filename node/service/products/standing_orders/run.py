@@ -16,18 +16,19 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from kibubu_client.country_clock import clock_of
 from node.ledger.statuses import PaymentStatus
-from node.service.background import repeat
 from node.service.payments.order import Order
 from node.service.product import NodeParts
 from node.service.products.bulk.public import TimeSlicer
 from node.service.products.standing_orders import instalments, schedule
 from node.service.products.standing_orders.settings import SETTINGS, settings_now
 from node.service.products.standing_orders.store import ORDER, RUN, OrderStore, is_closed
+from node.service.records.record_type import RecordVersion
 from node.service.rpc.errors import NotAppliedError, ServiceError
+from node.service.supervision import Jobs
 from node.storage.archive.catalog import ArchiveError
-from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
+JOB = "standing-orders"
 POLL_S, RETRY_S = 1.0, 0.05
 PAGE_ORDERS_MAX, SLICE_ORDERS_MAX, SLICES_IN_FLIGHT_MAX = 256, 16, 6
 _PAID = (PaymentStatus.OK, PaymentStatus.HELD_FOR_REVIEW, PaymentStatus.MAY_STILL_BE_STOPPED)
@@ -36,10 +37,8 @@ _PAID = (PaymentStatus.OK, PaymentStatus.HELD_FOR_REVIEW, PaymentStatus.MAY_STIL
 class OrderRun:
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._pipeline, self._admission = parts.view, parts.pipeline, parts.admission
+        self._job = parts.view.cached(Jobs)[JOB]
         self._turns = TimeSlicer(lambda: parts.pipeline.queue_length)
-
-    async def run(self) -> None:
-        await repeat(self.look, POLL_S)
 
     async def look(self) -> None:
         for currency in sorted(self._view.cached(SETTINGS).currencies) if self._admission.ready_term else ():
@@ -64,6 +63,7 @@ class OrderRun:
             await self._admission.submit(commands=[done], term=term)
 
     def _require_term(self, term: int) -> None:
+        self._job.require_running()
         if not term or self._admission.ready_term != term:
             raise NotAppliedError("this node is no longer the leader")
 
@@ -72,6 +72,10 @@ class OrderRun:
 
         Orders to a business that validates its payments come last, because it may take seconds to answer each one.
         """
+
+        def is_due(record: RecordVersion[pb.StoredOrder]) -> bool:
+            return self._is_due(record.value, day)
+
         last, may_ask = list[str](), self._pipeline.payee_check.may_ask
         for slot in schedule.slots_on(day):
             after = prefix = f"{currency}/{slot}/"
@@ -82,7 +86,7 @@ class OrderRun:
                 async for some in self._turns.slices(page, SLICE_ORDERS_MAX):
                     keys = list[str]()
                     for one in some:
-                        if self._is_due(one.value, day):
+                        if self._job.attempt(f"order {one.key}", is_due, one):
                             (last if may_ask(one.value.payee_account) else keys).append(one.key)
                     if keys:
                         yield keys
@@ -149,10 +153,8 @@ class OrderRun:
     def _order(self, stored: pb.StoredOrder, run: pb.Run, is_too_late: bool) -> Order | None:
         try:
             order = instalments.instalment(self._view, stored, run.day, is_too_late=is_too_late)
-        except STORAGE_FAILURES:
-            raise
-        except Exception as error:  # One bad order must not stop the others.
-            _log.error("a standing order of account %d failed: %s", stored.account_number, type(error).__name__)
+        except Exception as error:
+            self._job.set_aside(f"order {stored.number} of account {stored.account_number}", error)
             order = PaymentStatus.REFUSED_BY_LEDGER
         if isinstance(order, Order):
             return order
@@ -176,10 +178,8 @@ class OrderRun:
             book = OrderStore(view)
             state = book.state(stored, book.quote(stored)[2])
             event = instalments.event_of(view, stored, pb.OCCASION_DUE_TOMORROW, state, day)
-        except STORAGE_FAILURES:
-            raise
-        except Exception as error:  # One bad order must not stop the others.
-            _log.error("a reminder for account %d failed: %s", stored.account_number, type(error).__name__)
+        except Exception as error:
+            self._job.set_aside(f"the reminder of order {stored.number} of account {stored.account_number}", error)
             return None
         return instalments.notice_command(view, stored, event, notice_id)
 

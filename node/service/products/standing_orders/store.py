@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from kibubu_client.country_clock import clock_of
@@ -11,6 +9,7 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.plan import content_hash
+from node.service import sources
 from node.service.operations.draft import Draft
 from node.service.operations.paging import EVER, appended
 from node.service.payments.order import OK
@@ -149,7 +148,7 @@ class OrderStore:
     def add(self, new: pb.StoredOrder, request_id: bytes) -> None:
         account = new.account_number
         listed = self.draft.read_or_empty(LIST, account)
-        new.order_id, new.number = os.urandom(16), max(listed.last_number + 1, FIRST_NUMBER)
+        new.order_id, new.number = sources.random_bytes(16), max(listed.last_number + 1, FIRST_NUMBER)
         dropped = [key_of(one) for one in self.of_account(account) if self.is_over(one)][:-ENDED_LISTED_MAX]
         keys = [*(key for key in listed.keys if key not in dropped), key_of(new)]
         self.draft.put(LIST, account, pb.OrderList(keys=keys, last_number=new.number))

@@ -7,7 +7,6 @@ payment, and because the leader validates each payment again before money moves.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
@@ -15,6 +14,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 
 from node.consensus.contract import Consensus
+from node.service import sources
 from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, SCREEN_READ_AGE_S_MAX
 from node.service.payments.recent_payees import HistoryCache, RecentPayees
 from node.service.payments.view import LedgerView
@@ -29,7 +29,7 @@ from node.service.servicers.screens.quotes import PaidQuotes, Quotes
 class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
     def __init__(
         self, view: LedgerView, consensus: Consensus, guard: Guard, edges: EdgeLimiter,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = sources.monotonic,
     ) -> None:  # fmt: skip
         self._view, self._consensus, self._guard, self._edges = view, consensus, guard, edges
         self._monotonic = monotonic

@@ -75,6 +75,11 @@ class AdminServiceStub:
                 request_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginRequest.SerializeToString,
                 response_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginResponse.FromString,
                 _registered_method=True)
+        self.ListJobs = channel.unary_unary(
+                '/kibubu.admin.v1.AdminService/ListJobs',
+                request_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.ListJobsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.ListJobsResponse.FromString,
+                _registered_method=True)
 
 
 class AdminServiceServicer:
@@ -138,6 +143,13 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListJobs(self, request, context):
+        """Returns the background jobs. Only the leader answers. The configuration document `job` pauses one.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AdminServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -180,6 +192,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.Begin,
                     request_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginRequest.FromString,
                     response_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginResponse.SerializeToString,
+            ),
+            'ListJobs': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListJobs,
+                    request_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.ListJobsRequest.FromString,
+                    response_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.ListJobsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -399,6 +416,33 @@ class AdminService:
             '/kibubu.admin.v1.AdminService/Begin',
             kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginRequest.SerializeToString,
             kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListJobs(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.admin.v1.AdminService/ListJobs',
+            kibubu_dot_admin_dot_v1_dot_admin__pb2.ListJobsRequest.SerializeToString,
+            kibubu_dot_admin_dot_v1_dot_admin__pb2.ListJobsResponse.FromString,
             options,
             channel_credentials,
             insecure,

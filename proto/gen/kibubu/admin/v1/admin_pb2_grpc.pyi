@@ -51,6 +51,8 @@ class AdminServiceStub:
     """Bootstraps a new cluster, as `kibubu host begin` does. First request a ticket from every node. Only when all nodes
     have returned one, send each node its own ticket. The node then starts to vote.
     """
+    ListJobs: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListJobsRequest, _admin_pb2.ListJobsResponse]
+    """Returns the background jobs. Only the leader answers. The configuration document `job` pauses one."""
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
@@ -75,6 +77,8 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Bootstraps a new cluster, as `kibubu host begin` does. First request a ticket from every node. Only when all nodes
     have returned one, send each node its own ticket. The node then starts to vote.
     """
+    ListJobs: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListJobsRequest, _admin_pb2.ListJobsResponse]  # type: ignore[assignment]
+    """Returns the background jobs. Only the leader answers. The configuration document `job` pauses one."""
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
     """Reports a node's state, verifies its ledger, and manages leadership and the archive. For operators."""
@@ -144,5 +148,13 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         """Bootstraps a new cluster, as `kibubu host begin` does. First request a ticket from every node. Only when all nodes
         have returned one, send each node its own ticket. The node then starts to vote.
         """
+
+    @_abc_1.abstractmethod
+    def ListJobs(
+        self,
+        request: _admin_pb2.ListJobsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.ListJobsResponse, _abc.Awaitable[_admin_pb2.ListJobsResponse]]:
+        """Returns the background jobs. Only the leader answers. The configuration document `job` pauses one."""
 
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

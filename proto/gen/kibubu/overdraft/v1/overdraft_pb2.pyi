@@ -390,7 +390,7 @@ class ListOverdraftsResponse(_message.Message):
     LENDER_NAME_FIELD_NUMBER: _builtins.int
     LENDER_AVAILABLE_MINOR_FIELD_NUMBER: _builtins.int
     next_after_account_number: _builtins.int
-    """0 on the last page"""
+    """0 on the last page; an earlier page may be empty"""
     limit_max_minor: _builtins.int
     """the highest limit that the terms allow; 0 if no overdraft is offered"""
     lender_name: _builtins.str

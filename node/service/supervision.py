@@ -1,0 +1,159 @@
+"""Runs background jobs so that their failures never stop the node, and lets operators pause them.
+
+A job only proposes log entries, so its failure leaves the ledger intact. If a stored record caused the failure and the
+node stopped, every next leader would stop too. Only damaged storage still stops the node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import traceback
+from collections.abc import Awaitable, Callable, Iterator
+from typing import NamedTuple, ParamSpec, TypeVar
+
+from kibubu.admin.v1 import admin_pb2
+from kibubu.raft.v1 import raft_pb2
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.payments.document_rules import parse_toml
+from node.payments.tariff_changes import Changes
+from node.service import sources
+from node.service.records.in_force import InForce
+from node.service.rpc.errors import NotAppliedError, ServiceError
+from node.service.settings.changes import DocumentChanges
+from node.storage.books.ledger_store import LedgerStore
+from node.storage.damage import STORAGE_FAILURES
+
+_log = logging.getLogger("kibubu.service")
+KIND = "job"  # the configuration document that pauses the job which its key names
+PAUSABLE = {"callbacks"}  # Products add their jobs when they are installed.
+RESTART_S, SET_ASIDE_S = 10.0, 300.0
+SET_ASIDE_MAX, ITEMS_SHOWN_MAX = 10_000, 20
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Job(NamedTuple):
+    """A step that is repeated for the life of the node, and the time between two steps."""
+
+    look: Callable[[], Awaitable[object]]
+    poll_s: float
+
+
+class JobState:
+    """One job's replicated pause, and its failures on this node."""
+
+    def __init__(self, store: LedgerStore, name: str) -> None:
+        self.name, self.failures, self._last_error = name, 0, ""
+        self.is_paused = InForce(store, KIND, name, lambda document: _is_paused(document.body), False)
+        self._retry_at: dict[str, float] = {}  # by item, oldest first
+
+    def require_running(self) -> None:
+        """End a long step early, as a change of leader would. Raises NotAppliedError."""
+        if self.is_paused():
+            raise NotAppliedError(f"the job {self.name} is paused")
+
+    def attempt(self, item: str, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
+        """Return the result of one item's work, or None if the item has failed in the last SET_ASIDE_S seconds."""
+        if self._retry_at and self._retry_at.get(item, 0.0) > sources.monotonic():
+            return None
+        try:
+            return work(*args, **kwargs)
+        except Exception as error:
+            self.set_aside(item, error)
+            return None
+
+    def set_aside(self, item: str, error: Exception) -> None:
+        """Report an item's failure. The error is raised again if it is not the item's fault."""
+        if isinstance(error, ServiceError):
+            raise error
+        self._report(f"set {item} aside", error)
+        self._retry_at.pop(item, None)
+        self._retry_at[item] = sources.monotonic() + SET_ASIDE_S
+        if len(self._retry_at) > SET_ASIDE_MAX:
+            del self._retry_at[next(iter(self._retry_at))]
+
+    async def run(self, build: Callable[[], Job | None]) -> None:
+        """Run the job until cancelled. After a failure it is built again, because its memory may be inconsistent."""
+
+        async def repeat() -> None:
+            job = build()
+            while job is not None:
+                if not self.is_paused():
+                    await job.look()
+                await asyncio.sleep(job.poll_s)
+
+        await self.restart(repeat)
+
+    async def restart(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Run work that has its own loop, and start it again after each failure."""
+        while True:
+            try:
+                return await work()
+            except Exception as error:
+                self._report("failed and will restart", error)
+            await asyncio.sleep(RESTART_S)
+
+    def described(self) -> admin_pb2.Job:
+        now = sources.monotonic()
+        items = [item for item, retry_at in self._retry_at.items() if retry_at > now]
+        return admin_pb2.Job(
+            name=self.name, can_pause=self.name in PAUSABLE, is_paused=self.is_paused(), failures=self.failures,
+            last_error=self._last_error, set_aside=items[:ITEMS_SHOWN_MAX],
+        )  # fmt: skip
+
+    def _report(self, what: str, error: Exception) -> None:
+        """Log the error's traceback but not its message, which may quote personal data."""
+        if isinstance(error, STORAGE_FAILURES):
+            raise error
+        self.failures, self._last_error = self.failures + 1, type(error).__name__
+        where = "".join(traceback.format_tb(error.__traceback__))
+        _log.error("the job %s %s: %s\n%s", self.name, what, self._last_error, where)
+
+
+class Jobs:
+    """The states of a node's jobs by name, and their metrics. Get it with `view.cached(Jobs)`."""
+
+    def __init__(self, store: LedgerStore) -> None:
+        self._store, self._states = store, dict[str, JobState]()
+
+    def __getitem__(self, name: str) -> JobState:
+        if name not in self._states:
+            self._states[name] = JobState(self._store, name)
+        return self._states[name]
+
+    def described(self) -> list[admin_pb2.Job]:
+        return [self._states[name].described() for name in sorted(self._states)]
+
+    def collect(self) -> Iterator[Metric]:
+        failures = CounterMetricFamily(
+            "kibubu_job_failures", "Failures of a background job or of one of its items", labels=["name"]
+        )
+        paused = GaugeMetricFamily("kibubu_job_paused", "1 while an operator has paused a job", labels=["name"])
+        for state in [*self._states.values()]:  # This runs in another thread, so it leaves `is_paused`'s cache alone.
+            document = self._store.document(KIND, state.name) if state.name in PAUSABLE else None
+            failures.add_metric([state.name], state.failures)
+            paused.add_metric([state.name], document is not None and _is_paused(document.body))
+        yield from (failures, paused)
+
+
+def _is_paused(body: bytes) -> bool:
+    table = parse_toml(body)
+    if table.keys() != {"paused"} or not isinstance(table["paused"], bool):
+        raise ValueError("paused: must be true or false, and must be the only field")
+    return table["paused"]
+
+
+def check_document(key: str, body: bytes) -> str:
+    if key not in PAUSABLE:
+        raise ValueError(f"key: must be a job that can be paused: {', '.join(sorted(PAUSABLE))}")
+    _is_paused(body)
+    return key
+
+
+def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    if present.store.accounts_total and present.store.rules < ATOMIC_GROUPS:
+        raise ValueError("kind: some node still runs an older release, which cannot pause jobs; upgrade it first")
+    return present.of_table(put)

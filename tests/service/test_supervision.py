@@ -1,0 +1,177 @@
+"""A job's failure stops neither the node nor the job's other items, and operators can pause a job."""
+
+import asyncio
+from contextlib import closing
+from types import SimpleNamespace
+
+import lmdb
+import pytest
+from kibubu.rails.v1 import rails_pb2
+
+from node.ledger import ruleset
+from node.ledger.columns import AccountKind
+from node.service import sources, supervision
+from node.service.accounts.sub_accounts import SubAccounts, opening
+from node.service.products.rails import states
+from node.service.products.savings import daily
+from node.service.supervision import SET_ASIDE_MAX, SET_ASIDE_S, Job, Jobs
+from tests.service.outputs.audit.bank import AMINA, Bank
+from tests.service.products.overdraft.lending import Lending
+from tests.service.products.rails.exchange import Exchange
+from tests.service.products.savings.bank import Bank as SavingsBank
+from tests.service.town import KES, Town
+
+SEND = rails_pb2.ACTION_SEND
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    clock = SimpleNamespace(now=1_000.0)
+    monkeypatch.setattr(sources, "in_use", sources.Sources(monotonic=lambda: clock.now))
+    return clock
+
+
+def pause(node, name, is_paused=True):
+    body = b"paused = true" if is_paused else b"paused = false"
+    node.command(put_document={"kind": "job", "key": name, "body": body, "author": "amina"})
+
+
+def metrics(jobs):
+    return {(one.name, one.labels["name"]): one.value for family in jobs.collect() for one in family.samples}
+
+
+async def test_failed_job_is_built_again_and_only_damaged_storage_ends_it(node, monkeypatch, caplog):
+    def build():
+        error = errors.pop(0)
+
+        async def look():
+            raise error
+
+        return Job(look, 0)
+
+    monkeypatch.setattr(supervision, "RESTART_S", 0)
+    errors, jobs = [ValueError("0712000001"), IndexError(), lmdb.CorruptedError()], Jobs(node.store)
+    with pytest.raises(lmdb.CorruptedError):
+        await jobs["savings"].run(build)
+    assert metrics(jobs)["kibubu_job_failures_total", "savings"] == 2
+    assert "ValueError" in caplog.text
+    assert "0712000001" not in caplog.text
+
+
+async def test_paused_job_takes_no_step_until_it_is_resumed(node):
+    jobs, steps = Jobs(node.store), asyncio.Queue()
+    pause(node, "savings")
+    running = asyncio.create_task(jobs["savings"].run(lambda: Job(lambda: steps.put(1), 0)))
+    for _ in range(10):
+        await asyncio.sleep(0)
+    assert (steps.qsize(), metrics(jobs)["kibubu_job_paused", "savings"]) == (0, 1)
+    pause(node, "savings", is_paused=False)
+    await steps.get()
+    running.cancel()
+
+
+def test_oldest_item_is_forgotten_when_too_many_are_set_aside(node, clock, caplog):
+    caplog.set_level("CRITICAL", "kibubu.service")
+    job = Jobs(node.store)["savings"]
+    for item in range(SET_ASIDE_MAX + 1):
+        job.set_aside(str(item), ValueError())
+    assert [job.attempt(item, int, 7) for item in "01"] == [7, None]
+
+
+@pytest.mark.parametrize(
+    ("rules", "key", "body", "message"),
+    [
+        (5, "saving", b"paused = true", "key: must be a job that can be paused: callbacks, overdraft"),
+        (5, "operations", b"paused = true", "key: must be a job"),
+        (5, "savings", b"paused = 1", "paused: must be true or false"),
+        (5, "savings", b"", "paused: must be true or false"),
+        (4, "savings", b"paused = true", "older release"),
+    ],
+)
+async def test_pause_that_would_have_no_effect_is_refused(tmp_path, monkeypatch, rules, key, body, message):
+    monkeypatch.setattr(ruleset, "NEWEST", rules)
+    with closing(Bank(tmp_path)) as bank:
+        with pytest.raises(Exception, match=message):
+            await bank.call("PutDocument", AMINA, request_id=bank.new_id(), kind="job", key=key, body=body)
+        assert bank.store.documents("job") == []
+
+
+@pytest.mark.parametrize(
+    "spoil",
+    [
+        lambda page: b"\x09" + daily.PAGE.encode(page)[1:],
+        lambda page: daily.PAGE.encode(page._replace(accounts=page.accounts[::-1])),
+    ],
+    ids=["unreadable", "of other accounts"],
+)
+async def test_bad_savings_page_delays_no_other_and_loses_no_interest(tmp_path, monkeypatch, clock, spoil):
+    async def balances_after(days):
+        bank.go_to(bank.today + days, hour=23)
+        await bank.daily.look()
+        return [store.newest_move(one)[0] for one in accounts]
+
+    monkeypatch.setattr(daily, "PAGE_ACCOUNTS", 2)
+    bank = SavingsBank(town := Town(tmp_path))
+    with closing(bank.store) as store:
+        savers = town.parties([AccountKind.CUSTOMER] * 4)
+        town.commands([opening(store, one.account, AccountKind.SAVINGS, "Savings") for one in savers])
+        accounts = SubAccounts(store).all_of(AccountKind.SAVINGS, KES).tolist()
+        town.fund([(one, 10**8) for one in accounts])
+        await balances_after(0)
+        before, page = await balances_after(1), daily.PAGE.read(store, "KES/0")
+        town.document(daily.PAGE.name, "KES/0", spoil(page))
+        during = await balances_after(3)
+        assert before[:2] == during[:2] < during[2:]
+        assert bank.daily.job.described().set_aside == ["page KES/0"]
+        town.document(daily.PAGE.name, "KES/0", daily.PAGE.encode(page))
+        assert await balances_after(0) == during
+        clock.now += SET_ASIDE_S
+        assert await balances_after(0) == during[2:] * 2
+        assert bank.daily.last_day("KES") == bank.today - 1
+
+
+async def test_unreadable_partner_payment_delays_no_other(node, monkeypatch, clock):
+    def standing_of(store, payment, read=states.standing_of):
+        if payment.payment_id in unreadable:
+            raise ValueError
+        return read(store, payment)
+
+    exchange, unreadable = Exchange(node), {1}
+    monkeypatch.setattr(states, "standing_of", standing_of)
+    for number in (1, 2):
+        await exchange.buy(number)
+    assert await exchange.claim() == [(2, SEND)]
+    unreadable.clear()
+    clock.now += SET_ASIDE_S
+    assert await exchange.claim() == [(1, SEND)]
+
+
+async def test_paused_partner_payments_are_not_sent_but_answers_are_booked(node):
+    exchange = Exchange(node)
+    for number in (1, 2):
+        await exchange.buy(number)
+    assert await exchange.claim(count=1) == [(1, SEND)]
+    pause(node, "partner-payments")
+    exchange.new_leader()
+    assert await exchange.claim() == []
+    assert await exchange.report(1, rails_pb2.OUTCOME_SETTLED) == rails_pb2.STATE_SETTLED
+    pause(node, "partner-payments", is_paused=False)
+    assert await exchange.claim() == [(2, SEND)]
+
+
+async def test_debts_are_charged_and_repaid_across_pages_of_the_index(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.service.accounts.sub_accounts.SCANNED_MAX", 4)
+    monkeypatch.setattr("node.service.products.overdraft.collecting.ACCOUNTS_IN_LOOK_MAX", 1)
+    lending = Lending.begin(tmp_path)
+    with closing(lending.bank):
+        debtors = [await lending.borrower() for _ in range(5)]
+        for one in debtors:
+            await lending.pay(one, 160_000)
+        before_minor = (await lending.of(debtors[0])).owed_minor
+        await lending.days_pass(5)
+        (owed_minor,) = {(await lending.of(one)).owed_minor for one in debtors}
+        assert owed_minor > before_minor
+        lending.town.fund([(one.account, owed_minor) for one in debtors])
+        for _ in range(lending.bank.store.accounts_total):
+            await lending.collect()
+        assert {(await lending.of(one)).owed_minor for one in debtors} == {0}

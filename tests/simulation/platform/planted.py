@@ -1,0 +1,87 @@
+"""Faults that are planted in the code that handles money, to prove that platform runs find them.
+
+Each names a function under node.service, a piece of its source, and the replacement.
+"""
+
+from __future__ import annotations
+
+import inspect
+import pkgutil
+import textwrap
+from contextlib import ExitStack
+from types import CodeType
+
+FAULTS = {
+    "wrong_pin_pays_on_fast_path": (
+        "payments.fast_path.validation:FastValidator.validate", "not batch.is_bulk", "False",
+    ),
+    "fees_and_duty_swapped": ("payments.stages.posting:_transfers", "fees, excise = p", "excise, fees = p"),
+    "commission_to_customer": ("payments.stages.posting:_transfers", "is Agent.PAYER", "is Agent.PAYEE"),
+    "held_payment_is_posted": ("payments.stages.posting:build_legs", "HOLD_TIMEOUT_S", "0"),
+    "refusal_releases_hold": (
+        "products.fraud_review.verdicts:verdict_of", "release=release, first", "release=True, first",
+    ),
+    "account_seen_inside_apply": (
+        "accounts.sub_accounts:LedgerStore.accounts_total.fget", "_accounts", "_state.accounts",
+    ),
+    "interest_remainder_dropped": (
+        "products.savings.interest:earnings", "accrued - interest_minor * PARTS", "accrued * ~day.is_paid",
+    ),
+    "tax_remainder_dropped": ("products.savings.interest:earnings", ' + before["tax"]', ""),
+    "early_unlock_keeps_rate": ("products.savings.interest:earnings", "np.minimum(accrued, ordinary)", "accrued"),
+    "lock_released_early": ("products.savings.daily:_OneDay._state", "<= self._day", "<= self._day + 1"),
+    "interest_on_later_deposits": ("products.savings.day_end:DayEnd.read", " - self._gained_minor[accounts]", ""),
+    "largest_balance_ignored": ("products.savings.orders:_check_deposits", " - saved_minor", ""),
+    "draw_exceeds_agreed_amount": (
+        "products.overdraft.drawing:_lend", "request.borrow_max_minor", "2 * request.borrow_max_minor",
+    ),
+    "limit_ignores_debt": ("products.overdraft.customers:overdrafts_of", " - debt.owed_minor", ""),
+    "opt_out_ignored": ("products.overdraft.customers:overdrafts_of", "not has_opted_in or ", ""),
+    "first_daily_fee_skipped": ("products.overdraft.debts:Debt.fees_due", ">= band.free_days", "> band.free_days"),
+    "repayment_leaves_a_cent": (
+        "products.overdraft.collecting:Collector._repayment", "control, amount_minor,",
+        "control, amount_minor - 1,",
+    ),
+    "send_is_forgotten": ("products.rails.engine:OutgoingEngine.claim", ", send_time_ns=transaction.now_ns", ""),
+    "time_out_refunds_sent_payment": (
+        "products.rails.engine:OutgoingEngine._review_overdue", "standing.may_be_sent", "True",
+    ),
+    "contradiction_ignored": ("products.rails.states:after_late_report", "is_opposite and not", "False and not"),
+    "refund_keeps_discount": ("products.rails.booking:pack_booking", "discount + ", ""),
+    "cancelled_order_pays": (
+        "products.standing_orders.run:OrderRun._is_due", "stored.state == pb.ORDER_STATE_ACTIVE and ", "",
+    ),
+    "missed_days_skipped": (
+        "products.standing_orders.run:OrderRun._catch_up", "last.value.day + 1", "max(last.value.day + 1, today)",
+    ),
+    "new_leader_repeats_instalment": (
+        "products.standing_orders.instalments:instalment", "payment_id(stored, day)",
+        "payment_id(stored, view.time_ns())",
+    ),
+    "any_secret_redeems": ("products.vouchers.orders:_with_secret", "secret.encode()", "one.encode()"),
+    "stranger_pays_request": (
+        "products.pay_requests.orders:pay", "return PaymentStatus.REQUEST_NOT_FOUND  #", "pass  #",
+    ),
+    "request_paid_twice": ("products.pay_requests.orders:pay", "first_id=requests.paid_id(pay_request)", ""),
+    "returns_exceed_payment": (
+        "products.reversals.orders:_order", "= received.amount_minor - taken.sum_minor", "= received.amount_minor",
+    ),
+    "unapproved_batch_pays": (
+        "products.bulk.servicer:BulkServicer.PayRows", "!= bulk_pb2.BATCH_STATE_APPROVED",
+        "== bulk_pb2.BATCH_STATE_SUBMITTED",
+    ),
+    "maker_approves_own_batch": (
+        "products.bulk.servicer:BulkServicer.DecideBatch", "Objection.OWN_REQUEST in found", "False",
+    ),
+}  # fmt: skip
+
+
+def plant(name: str, stack: ExitStack) -> None:
+    """Replace the function's code until the stack is closed."""
+    path, right, wrong = FAULTS[name]
+    function = pkgutil.resolve_name(f"node.service.{path}")
+    source = textwrap.dedent(inspect.getsource(function))
+    assert source.count(right) == 1, f"{path} no longer contains {right!r} exactly once"
+    module = compile(source.replace(right, wrong), path, "exec")
+    stack.callback(setattr, function, "__code__", function.__code__)
+    function.__code__ = next(one for one in module.co_consts if isinstance(one, CodeType))

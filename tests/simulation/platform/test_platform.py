@@ -1,0 +1,69 @@
+"""All products together on a simulated cluster. More seeds: `kibubu simulate --platform --start 100 --seeds 1000`."""
+
+from contextlib import ExitStack
+
+import pytest
+
+from node.service.installed import PRODUCTS
+from tests.simulation.platform.planted import FAULTS, plant
+from tests.simulation.platform.workloads import WORKLOADS
+from tests.simulation.platform.workloads.rails import FATES
+from tests.simulation.profiles import PLATFORM
+from tests.simulation.run import run_many, run_seed
+from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
+
+FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
+# Their services and jobs run in the simulator, but nobody uses them there. A new product must not be added here.
+WITHOUT_WORKLOAD = {
+    "airtime", "bills", "business_payments", "compliance", "customers", "mandates", "qr", "remittances", "treasury",
+}  # fmt: skip
+EVENTS = {
+    "interest paid", "lock released", "overdraft drawn", "overdraft repaid", "daily fee charged", "instalment paid",
+    "salary paid", "hold posted", "hold voided", "credit received", "credit in suspense", "job paused", "reversal ok",
+    "redeem_voucher ok", "pay_request ok", "send_money payer_frozen", "leader killed in a daily run",
+    *(f"partner reported {fate.lower()}" for fate in FATES),
+}  # fmt: skip
+
+
+def events_without_violation(seeds):
+    summary, _ = run_many(seeds, jobs=1, profile=PLATFORM)
+    for one in summary.failed:
+        pytest.fail(f"{one.violations}\nkibubu simulate --platform --start {one.seed} --seeds 1")
+    return set(summary.events)
+
+
+def test_every_product_has_a_workload_or_is_listed_without_one():
+    assert PRODUCTS.keys() - WORKLOADS.keys() == WITHOUT_WORKLOAD
+
+
+def test_two_seeds_keep_every_invariant():
+    assert "interest paid" in events_without_violation(FIXED_SEEDS[:2])
+
+
+def test_every_fault_can_still_be_planted():
+    for name in FAULTS:
+        with ExitStack() as stack:
+            plant(name, stack)
+
+
+@pytest.mark.long
+def test_fixed_seeds_reach_every_event_and_keep_every_invariant():
+    assert EVENTS - events_without_violation(FIXED_SEEDS) == set()
+
+
+@pytest.mark.long
+def test_seeds_derived_from_the_source_keep_every_invariant():
+    events_without_violation(fresh_seeds(ROOT / "node")[:FRESH_SEEDS_COUNT])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", FAULTS)
+def test_planted_fault_is_found(name):
+    assert any(run_seed(seed, name, PLATFORM).violations for seed in FIXED_SEEDS)
+
+
+@pytest.mark.long
+def test_same_seed_has_the_same_trace_in_every_process():
+    first, second = (simulate("--trace", "--profile", PLATFORM, hash_seed=one).stdout.splitlines()[-1] for one in "12")
+    assert first.startswith("trace hash")
+    assert first == second

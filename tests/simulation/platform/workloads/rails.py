@@ -1,0 +1,97 @@
+"""Airtime goes to a partner that answers late, twice, never or inconsistently, and money arrives from it."""
+
+from __future__ import annotations
+
+import asyncio
+
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from node.ledger.columns import AccountKind
+from tests.simulation.platform.journal import POSTED, RESERVED, VOIDED
+from tests.simulation.platform.town import DATED, MAKER, Flow, Party, Workload
+
+CONNECTOR, DISCOUNT_MINOR = "connector/connector", 150
+PLAN = 'partners.telco.review_after_s = 3600\npartners.bank.receives = true\nairtime.2547 = "telco"'
+# What the partner reports about one payment, in this order, and the state that the reservation must reach.
+FATES = {
+    "SETTLED": POSTED, "ACCEPTED SETTLED SETTLED": POSTED, "UNKNOWN SETTLED": POSTED, "FAILED": VOIDED,
+    "ACCEPTED FAILED": VOIDED, "UNKNOWN": RESERVED, "ACCEPTED": RESERVED, "SETTLED FAILED": POSTED,
+    "FAILED SETTLED": VOIDED, "SETTLED REVERSED REVERSED": POSTED,
+}  # fmt: skip
+
+
+class Rails(Workload):
+    async def set_up(self):
+        town, self._purchases, self._incoming = self.town, [], []
+        self._fates, self._sent, self._reporting, self._rng = {}, set(), [], town.world.rng("partner")
+        self._telco = await town.system("partner-telco", AccountKind.AIRTIME)
+        self._bank = await town.system("partner-bank", AccountKind.LIQUIDITY)
+        self._suspense = await town.system("suspense", AccountKind.SUSPENSE)
+        await town.put("rails", DATED + PLAN)
+
+    async def do_buy_airtime(self, rng):
+        town, payers = self.town, rng.sample(self.town.customers, rng.choice((1, 5)))
+        orders = [
+            town.order("buy_airtime", one, Party(self._telco, one.number), town.amount_minor(rng)) for one in payers
+        ]
+        self._purchases += orders
+        await town.pay(*orders)
+
+    async def do_receive(self, rng):
+        """The bank reports each credit twice."""
+        town, results = self.town, []
+        payee, minor = rng.choice([*town.customers[-4:], Party(0, "254799000002")]), town.amount_minor(rng)
+        credit = pb.Incoming(
+            partner="bank", reference=town.new_id().hex(), amount_minor=minor, currency="KES", payee=payee.number
+        )
+        while len(results) < 2:
+            (received,) = (await town.ask("ReceivePayments", CONNECTOR, payments=[credit])).results
+            results += [received.result] * (received.result != pb.INCOMING_RESULT_TRY_AGAIN)
+            await asyncio.sleep(0.02)
+        town.require(results[0] == results[1], f"a repeated credit had the results {results}")
+        is_credited = results[0] == pb.INCOMING_RESULT_CREDITED
+        self._incoming.append(Flow(self._bank, payee.account if is_credited else self._suspense, minor))
+        town.count("credit received" if is_credited else "credit in suspense")
+
+    async def serve(self):
+        await asyncio.gather(self._connect(), self._connect())
+
+    async def _connect(self):
+        while True:
+            await asyncio.sleep(self._rng.uniform(0.1, 0.8))
+            capacities = [pb.Capacity(partner="telco", sends_max=3, queries_max=50)]
+            for claim in (await self.town.ask("ClaimPayments", CONNECTOR, capacities=capacities)).claims:
+                number, is_send = claim.payment_id, claim.action == pb.ACTION_SEND
+                if is_send:
+                    self.town.require(number not in self._sent, f"the partner received {number.hex()} twice")
+                    self._sent.add(number)
+                if number not in self._fates:  # If the claim's answer was lost, the partner knows nothing.
+                    self._fates[number] = self._rng.choice([*FATES]) if is_send else "UNKNOWN"
+                    self._reporting.append(asyncio.create_task(self._report(number)))
+
+    async def _report(self, number):
+        for outcome in self._fates[number].split():
+            await asyncio.sleep(self._rng.choice((0.0, 0.1, 0.7)))
+            report = pb.Report(
+                payment_id=number, partner="telco", outcome=f"OUTCOME_{outcome}", discount_minor=DISCOUNT_MINOR
+            )
+            await self.town.ask("ReportOutcomes", CONNECTOR, reports=[report])
+
+    async def check(self):
+        town = self.town
+        await asyncio.gather(*self._reporting)
+        listed = await town.ask("ListOutgoingPayments", MAKER, only_review=True)
+        town.in_review.update(int.from_bytes(one.payment_id) for one in listed.payments)
+        town.explain("the bank's credits", self.journal.of(self._bank), self._incoming)
+        for order in self._purchases:
+            fate, state = self._fates.get(order.payment.payment_id, ""), town.state_of(order)
+            what = f"the purchase {order.number:x}, after {fate or 'no request'},"
+            unsent = (VOIDED, RESERVED) if order.is_accepted else (None,)
+            town.require(state == FATES[fate] if fate else state in unsent, f"{what} is {state}")
+            is_contradicted = "SETTLED" in fate and "FAILED" in fate
+            town.require(order.number in town.in_review or not is_contradicted, f"{what} is not in review")
+            flows = [Flow(self._telco, town.fees, DISCOUNT_MINOR)] if state == POSTED else []
+            if "REVERSED" in fate:
+                flows = [Flow(credit, debit, minor) for debit, credit, minor in order.flows]
+            town.explain(what, [one for one in self.journal.moves if one.narrative == b"%032x" % order.number], flows)
+            town.count(f"partner reported {fate.lower() or 'nothing'}")
