@@ -209,6 +209,7 @@ class Node:
             await asyncio.to_thread(scrub.stop)
         for end in (metrics_page.close, days_thread.stop, self._admin.close, self._services.reports.close):
             await asyncio.to_thread(end)
+        await asyncio.to_thread(self._services.feed.wait_for_reads)
         await asyncio.to_thread(keep_earlier_releases_out, self._config.data_dir, self._store.rules)
         await asyncio.to_thread(self._engine.stop)
         await asyncio.to_thread(self._snapshots.close)

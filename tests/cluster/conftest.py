@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from cluster.setup.config_files import WATCHING_FILE
 from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.layout import FRAUD, Layout, free_port_base
 from kibubu_admin.vocabulary import AccountKind
+from kibubu_client.country_clock import HOME
 from tests.cluster import command
 from tests.cluster.phone import pay, wait_for
 
@@ -88,6 +90,14 @@ def _make_customer(operator: Caller, opening_minor: int, name: str = "Customer")
 @pytest.fixture
 def kibubu(cluster: Layout) -> Callable[..., str]:
     return partial(command.kibubu, cluster)
+
+
+@pytest.fixture
+def today() -> str:
+    """The local day, which a test must not outlive: in its last seconds, the next one is awaited."""
+    if f"{datetime.now(HOME.zone):%H:%M}" == "23:59":
+        wait_for(lambda: f"{datetime.now(HOME.zone):%H}" == "00", timeout_s=70)
+    return f"{datetime.now(HOME.zone):%Y-%m-%d}"
 
 
 @pytest.fixture

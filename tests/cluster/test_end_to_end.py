@@ -235,6 +235,7 @@ def test_without_the_sidecar_small_payments_pass_and_large_ones_are_held(
 def test_prometheus_counts_exactly_what_was_sent(cluster: Layout, operator: Caller, customer: Customer) -> None:
     payer, payee = customer(), customer()
     debit, credit = find_account(operator, payer).account_number, find_account(operator, payee).account_number
+    inspection.wait_for_followers(cluster, operator)
     applied = {n: float(_counted(cluster, n)) for n in NODE_IDS}
     wait_for(lambda: all(promql(cluster, _count_of(cluster, n)) == applied[n] for n in NODE_IDS))
 

@@ -190,7 +190,8 @@ def pages(layout: Layout) -> Iterator[tuple[str, bytes]]:
     for path in (layout.home / "logs").iterdir():
         yield path.name, RANDOM_IDS.sub(b"", path.read_bytes())
     for name in (*NODE_IDS, FRAUD, EDGE):
-        yield f"metrics of {name}", metrics_page(layout, name).encode()
+        # A counter can reach the PIN's value by chance. Longer values, such as a phone number, stay.
+        yield f"metrics of {name}", re.sub(rb"(?m) \d{4}\.\d+$", b"", metrics_page(layout, name).encode())
 
 
 def unused_pin(layout: Layout) -> str:

@@ -14,7 +14,7 @@ from cluster.operations.accounts import find_account
 from kibubu_admin.calls import Caller
 from kibubu_admin.layout import NODE_IDS, Layout
 from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.nodes.health import find_leader, node_status
 from kibubu_admin.nodes.services import start_service
 from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
@@ -57,10 +57,11 @@ async def pay_until(done: asyncio.Event, client: Client, accounts: tuple[int, in
 
 async def test_leaders_die_and_the_feed_goes_on(cluster: Layout, operator: Caller, customer: Customer) -> None:
     numbers = [find_account(operator, customer()).account_number for _ in range(2)]
+    first = node_status(operator, cluster.api_address(find_leader(operator, cluster))).applied_position + 1
     done = asyncio.Event()
     async with operator_client(cluster) as reader, operator_client(cluster) as payer:
         work = asyncio.create_task(pay_until(done, payer, (numbers[0], numbers[1])))
-        feed, seen, killed = reader.feed(1, payments=False), [], []
+        feed, seen, killed = reader.feed(first, payments=False), [], []
         async for event in feed:
             seen.append(event)
             if len(seen) >= (len(killed) + 1) * BETWEEN_KILLS + len(killed) * BETWEEN_KILLS and len(killed) < KILLS:
@@ -83,5 +84,5 @@ async def test_leaders_die_and_the_feed_goes_on(cluster: Layout, operator: Calle
     told = [(event.position, event.offset, event.transfer.transfer.id) for event in seen]
     lifecycle.up(cluster, lambda _: None, seed=False)
     for node_id in NODE_IDS:
-        assert exported(operator, cluster.api_address(node_id), 1, seen[-1].position) == told
+        assert exported(operator, cluster.api_address(node_id), first, seen[-1].position) == told
     assert acknowledged <= {transfer_id for _, _, transfer_id in told}

@@ -7,9 +7,10 @@ import secrets
 
 import pytest
 
+from cluster.operations.inspection import wait_for_followers
 from kibubu_admin.calls import Caller
 from kibubu_admin.layout import Layout
-from tests.cluster.phone import Customer, balance_minor, dial
+from tests.cluster.phone import Customer, balance_minor, dial_now
 from ussd_edge.menu import texts
 from ussd_edge.septets import fits
 
@@ -29,9 +30,10 @@ def test_rubbish_is_answered_with_a_screen_and_moves_nothing(
     cluster: Layout, operator: Caller, customer: Customer
 ) -> None:
     payer, payee = customer(name="Njeri"), customer(name="Kamau")
+    wait_for_followers(cluster, operator)
     for place in PLACES:
         for typed in RUBBISH:
-            shown = dial(cluster, payer, f"{place.format(payee=payee)}*{typed}", secrets.token_hex(8))
+            shown = dial_now(cluster, payer, f"{place.format(payee=payee)}*{typed}", secrets.token_hex(8))
             assert shown.startswith(("CON ", "END ")), (place, typed, shown)
             assert texts.BROKEN not in shown, (place, typed, shown)
             assert fits(shown[4:]), (place, typed, shown)

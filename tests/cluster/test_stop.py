@@ -125,6 +125,8 @@ def test_leader_and_edge_die_and_each_send_is_posted_once_or_stopped(
     payer, payee = customer(name="Njeri"), customer(name="Kamau")
     at = [session() for _ in range(4)]
     for number, one in enumerate(at, 1):
+        if one == at[3]:
+            stop_for(120)  # This send is stopped after an election and a restart, however long they take.
         assert send(cluster, payer, payee, 100 * number, one).startswith("CON KES"), "it waits"
     assert balance_minor(operator, payee) == 1_000_000
     leader = find_leader(operator, cluster)

@@ -155,4 +155,5 @@ async def open_books(folder: Path) -> AsyncIterator[Books]:
         yield made
     finally:
         await made.server.stop(None)
+        made.feed.wait_for_reads()
         made.node.store.close()

@@ -150,8 +150,11 @@ def test_generations_of_earlier_releases_keep_their_positions() -> None:
     assert parse_generation(f"{old}-2").position == 1_012_975_184_384
 
 
-def test_a_restored_ledger_bears_what_it_has_left_out(backup: Path, tmp_path: Path) -> None:
+def test_a_restored_ledger_bears_what_it_has_left_out(
+    backup: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """And so does the backup of a restored one."""
+    monkeypatch.setattr("node.storage.backup.time.time", lambda: 1_798_000_000)  # shortly before `later`
     begun = restore(backup, tmp_path / "new", config())
     data = open_data_folder(tmp_path / "new", config(), alone=False)
     data.log.close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import json
-from datetime import date, datetime, timedelta
+from datetime import date, timedelta
 from pathlib import Path
 
 import pytest
@@ -15,19 +15,10 @@ from kibubu_admin.calls import Caller
 from kibubu_admin.layout import Layout
 from kibubu_admin.reports import books
 from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
-from kibubu_client.country_clock import HOME
 from tests.cluster.command import kibubu
 from tests.cluster.phone import Customer, pay, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
-
-
-@pytest.fixture
-def today() -> str:
-    """The local day, which a test must not outlive: in its last seconds, the next one is awaited."""
-    if f"{datetime.now(HOME.zone):%H:%M}" == "23:59":
-        wait_for(lambda: f"{datetime.now(HOME.zone):%H}" == "00", timeout_s=70)
-    return f"{datetime.now(HOME.zone):%Y-%m-%d}"
 
 
 def day_after(today: str, days: int) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -34,7 +35,8 @@ def test_a_tariff_is_loaded_shown_and_quoted(kibubu: Callable[..., str], operato
     text = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_text(encoding="utf-8")
     text = text.replace('"KES"', '"UGX"').replace("ledger = 404", "ledger = 800")
     (tmp_path / "ugx.toml").write_text(text, encoding="utf-8")
-    (tmp_path / "later.toml").write_text(text.replace("2023-07-29", "2027-01-01").replace("500, 7]", "500, 8]"))
+    later = f"{datetime.now(UTC) + timedelta(days=30):%Y-%m-%d}"
+    (tmp_path / "later.toml").write_text(text.replace("2023-07-29", later).replace("500, 7]", "500, 8]"))
     (tmp_path / "bad.toml").write_text(text.replace("[101, 500, 7]", "[102, 500, 7]"))
     assert "no tariff in UGX" in kibubu("tariff", "show", "--currency", "UGX", fails=True)
     assert "UGX/2023-07-29 version 1" in kibubu("tariff", "load", tmp_path / "ugx.toml", "--as", "amina")
@@ -44,7 +46,7 @@ def test_a_tariff_is_loaded_shown_and_quoted(kibubu: Callable[..., str], operato
     assert "send_money.bands[1]: must begin at 101" in refused
     quote = ("tariff", "quote", "send_money", "500", "--currency", "UGX")
     assert "payer's fee 7, of it excise 1" in kibubu(*quote)  # shillings of Uganda have no cents
-    assert "payer's fee 8, of it excise 1" in kibubu(*quote, "--at", "2027-01-01")
+    assert "payer's fee 8, of it excise 1" in kibubu(*quote, "--at", later)
     assert "UGX without decimals" in kibubu("tariff", "quote", "send_money", "0.5", "--currency", "UGX", fails=True)
     assert "no price" in kibubu("tariff", "quote", "send_money", "250001", "--currency", "UGX", fails=True)
     shown = kibubu("tariff", "show", "--currency", "UGX")
@@ -58,6 +60,7 @@ def test_a_tariff_is_loaded_shown_and_quoted(kibubu: Callable[..., str], operato
     )
 
 
+@pytest.mark.usefixtures("today")
 def test_limits_and_states_outlive_the_leader(
     kibubu: Callable[..., str], operator: Caller, cluster: Layout, customer: Callable[..., str], tmp_path: Path
 ) -> None:

@@ -55,6 +55,10 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         self._is_closed = True
         self._signal.wake()
 
+    def wait_for_reads(self) -> None:
+        """Wait for the threads of cancelled streams. Call this before the store is closed."""
+        self._threads.shutdown(cancel_futures=True)
+
     async def Follow(self, request: feed_pb2.FollowRequest, context: Any) -> AsyncIterator[feed_pb2.FollowResponse]:
         async with self._guard.call("Follow", context):
             role = role_of(context.auth_context())
