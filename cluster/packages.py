@@ -1,7 +1,8 @@
 """Installs the Debian packages that Kibubu can use: Prometheus, and for tests Redis, Chromium and fault injectors.
 
-Missing packages are installed only when running as root with apt. Otherwise a message names what is missing, and
-everything else still runs. The programs that test deploy/ come from conda-forge, if micromamba is installed.
+Missing packages are installed only when running as root with apt, and unless KIBUBU_INSTALL_PACKAGES is 0. Otherwise a
+message gives the command, and everything else still runs. The programs that test deploy/ come from conda-forge, if
+micromamba is installed.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -50,6 +52,7 @@ CONDA_PACKAGES = {  # Debian lacks these programs, or has versions that are too 
 }
 TEST_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kibubu-tests"
 CONDA_PREFIX = TEST_CACHE / "conda"
+SETTING = "KIBUBU_INSTALL_PACKAGES"
 _POLICY = Path("/usr/sbin/policy-rc.d")
 _APT_LISTS = Path("/var/lib/apt/lists")
 _APT_TIMEOUT_S = 300
@@ -66,10 +69,10 @@ def ensure_packages(wanted: Mapping[str, str] = DEBIAN_PACKAGES) -> list[str]:
     if not missing:
         return []
     packages = sorted({wanted[program] for program in missing})
-    if os.geteuid() != 0 or shutil.which("apt-get") is None:
-        return [
-            f"{name} is not installed, and installing it needs root and apt: continuing without it" for name in missing
-        ]
+    if _is_off() or os.geteuid() != 0 or shutil.which("apt-get") is None:
+        reason = f"{SETTING} is 0" if _is_off() else "installing needs root and apt"
+        return [f"continuing without {', '.join(missing)}, because {reason}: sudo apt-get install {' '.join(packages)}"]
+    _announce(f"{', '.join(packages)} with apt")
     problem = _install(packages)
     if problem:
         return [f"apt could not install {', '.join(packages)} ({problem}): continuing without"]
@@ -86,8 +89,11 @@ def ensure_conda_packages() -> list[str]:
     missing = ", ".join(program for program in CONDA_PACKAGES if conda_program(program) is None)
     if not missing:
         return []
+    if _is_off():
+        return [f"continuing without {missing}, because {SETTING} is 0"]
     if shutil.which("micromamba") is None:
         return [f"{missing}: not installed, and installing them needs micromamba: continuing without them"]
+    _announce(f"{missing} with micromamba")
     action = "install" if (CONDA_PREFIX / "conda-meta").is_dir() else "create"
     command = ["micromamba", action, "-qy", "-p", str(CONDA_PREFIX), "--override-channels", "-c", "conda-forge"]
     if problem := _problem_of([*command, *sorted(set(CONDA_PACKAGES.values()))], os.environ, _CONDA_TIMEOUT_S):
@@ -98,6 +104,14 @@ def ensure_conda_packages() -> list[str]:
 def is_offered(maker: str) -> bool:
     """Return whether this user is root and apt has this vendor's repository. Asking apt itself would take a second."""
     return os.geteuid() == 0 and any(_APT_LISTS.glob(f"*{maker}*_Packages*"))
+
+
+def _is_off() -> bool:
+    return os.environ.get(SETTING) == "0"
+
+
+def _announce(what: str) -> None:
+    print(f"installing {what}; {SETTING}=0 turns this off", file=sys.stderr, flush=True)
 
 
 def _install(packages: list[str]) -> str:

@@ -14,20 +14,39 @@ from cluster import packages
 ROOT = Path(__file__).resolve().parents[2]
 
 
+@pytest.fixture(autouse=True)
+def without_setting(monkeypatch):
+    monkeypatch.delenv(packages.SETTING, raising=False)
+
+
 def test_on_a_machine_without_apt_one_line_says_what_is_left_out(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "cluster.packages"], cwd=ROOT,
         env=os.environ | {"PATH": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)},
         capture_output=True, text=True, timeout=60, check=True,
     )  # fmt: skip
-    *of_apt, of_conda = done.stdout.splitlines()
+    of_apt, of_conda = done.stdout.splitlines()
     assert "helm" in of_conda
     assert "needs micromamba" in of_conda
-    assert of_apt == [
-        f"{program} is not installed, and installing it needs root and apt: continuing without it"
-        for program in {**packages.DEBIAN_PACKAGES, **packages.TEST_PACKAGES}
+    wanted = {
+        package
+        for program, package in (packages.DEBIAN_PACKAGES | packages.TEST_PACKAGES).items()
         if program != packages.NETAVARK or not Path(program).exists()  # An empty PATH does not hide this one.
-    ]
+    }
+    assert of_apt.endswith(f"needs root and apt: sudo apt-get install {' '.join(sorted(wanted))}")
+
+
+def test_setting_turns_installing_off(tmp_path, monkeypatch):
+    tried = apt(tmp_path, "exit 0")
+    (tmp_path / "micromamba").symlink_to("apt-get")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv(packages.SETTING, "0")
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(packages, "CONDA_PREFIX", tmp_path / "conda")
+    of_apt, of_conda = *packages.ensure_packages(), *packages.ensure_conda_packages()
+    assert of_apt.endswith("KIBUBU_INSTALL_PACKAGES is 0: sudo apt-get install prometheus")
+    assert "KIBUBU_INSTALL_PACKAGES is 0" in of_conda
+    assert not tried.exists()
 
 
 def test_without_root_nothing_is_tried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -64,7 +83,7 @@ def apt(folder: Path, script: str) -> Path:
     ],
 )
 def test_apt_installs_or_its_reason_is_told(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, said: str
+    capsys, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, said: str
 ) -> None:
     tried, policy = apt(tmp_path, script), tmp_path / "policy-rc.d"
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -72,6 +91,7 @@ def test_apt_installs_or_its_reason_is_told(
     monkeypatch.setattr(packages, "_POLICY", policy)
     (line,) = packages.ensure_packages()
     assert said in line
+    assert "installing prometheus with apt" in capsys.readouterr().err
     first, *rest = tried.read_text(encoding="utf-8").splitlines()
     assert first.startswith("update")
     if said == "installed ":
