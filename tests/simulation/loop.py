@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import warnings
 from collections import deque
 from collections.abc import Callable
 from typing import Any
@@ -122,7 +123,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         for task in tasks:
             coroutine: Any = task.get_coro()
             try:
-                self.run_inside(coroutine.close)
+                with warnings.catch_warnings():  # It may hold another coroutine that has not started.
+                    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+                    self.run_inside(coroutine.close)
             except (RuntimeError, ValueError):
                 continue  # it runs at this very moment: its effects reach nobody
 

@@ -2,7 +2,8 @@
 
 These are a block, a new PIN, a SIM swap, a removed phone number and a changed API key. Only the leader checks for them,
 before a payment is scored; the ledger's kernel does not. A micro-batch therefore watches for such commands until it is
-proposed, and is decided again if one would precede it in the log.
+proposed, and is decided again if one would precede it in the log. A freeze counts too: the kernel lets any reversal
+leave a frozen account, but its holder may not sign one.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from node.ledger.columns import AccountFlag
 
 API_KEY_RECORD = "api_key"  # the name of the record type, which is declared in a higher layer
 ANY_KEY = -1  # stands for every account that pays by API key, whichever key has changed
-_LOCKED = int(AccountFlag.PIN_LOCKED)
+_REVOKING = int(AccountFlag.PIN_LOCKED | AccountFlag.FROZEN)
 _ALWAYS = frozenset({"block_account", "set_pin_verifier", "set_sim_swap_time", "remove_handle"})
 
 
@@ -27,7 +28,7 @@ def accounts_revoked_by(commands: Iterable[raft_pb2.Command]) -> set[int]:
         if action == "put_document":
             if command.put_document.kind == API_KEY_RECORD and command.put_document.replaces_version:
                 accounts.add(ANY_KEY)
-        elif action and (action in _ALWAYS or (command.change_flags.add | command.set_flags.flags) & _LOCKED):
+        elif action and (action in _ALWAYS or (command.change_flags.add | command.set_flags.flags) & _REVOKING):
             accounts.add(getattr(command, action).account_number)
     return accounts
 

@@ -99,6 +99,21 @@ async def test_no_money_leaves_after_a_confirmed_revocation(
     assert shop.gained(shop.customer) == 0
 
 
+async def test_holder_cannot_give_money_back_while_a_freeze_is_on_its_way(shop):
+    await send(shop, 71, shop.customer, shop.friend)
+    freezing = shop.leader.admission.submit(commands=[command("change_flags", shop.friend.account, add=FROZEN)])
+    shop.node.immediate, frozen = False, asyncio.ensure_future(freezing)
+    await shop.node.until_waiting()
+    fields = {"kind": pb.PAYMENT_KIND_REVERSAL, "payer_msisdn": shop.friend.phone, "original_payment_id": raw(71)}
+    returned = asyncio.ensure_future(by_pin(shop, 72, **fields))
+    await shop.node.until_waiting(2)
+    shop.node.immediate = True
+    shop.node.apply_next()
+    shop.node.apply_next()
+    await frozen
+    assert ((await returned).status_name, shop.gained(shop.friend)) == ("payer_frozen", 15_000)
+
+
 async def test_payee_that_is_frozen_during_scoring_is_named(shop: Shop) -> None:
     scoring, sent = Scoring(shop), send(shop, 71, shop.customer, shop.friend)
     await scoring.was_asked.wait()

@@ -15,12 +15,13 @@ from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
 # Their services and jobs run in the simulator, but nobody uses them there. A new product must not be added here.
 WITHOUT_WORKLOAD = {
-    "airtime", "bills", "business_payments", "compliance", "customers", "mandates", "qr", "remittances", "treasury",
+    "airtime", "bills", "compliance", "customers", "mandates", "qr", "remittances", "treasury",
 }  # fmt: skip
 EVENTS = {
     "interest paid", "lock released", "overdraft drawn", "overdraft repaid", "daily fee charged", "instalment paid",
     "salary paid", "hold posted", "hold voided", "credit received", "credit in suspense", "job paused", "reversal ok",
     "redeem_voucher ok", "pay_request ok", "send_money payer_frozen", "leader killed in a daily run",
+    "operation completed", "operation failed",
     *(f"partner reported {fate.lower()}" for fate in FATES),
 }  # fmt: skip
 

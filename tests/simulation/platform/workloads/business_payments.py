@@ -1,0 +1,80 @@
+"""A business collects and pays out through the API. Money moves once for a completed operation, and for no other.
+
+Every operation ends, and its result reaches the business.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from kibubu.business.v1 import operations_pb2 as pb
+
+from tests.simulation.platform.journal import POSTED
+from tests.simulation.platform.town import MAKER, Party, Workload
+
+API, URL = "api/api", "https://shop.example/callback"
+CREDENTIAL = {"key_id": "simulated", "secret": "the-simulated-secret"}
+
+
+class BusinessPayments(Workload):
+    async def set_up(self):
+        self._operations, self._callbacks = [], {}
+        self._shop = {"kind": "paybill", "number": self.town.paybill.number}
+        key = {
+            "key_id": CREDENTIAL["key_id"], "business": "shop", "holder": "holder",
+            "accounts": [self._shop | {"currency": "KES"}], "rights": ["RIGHT_COLLECT", "RIGHT_PAY_OUT", "RIGHT_READ"],
+        }  # fmt: skip
+        await self.town.ask("PutKey", MAKER, key=key, secret=CREDENTIAL["secret"])
+
+    async def _submit(self, payer, payee, amount_minor):
+        """Submit an operation twice at once, and return its ID and its reference."""
+        reference = f"api{self.town.new_id().hex()[-6:]}"
+        pay = {"payer": payer, "payee": payee, "amount_minor": amount_minor, "currency": "KES", "reference": reference}
+        submission = pb.Submission(
+            credential=CREDENTIAL, idempotency_key=reference, callback_url=URL, order={"pay": pay}
+        )
+        answers = await asyncio.gather(
+            *(self.town.ask("SubmitOperations", API, submissions=[submission]) for _ in "12")
+        )
+        (operation_id,) = {one.answers[0].operation.operation_id for one in answers}
+        return operation_id, reference
+
+    async def do_collect(self, rng):
+        town, payer, minor = self.town, rng.choice(self.town.customers), self.town.amount_minor(rng)
+        operation_id, reference = await self._submit({"kind": "msisdn", "number": payer.number}, self._shop, minor)
+        flows = town.priced("pay_bill", payer.account, town.paybill.account, minor)
+        self._operations.append((operation_id, reference, flows))
+        orders = [
+            town.order("pay_request", payer, Party(0, ""), minor, original_payment_id=operation_id)
+            for _ in range(rng.randrange(3))
+        ]
+        for order in orders:
+            order.flows = flows
+        await asyncio.gather(*map(town.pay, orders))
+
+    async def do_pay_out(self, rng):
+        town, payee, minor = self.town, rng.choice(self.town.customers), self.town.amount_minor(rng)
+        submitted = await self._submit(self._shop, {"kind": "msisdn", "number": payee.number}, minor)
+        self._operations.append(
+            (*submitted, town.priced("merchant_payout", town.paybill.account, payee.account, minor))
+        )
+
+    async def serve(self):
+        while True:
+            for parcel in (await self.town.ask("ClaimParcels", API, room=20, room_for_slow=20)).parcels:
+                operation, attempt = parcel.event.operation, {"method": "POST", "url": URL, "status": 200}
+                self._callbacks.setdefault(operation.operation_id, set()).add((parcel.event.id, operation.state))
+                await self.town.ask("ReportAttempts", API, reports=[{"ticket": parcel.ticket, "attempt": attempt}])
+
+    async def check(self):
+        town = self.town
+        for operation_id, reference, flows in self._operations:
+            lookup, what = {"credential": CREDENTIAL, "operation_id": operation_id}, f"the operation {reference}"
+            state = (await town.ask("GetOperations", API, lookups=[lookup])).answers[0].operation.state
+            moves = [one for one in self.journal.moves if one.narrative == reference.encode()]
+            town.explain(what, moves, flows if moves else [])
+            is_paid = any(one.state == POSTED for one in moves)
+            town.require(state == (pb.STATE_COMPLETED if is_paid else pb.STATE_FAILED), f"{what} has the state {state}")
+            reported = [one for _, one in self._callbacks.get(operation_id, ())]
+            town.require(reported == [state], f"{what} has the state {state}, but its callbacks had {reported}")
+            town.count("operation completed" if is_paid else "operation failed")
