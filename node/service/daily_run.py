@@ -37,6 +37,7 @@ class DailyRun:
         self._name, self._view, self._admission, self._currencies, self._work = name, view, admission, currencies, work
         self.job, self.set_aside = view.cached(Jobs)[name], set[str]()
         self._retry_at: dict[str, float] = {}  # by currency
+        self._reached: dict[str, tuple[int, set[str]]] = {}  # the last day that is done except for these items
 
     def last_day(self, currency: str) -> int | None:
         return LAST_DAY.read(self._view.store, f"{self._name}/{currency}")
@@ -55,7 +56,10 @@ class DailyRun:
         last = LAST_DAY.newest(store, key)
         self.set_aside.clear()
         version = 0 if last is None else last.version
+        reached_day, behind = self._reached.get(currency, (0, set()))
         for day in range(yesterday if last is None else last.value + 1, yesterday + 1):
+            if day <= reached_day and behind <= self.set_aside:
+                continue
             self.job.require_running()
             if last is not None:
                 await self._admission.submit(term=term)  # Entries are ordered by time, so this one follows the day's.
@@ -64,4 +68,5 @@ class DailyRun:
                 await self._admission.submit(commands=[LAST_DAY.put(key, day, replaces_version=version)], term=term)
                 version += 1
         if self.set_aside:
+            self._reached[currency] = yesterday, set(self.set_aside)
             self._retry_at[currency] = sources.monotonic() + SET_ASIDE_S

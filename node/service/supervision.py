@@ -1,7 +1,8 @@
-"""Runs background jobs so that their failures never stop the node, and lets operators pause them.
+"""Runs background jobs so that their own failures do not stop the node, and lets operators pause them.
 
 A job only proposes log entries, so its failure leaves the ledger intact. If a stored record caused the failure and the
-node stopped, every next leader would stop too. Only damaged storage still stops the node.
+node stopped, every next leader would stop too. Damaged storage and a broken history do stop the node,
+because another node's copy is sound.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from kibubu.admin.v1 import admin_pb2
 from kibubu.raft.v1 import raft_pb2
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.document_rules import parse_toml
 from node.payments.tariff_changes import Changes
@@ -23,6 +25,7 @@ from node.service import sources
 from node.service.records.in_force import InForce
 from node.service.rpc.errors import NotAppliedError, ServiceError
 from node.service.settings.changes import DocumentChanges
+from node.storage.archive.catalog import ArchiveError
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.damage import STORAGE_FAILURES
 
@@ -76,7 +79,7 @@ class JobState:
             del self._retry_at[next(iter(self._retry_at))]
 
     async def run(self, build: Callable[[], Job | None]) -> None:
-        """Run the job until cancelled. After a failure it is built again, because its memory may be inconsistent."""
+        """Run the job until cancelled. After a failure `build` is called again, so that it can start afresh."""
 
         async def repeat() -> None:
             job = build()
@@ -96,6 +99,9 @@ class JobState:
                 self._report("failed and will restart", error)
             await asyncio.sleep(RESTART_S)
 
+    def count_failure(self, error: Exception) -> None:
+        self.failures, self._last_error = self.failures + 1, type(error).__name__
+
     def described(self) -> admin_pb2.Job:
         now = sources.monotonic()
         items = [item for item, retry_at in self._retry_at.items() if retry_at > now]
@@ -106,9 +112,9 @@ class JobState:
 
     def _report(self, what: str, error: Exception) -> None:
         """Log the error's traceback but not its message, which may quote personal data."""
-        if isinstance(error, STORAGE_FAILURES):
+        if isinstance(error, (*STORAGE_FAILURES, BrokenHistoryError)) and not isinstance(error, ArchiveError):
             raise error
-        self.failures, self._last_error = self.failures + 1, type(error).__name__
+        self.count_failure(error)
         where = "".join(traceback.format_tb(error.__traceback__))
         _log.error("the job %s %s: %s\n%s", self.name, what, self._last_error, where)
 

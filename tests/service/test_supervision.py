@@ -10,11 +10,15 @@ from kibubu.rails.v1 import rails_pb2
 
 from node.ledger import ruleset
 from node.ledger.columns import AccountKind
+from node.ledger.history import BrokenHistoryError
 from node.service import sources, supervision
 from node.service.accounts.sub_accounts import SubAccounts, opening
+from node.service.daily_run import DailyRun
 from node.service.products.rails import states
 from node.service.products.savings import daily
 from node.service.supervision import SET_ASIDE_MAX, SET_ASIDE_S, Job, Jobs
+from node.storage.archive.catalog import ArchiveError
+from tests.service.leader import Leader
 from tests.service.outputs.audit.bank import AMINA, Bank
 from tests.service.products.overdraft.lending import Lending
 from tests.service.products.rails.exchange import Exchange
@@ -40,7 +44,8 @@ def metrics(jobs):
     return {(one.name, one.labels["name"]): one.value for family in jobs.collect() for one in family.samples}
 
 
-async def test_failed_job_is_built_again_and_only_damaged_storage_ends_it(node, monkeypatch, caplog):
+@pytest.mark.parametrize("damage", [lmdb.CorruptedError, BrokenHistoryError])
+async def test_failed_job_is_built_again_and_only_damaged_storage_ends_it(node, damage, monkeypatch, caplog):
     def build():
         error = errors.pop(0)
 
@@ -50,8 +55,8 @@ async def test_failed_job_is_built_again_and_only_damaged_storage_ends_it(node, 
         return Job(look, 0)
 
     monkeypatch.setattr(supervision, "RESTART_S", 0)
-    errors, jobs = [ValueError("0712000001"), IndexError(), lmdb.CorruptedError()], Jobs(node.store)
-    with pytest.raises(lmdb.CorruptedError):
+    errors, jobs = [ValueError("0712000001"), ArchiveError(), damage()], Jobs(node.store)
+    with pytest.raises(damage):
         await jobs["savings"].run(build)
     assert metrics(jobs)["kibubu_job_failures_total", "savings"] == 2
     assert "ValueError" in caplog.text
@@ -128,6 +133,39 @@ async def test_bad_savings_page_delays_no_other_and_loses_no_interest(tmp_path, 
         clock.now += SET_ASIDE_S
         assert await balances_after(0) == during[2:] * 2
         assert bank.daily.last_day("KES") == bank.today - 1
+
+
+async def test_accounts_that_open_during_the_scan_do_not_spoil_a_page(tmp_path, monkeypatch):
+    def all_of(index, kind, ledger, scan=SubAccounts.all_of):
+        found = scan(index, kind, ledger)
+        if not len(found):
+            town.commands([opening(store, saver.account, one, "Own") for one in (kind, AccountKind.LOCKED_SAVINGS)])
+        return found
+
+    bank = SavingsBank(town := Town(tmp_path))
+    monkeypatch.setattr(SubAccounts, "all_of", all_of)
+    with closing(bank.store) as store:
+        (saver,) = town.parties([AccountKind.CUSTOMER])
+        await bank.daily.look()
+        bank.go_to(bank.today + 2)
+        await bank.daily.look()
+        assert (bank.daily.job.failures, len(daily.PAGE.read(store, "KES/0").accounts)) == (0, 2)
+
+
+async def test_item_that_keeps_failing_repeats_only_its_first_day_and_a_pause_ends_the_run(node, clock):
+    async def work(currency, day):
+        days.append(day - run.last_day(currency))
+        run.set_aside.add("bad")
+        if days[-1] == 5:
+            pause(node, "savings")
+
+    leader, days = Leader(node), []
+    run = DailyRun("savings", leader.view, leader.admission, lambda: ["KES"], work)
+    for _ in range(3):
+        await run.look()
+        leader.now_ns += 3 * 86_400 * 10**9
+        clock.now += SET_ASIDE_S
+    assert days == [1, 2, 3, 1, 4, 5]
 
 
 async def test_unreadable_partner_payment_delays_no_other(node, monkeypatch, clock):

@@ -15,11 +15,13 @@ from pathlib import Path
 from unittest import mock
 
 from node.service import sources
+from node.service.products.savings import daily
 from tests.simulation.canaries import switched_on
 from tests.simulation.plan import Plan, make_plan
 from tests.simulation.world import World
 
 SEEDS_IN_TASK = 10
+SAVINGS_PAGE_ACCOUNTS = 4  # so that leaders can change between the pages of a few savers
 
 
 @dataclass
@@ -93,7 +95,11 @@ def run_plan(plan: Plan, canary: str = "", *, keep_trace: bool = False, disk_fol
     with switched_on(canary) as core_class:
         world = World(plan, core_class=core_class, keep_trace=keep_trace, disk_folder=disk_folder)
         try:
-            with _logged_errors(world.oracles.violation), mock.patch.object(sources, "in_use", world.sources()):
+            with (
+                _logged_errors(world.oracles.violation),
+                mock.patch.object(sources, "in_use", world.sources()),
+                mock.patch.object(daily, "PAGE_ACCOUNTS", SAVINGS_PAGE_ACCOUNTS),
+            ):
                 world.run()
         finally:
             world.close()

@@ -33,6 +33,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError, ServiceError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
+from node.service.supervision import Jobs
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.damage import STORAGE_FAILURES
 
@@ -203,6 +204,7 @@ class OperationWriter(Writer[OperationBatch]):
         """Log an error's traceback but not its message, which may quote a request."""
         if isinstance(error, STORAGE_FAILURES):
             self._guard.on_storage_failure(error)
+        self._view.cached(Jobs)["operations"].count_failure(error)
         where = "".join(traceback.format_tb(error.__traceback__))
         _log.error("an operation could not go on: %s\n%s", type(error).__name__, where)
 

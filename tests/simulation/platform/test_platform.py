@@ -1,5 +1,6 @@
 """All products together on a simulated cluster. More seeds: `kibubu simulate --platform --start 100 --seeds 1000`."""
 
+import re
 from contextlib import ExitStack
 
 import pytest
@@ -60,7 +61,9 @@ def test_seeds_derived_from_the_source_keep_every_invariant():
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
 def test_planted_fault_is_found(name):
-    assert any(run_seed(seed, name, PLATFORM).violations for seed in FIXED_SEEDS)
+    found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in FIXED_SEEDS)), [])
+    assert found
+    assert not re.search("Error|logged|Traceback", found[0]), "an invariant must find the fault, not a crash"
 
 
 @pytest.mark.long

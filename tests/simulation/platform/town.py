@@ -82,7 +82,7 @@ class Town:
         self.commissions = await self.system("commissions", AccountKind.OTHER)
         self.till, self.paybill, self.agent, *self.customers = await asyncio.gather(
             self.open("till", "123456", AccountKind.TILL),
-            self.open("paybill", "888880", AccountKind.PAYBILL, 5_000_000),
+            self.open("paybill", "888880", AccountKind.PAYBILL, 50_000_000),
             self.open("agent", "30001", AccountKind.AGENT),
             *(
                 self.open("msisdn", f"25471200000{at}", AccountKind.CUSTOMER, one)

@@ -14,7 +14,7 @@ from node.service.api_keys.limits import BUSINESS_FORM
 from node.service.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.service.outputs.callbacks.limits import CLAIM_WAIT_S
 from node.service.outputs.callbacks.validations import Validations
-from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard
 
 
@@ -35,15 +35,21 @@ class CourierServicer(callbacks_pb2_grpc.CourierServiceServicer):
             return pb.ClaimParcelsResponse(parcels=parcels)
 
     def _parcels(self, request: pb.ClaimParcelsRequest) -> list[pb.Parcel]:
-        deliveries = self._dispatch().parcels(request.room, request.room_for_slow)
+        self._guard.check_leader()
+        deliveries = []
+        with suppress(NotAppliedError):  # Payments are validated even while the dispatcher restarts.
+            deliveries = self._dispatch().parcels(request.room, request.room_for_slow)
         return self._validations.parcels() + deliveries
 
     async def ReportAttempts(self, request: pb.ReportAttemptsRequest, context: Any) -> pb.ReportAttemptsResponse:
         async with self._guard.call("ReportAttempts", context, leader_only=True):
             if not all(BUSINESS_FORM.fullmatch(report.ticket.business) for report in request.reports):
                 raise InvalidRequestError("ticket: must be the ticket of a parcel that ClaimParcels returned")
-            dispatch = self._dispatch()
-            for report in request.reports:
-                (self._validations if report.ticket.validation_id else dispatch).report(report)
-            await dispatch.writer.flush()
+            for report in (one for one in request.reports if one.ticket.validation_id):
+                self._validations.report(report)
+            if deliveries := [one for one in request.reports if not one.ticket.validation_id]:
+                dispatch = self._dispatch()
+                for report in deliveries:
+                    dispatch.report(report)
+                await dispatch.writer.flush()
             return pb.ReportAttemptsResponse()

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from node.ledger.history import BrokenHistoryError
 from node.service.outputs.callbacks.draft import DeliveryDraft
 from node.service.outputs.callbacks.limits import PAGE_DELIVERIES_MAX, UNWRITTEN_CHANGES_MAX, WRITE_BYTES_MAX
 from node.service.payments.view import LedgerView
@@ -77,7 +76,7 @@ class DeliveryWriter(Writer[DeliveryDraft]):
         while commands:
             try:
                 if not await self._submit(commands, taken):
-                    raise BrokenHistoryError("the ledger refused a callback record")
+                    raise RuntimeError("the ledger refused a callback record")
                 break
             except QueueFullError:
                 await asyncio.sleep(FULL_PAUSE_S)

@@ -102,7 +102,7 @@ def _offers(view: LedgerView, ledger: int, shortfalls: Sequence[_Shortfall], now
     kinds, funds_minor = {PaymentKind[name.upper()] for name in terms.kinds}, view.past.available_minor(lender)
     control, needs_notice = view.parties.system(ledger, CONTROL), view.store.rules < ATOMIC_GROUPS
     for at, (one, own) in enumerate(zip(shortfalls, overdrafts, strict=True)):
-        draw_minor, owed = one.amount_minor, own.debt.owed_minor if own.debt.entries else 0
+        draw_minor, owed = one.amount_minor, own.debt.owed_minor
         if one.kind not in kinds or not 0 < draw_minor <= min(own.available_minor, funds_minor):
             continue
         if (owed and one.has_minor) or lender == one.payee:  # Money in a debtor's wallet is about to be repaid.

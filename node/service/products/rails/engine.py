@@ -322,16 +322,23 @@ class OutgoingEngine:
         standings = [states.standing_of(self._store, entry.standing.payment) for entry in due]
         refunds = {one.payment for one in standings if one.needs_booking and not one.is_reserved}
         with_tokens = {one.payment: one.progress for one in standings if one.progress.tokens}
-        transfers = b"".join(booking.pack_booking(self._view, one) for one in standings if one.needs_booking)
+        packed = {
+            one.payment: self._job.attempt(
+                f"payment {one.payment.payment_id:032x}", booking.pack_booking, self._view, one
+            )
+            for one in standings
+            if one.needs_booking
+        }
+        transfers = b"".join(filter(None, packed.values()))
         for entry in due:  # Concurrent calls skip these.
             entry.book_time_ns = now_ns + BOOKING_PAUSE_NS
-        refused = set[Outgoing]()
+        refused = {payment for payment, legs in packed.items() if legs is None}
 
         def keep_tokens(transaction: Transaction, payment: Outgoing) -> None:
             tokens.keep(transaction, payment, with_tokens[payment].tokens, with_tokens[payment].units)
 
         def close(transaction: Transaction, payment: Outgoing) -> None:
-            if payment in refunds:
+            if payment in refunds and payment not in refused:
                 follow_up = transaction.read_or_empty(FOLLOW_UP, payment.key)
                 if booking.find_refund(self._view, payment)[1] is None:
                     refused.add(payment)

@@ -52,6 +52,10 @@ _ACCOUNT = np.dtype("<u4")
 _CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
 
 
+class PageAccountsDifferError(Exception):
+    """A stored page holds the interest of other accounts than those that now belong to it."""
+
+
 class DailyPage(NamedTuple):
     day: int  # the last day that is done
     carry: Records
@@ -94,10 +98,11 @@ class _OneDay:
         self._bank, self._tax = (system_account(view.store, terms.currency, name) for name in (BANK, TAX))
 
     async def run(self, midnight_ns: int, run: DailyRun) -> None:
-        kinds = AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS
+        kinds, last = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS), self._store.accounts_total
         accounts = await asyncio.to_thread(
             lambda: np.sort(np.concatenate([self._index.all_of(kind, self._ledger) for kind in kinds]))
         )
+        accounts = accounts[: accounts.searchsorted(last, "right")]  # The scan may have seen only some newer ones.
         choices, day_end = await choices_at(self._store, midnight_ns), DayEnd(self._store, midnight_ns, self._day)
         rest_s = 0.0
         for number, first in enumerate(range(0, len(accounts), PAGE_ACCOUNTS)):
@@ -122,7 +127,7 @@ class _OneDay:
             if len(stored.carry) > len(accounts) or not np.array_equal(
                 stored.accounts, accounts[: len(stored.accounts)]
             ):
-                raise LookupError("the stored page holds the interest of other accounts")
+                raise PageAccountsDifferError
             before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
             rows, balances_minor = await day_end.read(accounts)
             day, release_to = self._state(rows, owners, balances_minor, choices)

@@ -47,7 +47,6 @@ class DayEnd:
 
     def _follow(self, last: int) -> None:
         for batch in self._store.export(self._store.stored_from(self._read_to + 1), last, _STEP_BYTES):
-            self._read_to = batch.position
             if len(batch.outcomes):
                 self._add(*postings_of(batch, self._store.first_seen)[:, :3].T)
                 transfers = open_batch(batch).entry.transfers
@@ -55,6 +54,7 @@ class DayEnd:
                 own = np.isin(transfers["code"], _OF_THE_RUN) & (transfers["reference"] != 0)
                 own &= (transfers["reference"] < self._day) & (batch.outcomes[:, 0] & _NOT_APPLIED == 0)
                 self._add(*(transfers[name][own] for name in ("credit_account", "debit_account", "amount_minor")))
+            self._read_to = batch.position  # Last, so that no later page skips an entry that could not be read.
 
     def _add(self, debited: Int64s, credited: Int64s, amounts_minor: Int64s) -> None:
         for accounts, sign in (debited, -1), (credited, 1):

@@ -113,6 +113,7 @@ def _limit_broken(view: LedgerView, context: Context, from_at: int, to_at: int, 
 
 
 _KINDS = frozenset({SAVE.kind, WITHDRAW.kind, LOCK.kind})
+# Only deposits take the fast path, and `_check_deposits` covers what it does not check of either rule.
 RULES = (
     PaymentRule("savings account states", _account_states, kinds=_KINDS, check_rows=_check_deposits),
     PaymentRule("savings balances", _balances, Phase.FUNDS, kinds=_KINDS, check_rows=_check_deposits),

@@ -35,6 +35,25 @@ async def test_nothing_moves_before_the_yes_and_a_retry_asks_no_second_time(offi
     assert "validation" in (await office.call("ResendDeliveries", number=1)).refusal.sentence
 
 
+async def test_payment_is_validated_while_the_dispatcher_is_down(office: Office) -> None:
+    await office.register(validation_url=CHECK, accepts_by_default=True)
+    await office.stop()
+    paying = asyncio.create_task(office.pay())
+    await office.report([await question(office)], verdict=pb.Verdict())
+    assert (await paying).status_name == "provider_refused"
+    await office.start()
+
+
+async def test_pause_holds_callbacks_back_but_not_validations(office: Office) -> None:
+    await office.register(validation_url=CHECK)
+    office.town.document("job", "callbacks", b"paused = true")
+    paying = asyncio.create_task(office.pay())
+    await office.report([await question(office)], verdict=YES)
+    assert ((await paying).status_name, await office.drain()) == ("ok", [])
+    office.town.document("job", "callbacks", b"paused = false")
+    assert len(await office.drain()) == 1
+
+
 async def test_a_no_holds_for_ever(office: Office) -> None:
     await office.register(validation_url=CHECK, accepts_by_default=True)
     paying = asyncio.create_task(office.pay())

@@ -35,7 +35,8 @@ class Bulk(Workload):
         town = self.town
         for batch_id, due, is_approved in self._batches:
             shown = await town.ask("GetBatch", MAKER, batch_id=batch_id, first_row=1, count=5)
-            for row, (reference, (payee, minor)) in zip(shown.rows, due.items(), strict=False):
+            for row, (reference, (payee, minor)) in zip(shown.rows, due.items(), strict=True):
+                town.require(row.outcome.status_name or not is_approved, f"row {reference} was never attempted")
                 if is_approved and row.outcome.receipt:
                     moves = [one for one in self.journal.moves if one.narrative == reference.encode()]
                     town.explain(
