@@ -19,10 +19,12 @@ import numpy as np
 
 from node.ledger.columns import AccountKind, Column
 from node.ledger.entry import encode_entry
+from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.outputs.feed.events import FeedReader
 from node.service.products.standing_orders.run import OrderRun
+from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import EntryResult
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.every_kind.by_key import KeyHolders
@@ -201,11 +203,26 @@ class Country(Town):
                     if told is None or at is None:
                         continue
                     has, owes, reserved = self._were[event.position][at].tolist()
-                    real = (has - owes - reserved) / (100 if "Ksh" in told[0] else 1)
+                    later_minor = self._gained_after(event, self._watched[at])
+                    real = (has - owes - reserved - later_minor) / (100 if "Ksh" in told[0] else 1)
                     if float(told[1].replace(",", "")) != real:
                         yield at // len(HAS), f"an SMS says {sms.text!r}, and the account has {real:,.2f}"
             position, offset = page.position, page.offset
         self._watched = np.zeros(0, np.int64)
+
+    def _gained_after(self, event, account: int) -> int:
+        """Return what later payments in the event's entry added to an account's available balance."""
+        (batch,) = self.node.store.export(event.position, event.position, 1)
+        entry = open_batch(batch).entry
+        if event.offset >= len(entry.payments):
+            return 0
+        end = int(entry.payments[event.offset]["first_transfer"]) + int(entry.payments[event.offset]["legs"])
+        later = entry.transfers[end:][batch.outcomes[end:, 0] == 0]
+        later = later[later["flags"] & int(TransferFlag.POST | TransferFlag.VOID) == 0]
+        is_credit = (later["credit_account"] == account) & (later["flags"] & int(TransferFlag.PENDING) == 0)
+        return int(
+            later["amount_minor"][is_credit].sum() - later["amount_minor"][later["debit_account"] == account].sum()
+        )
 
 
 def _first_monday(after_ns: int) -> int:

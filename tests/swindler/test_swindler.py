@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import random
 import re
 from pathlib import Path
 
 import pytest
 
+from node.service import sources
 from node.service.operations.stored import OPERATION
 from node.warm_up import warm_up
 from tests.swindler import working_time
@@ -24,6 +26,11 @@ SEEDS = (1, 2, 3)
 @pytest.fixture(scope="module", autouse=True)
 def _compiled() -> None:
     warm_up()
+
+
+@pytest.fixture(autouse=True)
+def _seeded(monkeypatch) -> None:
+    monkeypatch.setattr(sources, "in_use", sources.Sources(random_bytes=random.Random(1).randbytes))
 
 
 async def _found(seed: int, seconds: float, *, by_key: bool = False, with_orders: bool = False) -> list[Played]:
@@ -77,6 +84,17 @@ def test_a_story_can_be_typed_again() -> None:
     assert parse(text_of(acts)) == acts
     with pytest.raises(ValueError, match="there are send"):
         parse("steal agent1 anna 500")
+
+
+def test_two_instalments_in_one_entry_each_report_their_own_balance(tmp_path: Path) -> None:
+    async def play() -> Played:
+        country = Country(tmp_path)
+        (played,) = await play_all(country, [parse("order ben shop 500; order caro ben 1000")], read_texts=True)
+        country.node.store.close()
+        return played
+
+    played = working_time.run(play())
+    assert (played.said, played.faults) == (("ok", "ok"), ())
 
 
 def test_a_story_inherits_no_savings(tmp_path: Path) -> None:
