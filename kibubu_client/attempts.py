@@ -55,6 +55,7 @@ class Route:
     def __init__(self, addresses: tuple[str, ...], *, follows_unlisted: bool = False) -> None:
         """Start at the first address. With `follows_unlisted`, also try a named leader that is not in `addresses`."""
         self.address = addresses[0]
+        self.answered = ""  # the node that last answered; after a failure, `address` is only a guess
         # The one call that tries other nodes while this node does not respond (see hedging.py).
         self.scout: object | None = None
         self._addresses = addresses
@@ -67,6 +68,7 @@ class Route:
         """
         if self.address != tried:
             return True  # another call has already chosen a new node
+        self.answered = ""
         if named not in ("", tried) and (self._follows_unlisted or named in self._addresses):
             self.address = named
             return True

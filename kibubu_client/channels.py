@@ -52,7 +52,8 @@ _EVERY = {
 }
 _OWN_CONNECTION = {"grpc.use_local_subchannel_pool": 1}  # each channel gets its own connection
 TO_NODE = Callee(NODE, _EVERY)
-COMMAND_TO_NODE = Callee(NODE, _EVERY | _OWN_CONNECTION | {"grpc.min_reconnect_backoff_ms": 50})
+# A status probe asks each node only once, so a shorter limit for the handshake would report a busy node as down.
+COMMAND_TO_NODE = Callee(NODE, _EVERY | _OWN_CONNECTION | {"grpc.min_reconnect_backoff_ms": 1_000})
 COMMAND_TO_SIDECAR = Callee(FRAUD, COMMAND_TO_NODE.options)
 TO_SIDECAR = Callee(
     FRAUD, _EVERY | _OWN_CONNECTION | {"grpc.min_reconnect_backoff_ms": 500, "grpc.client_idle_timeout_ms": _NEVER_MS}

@@ -63,7 +63,7 @@ class HedgedRequest:
 
     def _target(self) -> str:
         """Return the node to try: a leader that another call found, the next node for the scout, or else ""."""
-        if self._route.address != self._silent_address:
+        if self._route.answered == self._route.address != self._silent_address:
             return self._route.address
         if self._route.scout is None:
             self._route.scout = self
@@ -77,7 +77,7 @@ class HedgedRequest:
             failure = failure_of(error)
             self.maybe_happened, self._hint = before or not failure.not_applied, failure.leader
             return False
-        self.address = self._route.address = address
+        self.address = self._route.address = self._route.answered = address
         self._silent.cancel()
         return True
 

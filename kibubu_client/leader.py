@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, overload
 
 import grpc
 from kibubu.streams.v1 import streams_pb2_grpc
 
-from kibubu_client.attempts import Attempts, Ending, Route, failure_of
+from kibubu_client.attempts import ATTEMPT_S_MAX, Attempts, Ending, Route, failure_of
+from kibubu_client.call_slots import CallSlots
 from kibubu_client.channels import TO_NODE, TlsFiles, TlsIdentity
 from kibubu_client.errors import (
     InvalidRequestError,
@@ -46,6 +48,7 @@ class LeaderCaller:
         self._methods: dict[tuple[str, type[Any], str], Any] = {}
         self._route = Route(self._addresses)
         self._older_nodes_max = 0
+        self._slots = defaultdict[str, CallSlots](CallSlots)  # by method, so that a burst of one delays no other
 
     def skip_older_nodes(self) -> None:
         self._older_nodes_max = len(self._addresses)
@@ -121,33 +124,51 @@ class LeaderCaller:
         long poll, where a slow response is no reason to try another node. `attempt_s_max` replaces the usual limit of
         one attempt.
         """
-        attempts = Attempts(self._route, time.monotonic() + deadline_s, older_nodes_max=self._older_nodes_max)
-        while True:
-            now_s = time.monotonic()
-            address, timeout_s = self._route.address, attempts.timeout_s(now_s, attempt_s_max)
-            self._follow_files(now_s)
-            channels = self._channels
-            call = self._method(address, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
-            rescue = self._rescue(call, address, stub, method, request, timeout_s)
-            if waits:
-                rescue.end()
+        end_s = time.monotonic() + deadline_s
+        attempts = Attempts(self._route, end_s, older_nodes_max=self._older_nodes_max)
+        # A long poll leaves the leader idle, so it shares no limit.
+        slots, start_by_s = CallSlots() if waits else self._slots[method], end_s - min(ATTEMPT_S_MAX, deadline_s / 2)
+        while await slots.take(start_by_s - time.monotonic()):
+            now_s, address = time.monotonic(), self._route.address
             try:
-                return await call
-            except asyncio.CancelledError:
-                task = asyncio.current_task()
-                if not rescue.address or (task is not None and task.cancelling()):
-                    raise  # the caller has given up
-                return rescue.answer
+                self._follow_files(now_s)
+                channels, timeout_s = self._channels, attempts.timeout_s(now_s, attempt_s_max)
+                return await self._attempt(attempts, stub, method, request, timeout_s, waits=waits)
             except grpc.aio.AioRpcError as error:
                 failure = failure_of(error)
                 is_renewed = failure.code in _MAYBE_ITS_CERTIFICATE and self.renewed() is not channels
-                attempts.maybe_happened |= rescue.maybe_happened
                 if ending := attempts.failed(failure, time.monotonic(), retries_denied=is_renewed):
                     raise _error_of(ending, error, attempts, deadline_s) from error
             finally:
-                rescue.end()
+                slots.release(time.monotonic() - now_s)
             if pause_s := attempts.move_on(address, failure):
                 await asyncio.sleep(pause_s)
+        if attempts.maybe_happened:
+            raise UnknownOutcomeError(
+                "too many calls wait for the leader, and the outcome is unknown; retry with the same ID"
+            )
+        raise NotAppliedError("too many calls wait for the leader; nothing was applied, so try again")
+
+    async def _attempt(
+        self, attempts: Attempts, stub: type[Any], method: str, request: Any, timeout_s: float, *, waits: bool
+    ) -> Any:
+        address = self._route.address
+        call = self._method(address, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
+        rescue = self._rescue(call, address, stub, method, request, timeout_s)
+        if waits:
+            rescue.end()
+        try:
+            answer = await call
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if not rescue.address or (task is not None and task.cancelling()):
+                raise  # the caller has given up
+            return rescue.answer
+        finally:
+            rescue.end()
+            attempts.maybe_happened |= rescue.maybe_happened
+        self._route.answered = address
+        return answer
 
     def _rescue(
         self, call: Any, address: str, stub: type[Any], method: str, request: Any, timeout_s: float

@@ -34,6 +34,13 @@ async def nodes(tls: TlsFiles) -> AsyncIterator[list[ScriptedNode]]:
     await asyncio.gather(*(server.stop(None) for server in servers))
 
 
+@pytest.fixture
+def answered(monkeypatch):
+    """Only the scripted node's answer ends an attempt, so that a stall causes neither a time-out nor a hedge."""
+    monkeypatch.setattr("kibubu_client.attempts.Attempts.timeout_s", lambda *_: PATIENCE_S)
+    monkeypatch.setattr("kibubu_client.hedging.SILENCE_S", PATIENCE_S)
+
+
 @asynccontextmanager
 async def connected(nodes: list[ScriptedNode], tls: TlsFiles, deadline_s: float) -> AsyncIterator[Client]:
     """Connected first: the time of a handshake on a busy machine is not what the tests are about."""

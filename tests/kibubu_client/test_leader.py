@@ -24,6 +24,7 @@ from tests.kibubu_client.scripted import (
 )
 
 
+@pytest.mark.usefixtures("answered")
 async def test_a_follower_names_the_leader_and_the_client_stays_with_it(
     client: Client, nodes: list[ScriptedNode]
 ) -> None:
@@ -33,12 +34,14 @@ async def test_a_follower_names_the_leader_and_the_client_stays_with_it(
     assert [len(node.batches) for node in nodes] == [1, 0, 3]
 
 
+@pytest.mark.usefixtures("answered")
 async def test_without_a_hint_the_others_are_asked_in_turn(client: Client, nodes: list[ScriptedNode]) -> None:
     nodes[0].script = nodes[1].script = deque([NOT_LEADER])
     await client.create_transfers(packed(1))
     assert [len(node.batches) for node in nodes] == [1, 1, 1]
 
 
+@pytest.mark.usefixtures("answered")
 async def test_a_hint_that_nobody_knows_is_not_followed(tls: TlsFiles, nodes: list[ScriptedNode]) -> None:
     nodes[0].script, nodes[0].leader = deque([NOT_LEADER]), nodes[2].address
     async with connected(nodes[:2], tls, PATIENCE_S) as client:
@@ -46,6 +49,7 @@ async def test_a_hint_that_nobody_knows_is_not_followed(tls: TlsFiles, nodes: li
     assert [len(node.batches) for node in nodes] == [1, 1, 0]
 
 
+@pytest.mark.usefixtures("answered")
 async def test_two_that_name_each_other_are_not_asked_without_pause(client: Client, nodes: list[ScriptedNode]) -> None:
     for node, other in ((nodes[0], nodes[1]), (nodes[1], nodes[0])):
         node.script, node.leader = deque([NOT_LEADER]), other.address
@@ -76,6 +80,7 @@ async def test_what_may_be_asked_again_is_asked_again_with_the_same_id(
         (LATE, UnknownOutcomeError),
     ],
 )
+@pytest.mark.usefixtures("answered")
 async def test_at_the_deadline_the_ending_is_honest(
     client: Client, nodes: list[ScriptedNode], word: str, ending: type[Exception]
 ) -> None:
@@ -96,6 +101,7 @@ async def test_one_unknown_attempt_makes_the_whole_unknown(client: Client, nodes
 
 
 @pytest.mark.parametrize(("first", "error"), [(BREAKS, UnknownOutcomeError), (NOT_LEADER, InvalidRequestError)])
+@pytest.mark.usefixtures("answered")
 async def test_an_older_node_does_not_hide_an_unknown_attempt(
     client: Client, nodes: list[ScriptedNode], first: str, error: type[Exception]
 ) -> None:
@@ -115,6 +121,7 @@ async def test_nobody_listens(tls: TlsFiles) -> None:
 
 
 @pytest.mark.parametrize(("word", "complaint"), [(INVALID, "invalid_argument: "), (FORBIDDEN, "permission_denied: ")])
+@pytest.mark.usefixtures("answered")
 async def test_a_refusal_of_the_form_is_told_at_once(
     client: Client, nodes: list[ScriptedNode], word: str, complaint: str
 ) -> None:

@@ -152,6 +152,7 @@ async def test_a_former_leader_sends_the_caller_on(streaming: Client, checked: l
 
 
 @pytest.mark.parametrize(("word", "error"), [(INVALID, InvalidRequestError), (FULL, NotAppliedError)])
+@pytest.mark.usefixtures("answered")
 async def test_an_error_keeps_its_meaning(
     streaming: Client, checked: list[CheckedNode], word: str, error: type[Exception]
 ) -> None:
