@@ -4,6 +4,7 @@ record.
 
 from __future__ import annotations
 
+import json
 import signal
 import sys
 import time
@@ -15,11 +16,17 @@ from cluster import output
 from cluster.environment import layout_from_environment
 
 _TERMINATED = 128 + signal.SIGTERM
+PLATFORM_KILLS = 3
 
 
 @click.command(short_help="Inject faults into a temporary cluster and check its books.")
 @click.option("--scenario", "names", multiple=True, help="The scenario to run (see --list). Repeatable.")
 @click.option("--list", "list_only", is_flag=True, help="List the scenarios, and those that cannot run here.")
+@click.option(
+    "--platform",
+    is_flag=True,
+    help=f"Run one seed of `kibubu simulate --platform` on real nodes, with {PLATFORM_KILLS} leader kills by default.",
+)
 @click.option(
     "--kills",
     type=click.IntRange(0, 1_000),
@@ -52,7 +59,7 @@ _TERMINATED = 128 + signal.SIGTERM
 )
 def chaos(
     *, names: tuple[str, ...], list_only: bool, kills: int | None, seconds: float, stored: int, think_ms: float | None,
-    seed: int, keep: bool, results: Path, saved: Path | None,
+    seed: int, keep: bool, results: Path, saved: Path | None, platform: bool,
 ) -> None:  # fmt: skip
     """Inject every fault that this machine permits into a temporary cluster under load, then check that nothing was
     lost.
@@ -62,6 +69,9 @@ def chaos(
         return
     if saved is not None:
         _check(saved)
+        return
+    if platform:
+        _platform(seed, PLATFORM_KILLS if kills is None else kills, results, keep=keep)
         return
     from cluster.chaos import report as reports
     from cluster.chaos.run import run_chaos
@@ -91,11 +101,41 @@ def chaos(
     report.skipped = choice.skipped
     for line in report.lines():
         output.result(line)
-    folder = results / f"{choice.name}-seed{seed}-{time.strftime('%Y%m%d-%H%M%S')}"
-    for path in reports.write(report, saved_evidence, folder):
+    for path in reports.write(report, saved_evidence, _folder(results, choice.name, seed)):
         output.item("files", f"written {path}", path)
     output.result(report=report)
     _conclude(report.problems)
+
+
+def _folder(results: Path, scenario: str, seed: int) -> Path:
+    return results / f"{scenario}-seed{seed}-{time.strftime('%Y%m%d-%H%M%S')}"
+
+
+def _platform(seed: int, kills: int, results: Path, *, keep: bool) -> None:
+    from cluster.chaos.requirements import forbidden
+    from cluster.chaos.simulate_command import run_simulator
+
+    sources = map(click.get_current_context().get_parameter_source, ("names", "seconds", "stored", "think_ms"))
+    if click.core.ParameterSource.COMMANDLINE in sources:
+        raise click.ClickException("--platform: cannot be combined with --scenario, --seconds, --stored or --think-ms")
+    if reasons := forbidden(["shim"]):
+        raise click.ClickException(f"--platform: cannot run on this machine: {reasons[0]}")
+    click.echo(f"seed {seed}")
+    arguments = [f"--home={layout_from_environment().home}", f"--seed={seed}", f"--kills={kills}", *["--keep"] * keep]
+    code, summary = run_simulator("tests.simulation.platform.real_cluster", arguments)
+    if code:
+        raise click.ClickException(f"the run stopped before its checks, with exit code {code}")
+    trace, folder = summary.pop("trace"), _folder(results, "platform", seed)
+    report = {"scenario": "platform", "seed": seed, **summary}
+    output.result("events: " + ", ".join(f"{kind} {count}" for kind, count in summary["events"].items()), report=report)
+    folder.mkdir(parents=True, exist_ok=True)
+    for path, text in {
+        folder / "report.json": json.dumps(report, indent=1),
+        folder / "trace.txt": "\n".join(trace),
+    }.items():
+        path.write_text(text + "\n", encoding="utf-8")
+        output.item("files", f"written {path}", path)
+    _conclude(summary["problems"])
 
 
 def _list() -> None:

@@ -6,6 +6,7 @@ import json
 import signal
 import sys
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -22,6 +23,15 @@ def simulate(*, seeds: int, start: int, jobs: int, platform: bool) -> None:
 
     A failing seed is reduced to a minimal case, and can be replayed.
     """
+    arguments = ["--seeds", str(seeds), "--start", str(start), "--jobs", str(jobs)]
+    arguments += ["--profile", "platform"] if platform else []
+    code, summary = run_simulator("tests.simulation", arguments)
+    output.result(ok=not code, **summary)
+    sys.exit(code)
+
+
+def run_simulator(module: str, arguments: list[str]) -> tuple[int, dict[str, Any]]:
+    """Run one of the simulator's programs and relay its output. Return its exit code and its summary."""
     import tempfile
 
     from cluster import home
@@ -30,12 +40,9 @@ def simulate(*, seeds: int, start: int, jobs: int, platform: bool) -> None:
     if advice := extras.lacking("node"):
         raise click.ClickException(advice)
     root = home.PROGRAM_FOLDER if home.is_checkout() else home.PROGRAM_FOLDER / "cluster" / "simulator"
-    arguments = ["--seeds", str(seeds), "--start", str(start), "--jobs", str(jobs)]
-    arguments += ["--profile", "platform"] if platform else []
     with tempfile.NamedTemporaryFile() as summary:
-        code = _relayed([sys.executable, "-u", "-m", "tests.simulation", *arguments, "--summary", summary.name], root)
-        output.result(ok=not code, **json.loads(summary.read() or "{}"))
-    sys.exit(code)
+        code = _relayed([sys.executable, "-u", "-m", module, *arguments, "--summary", summary.name], root)
+        return code, json.loads(summary.read() or "{}")
 
 
 def _relayed(command: list[str], folder: Path) -> int:

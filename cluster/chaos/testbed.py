@@ -6,7 +6,7 @@ import contextlib
 import os
 import secrets
 import shutil
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -47,7 +47,11 @@ class ChaosTestbed:
 
 
 @contextmanager
-def open_testbed(beside: Layout, needs: Collection[Need], say: Say, *, keep: bool = False) -> Iterator[ChaosTestbed]:
+def open_testbed(
+    beside: Layout, needs: Collection[Need], say: Say, *, keep: bool = False,
+    start: Callable[[ChaosTestbed], None] | None = None,
+) -> Iterator[ChaosTestbed]:  # fmt: skip
+    """Yield a running demo cluster, or the processes that `start` starts instead, and remove it afterwards."""
     home = beside.home / "temporary" / f"chaos-{secrets.token_hex(4)}"
     home.mkdir(parents=True, mode=0o700)
     say(f"starting a temporary cluster in {home}")
@@ -58,7 +62,10 @@ def open_testbed(beside: Layout, needs: Collection[Need], say: Say, *, keep: boo
             stack.callback(lifecycle.down, prepared.layout, lambda _: None)
             if is_whole := "platform" in needs:
                 simulator.switch_on(prepared.layout)
-            lifecycle.up(prepared.layout, lambda _: None, with_prometheus="prometheus" in needs, with_sms=is_whole)
+            if start is not None:
+                start(prepared)
+            else:
+                lifecycle.up(prepared.layout, lambda _: None, with_prometheus="prometheus" in needs, with_sms=is_whole)
             yield prepared
             keep = prepared.keep
             if keep:

@@ -11,7 +11,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from cluster.operations import lifecycle
-from kibubu_admin.layout import Layout, free_port_base
+from kibubu_admin.layout import REVIEW, Layout, free_port_base
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import answers_http
+from kibubu_admin.nodes.services import start_service
 from kibubu_admin.progress import Say
 
 
@@ -26,6 +29,8 @@ def temporary_cluster(
         lifecycle.up(
             layout, lambda _: None, with_prometheus=False, with_sms=every_process, with_simulator=every_process
         )
+        if every_process:
+            _start_compliance_worker_now(layout)
         yield layout
     finally:
         lifecycle.down(layout, lambda _: None)
@@ -33,3 +38,14 @@ def temporary_cluster(
             say(f"left for inspection: {home}")
         else:
             shutil.rmtree(home, ignore_errors=True)
+
+
+def _start_compliance_worker_now(layout: Layout) -> None:
+    """The console would otherwise start its worker only after a minute."""
+    processes.stop(layout.pid_file(REVIEW))
+    with layout.config_file(REVIEW).open("a", encoding="utf-8") as file:
+        file.write("\n[compliance]\nstart_delay_s = 0\n")
+    start_service(layout, REVIEW)
+    lifecycle.wait_for_services(
+        layout, [REVIEW], {REVIEW: lambda: answers_http(f"http://{layout.review_address}/healthz")}
+    )

@@ -88,7 +88,7 @@ def up(
     for node_id in filter(lambda name: processes.is_paused(layout.pid_file(name)), NODE_IDS):
         raise ClusterError(f"{node_id} is paused: `{command_name()} resume {node_id}`")
     with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
-        _wait(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
+        wait_for_services(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
         if not has_ledger and not wait_until_encrypting(caller):
             say("personal data is not encrypted yet, because the nodes do not all have the same master key")
         if seed:
@@ -148,7 +148,7 @@ def _finish_api_edge(layout: Layout, caller: Caller, say: Say, *, seed: bool) ->
     if seed:
         _prepare_api_edge(layout, say, with_sandbox=begin_sandbox(caller, say))
         start_service(layout, API)
-    _wait(layout, [API], {API: lambda: answers_http(f"http://{layout.api_edge_address}/livez")})
+    wait_for_services(layout, [API], {API: lambda: answers_http(f"http://{layout.api_edge_address}/livez")})
 
 
 def begin_sandbox(caller: Caller, say: Say) -> bool:
@@ -193,11 +193,13 @@ def start_node(layout: Layout, caller: Caller, node_id: str) -> bool:
     """
     started = start_service(layout, node_id)
     if started:
-        _wait(layout, [node_id], {node_id: lambda: node_status(caller, layout.api_address(node_id)) is not None})
+        wait_for_services(
+            layout, [node_id], {node_id: lambda: node_status(caller, layout.api_address(node_id)) is not None}
+        )
     return started
 
 
-def _wait(layout: Layout, names: Collection[str], wanted: Mapping[str, Callable[[], bool]]) -> None:
+def wait_for_services(layout: Layout, names: Collection[str], wanted: Mapping[str, Callable[[], bool]]) -> None:
     """Wait for all checks to pass. Raises ClusterError on a timeout, or if one of the services in `names` exits."""
     problems = wait_healthy(
         wanted,

@@ -17,6 +17,7 @@ from nats.errors import Error as NatsError
 from nats.js.errors import NoStreamResponseError
 
 from cluster.publishing.broker import CONTENT_TYPE, Connection, Message, Outage
+from kibubu_process.tasks import run_together
 
 ANSWER_WAIT_S, RETRY_S = 5, 0.5
 _FAILURES = (NatsError, OSError, EOFError)
@@ -37,9 +38,7 @@ class JetStreamBroker:
         while True:
             try:
                 client = self._client or await self._connect()
-                async with asyncio.TaskGroup() as group:
-                    for queue in filter(None, queues.values()):
-                        group.create_task(self._send(client, queue))
+                await run_together(self._send(client, queue) for queue in queues.values() if queue)
                 break
             except* _FAILURES as errors:
                 self._outage.report(self._reason(errors.exceptions[0]))
@@ -78,4 +77,5 @@ class JetStreamBroker:
         client, self._client = self._client, None
         if client is not None:
             with suppress(*_FAILURES):
-                await asyncio.wait_for(client.close(), ANSWER_WAIT_S)
+                async with asyncio.timeout(ANSWER_WAIT_S):
+                    await client.close()

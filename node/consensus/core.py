@@ -13,7 +13,6 @@ such a step cannot commit anything. A follower applies entries faster in groups 
 from __future__ import annotations
 
 import math
-import random
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -27,7 +26,7 @@ from node.consensus.disk_health import DiskHealth
 from node.consensus.election import Elections
 from node.consensus.follower import Follower
 from node.consensus.handover import Handovers
-from node.consensus.interfaces import ConsensusConfig, RaftLog, Snapshots
+from node.consensus.interfaces import ConsensusConfig, RaftLog, Randomness, Snapshots
 from node.consensus.joining import Joining
 from node.consensus.leader import Leader
 from node.consensus.messages import (
@@ -82,7 +81,7 @@ class SafeRaft:
         log: RaftLog,
         send: Send,
         clock: Clock,
-        randomness: random.Random,
+        randomness: Randomness,
         state_machine: StateMachine,
         snapshots: Snapshots | None,
         state_hash: KeptHash,

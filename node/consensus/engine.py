@@ -16,7 +16,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-import random
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -41,6 +40,7 @@ from node.consensus.interfaces import (
     InstallSnapshotNow,
     PeerTransport,
     RaftLog,
+    Randomness,
     Snapshots,
     SpaceLevel,
     room_enough,
@@ -104,7 +104,7 @@ class RaftEngine:
         clock: Clock,
         state_machine: StateMachine,
         *,
-        randomness: random.Random | None = None,
+        randomness: Randomness | None = None,
         on_fatal: Callable[[str], None] = exit_at_once,
         on_fatal_error: Callable[[BaseException], None] | None = None,
         on_install: Callable[[], None] = lambda: exit_at_once(
@@ -139,7 +139,7 @@ class RaftEngine:
         self._stopping = self._stopped = False
         self._thread: threading.Thread | None = None
         self.malformed_frames = 0
-        randomness = randomness or random.Random()
+        randomness = randomness or Randomness()
         self.core = core_class(
             config, log, self._send, clock, randomness, state_machine, snapshots, state_hash, transport.renew
         )

@@ -5,6 +5,7 @@ Tests run the same engine over simulated implementations of these interfaces.
 
 from __future__ import annotations
 
+import random
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -236,6 +237,9 @@ class PeerTransport(Protocol):
         ...
 
     def stop(self) -> None: ...
+
+
+Randomness = random.Random  # The simulator passes a seeded instance to the engine.
 
 
 class SystemClock:

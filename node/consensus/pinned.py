@@ -10,13 +10,13 @@ from __future__ import annotations
 import _socket
 import hashlib
 import importlib.util
-import random
 import socket
 import threading
 from pathlib import Path
 from typing import Any
 
 from node.consensus.contract import Clock
+from node.consensus.interfaces import Randomness
 
 VERSION = "0.3.17"
 SOURCES_SHA256 = {
@@ -69,13 +69,13 @@ __all__ = ["RAFT_STATE", "Journal", "Node", "SyncObj", "SyncObjConf", "Transport
 
 class _Stepping(threading.local):
     clock: Clock
-    randomness: random.Random
+    randomness: Randomness
 
 
 _stepping = _Stepping()
 
 
-def bind(clock: Clock, randomness: random.Random) -> None:
+def bind(clock: Clock, randomness: Randomness) -> None:
     """Make pysyncobj code on the calling thread use this clock and this random number generator."""
     _stepping.clock = clock
     _stepping.randomness = randomness

@@ -8,14 +8,13 @@ source is the reviewed one.
 from __future__ import annotations
 
 import math
-import random
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 from node.consensus.adapters import CoreTransport, conf_of
 from node.consensus.contract import Clock
-from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog, Randomness
 from node.consensus.messages import RequestVote, Vote
 from node.consensus.pinned import RAFT_STATE, Node, SyncObj, bind
 
@@ -45,7 +44,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
     _SyncObj__newAppendEntriesTime: float
 
     def __init__(
-        self, config: ConsensusConfig, log: RaftLog, clock: Clock, randomness: random.Random, applied_index: int
+        self, config: ConsensusConfig, log: RaftLog, clock: Clock, randomness: Randomness, applied_index: int
     ) -> None:
         self._log, self._clock, self._randomness = log, clock, randomness
         self._nodes = {peer: Node(peer) for peer in config.other_peers()}

@@ -7,7 +7,6 @@ is discarded and its link reconnects.
 
 from __future__ import annotations
 
-import random
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -21,7 +20,7 @@ from kibubu_client.channels import TO_PEER, TlsIdentity
 from node.consensus.data_age import Metadata, age_in, must_wait
 from node.consensus.direct_streams import DirectSender
 from node.consensus.frames import MalformedFrameError, decode_hello, encode_hello
-from node.consensus.interfaces import ConsensusConfig, TlsFiles, TransportEvents
+from node.consensus.interfaces import ConsensusConfig, Randomness, TlsFiles, TransportEvents
 from node.consensus.link_server import OUTDATED, RULES_KNOWN, LinkServer, rules_known
 from node.consensus.messages import Hello
 
@@ -42,7 +41,7 @@ class GrpcTransport:
         if config.tls is None:
             raise ValueError("node links need TLS files")
         self._config, self._tls = config, config.tls
-        self._incarnation = random.SystemRandom().getrandbits(64)
+        self._incarnation = Randomness().getrandbits(64)
         self._server = LinkServer(config, self._tls, is_refused)
         self._links: dict[str, _Link] = {}
 

@@ -67,8 +67,8 @@ def next_document(
         return C.DOCUMENT_TOO_LARGE, 0
     if not author:
         return C.DOCUMENT_AUTHOR_MALFORMED, 0
-    before = unstored.get((kind, key)) or history.document(kind, key)
-    version = 0 if before is None else before.version
+    before = unstored.get((kind, key))
+    version = history.document_version(kind, key) if before is None else before.version
     if put.replaces_version != version and put.HasField("replaces_version"):
         return C.DOCUMENT_VERSION_DIFFERS, version
     return Document(kind, key, version + 1, body, author, position, timestamp_ns)

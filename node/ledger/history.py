@@ -128,8 +128,8 @@ class History(Protocol):
 
     def profile(self, account_number: int) -> Profile | None: ...
 
-    def document(self, kind: str, key: str) -> Document | None:
-        """Return the current version of a document, or None."""
+    def document_version(self, kind: str, key: str) -> int:
+        """Return the current version of a document, or 0."""
         ...
 
 

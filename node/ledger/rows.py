@@ -10,6 +10,7 @@ the pool. One thread changes the table, and other threads read copies of rows (s
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NoReturn, Protocol
 
 import numpy as np
@@ -71,6 +72,7 @@ class Rows:
         self.used = 1  # pool rows in use; the first is row 0, which is all zeros
         self.marks[0] = RowMark.NOT_HASHED
         self.digests_sum = 0
+        self.before_change: list[Callable[[Int64s], None]] = []  # `hold` calls these before any balance changes
         self._used_most = 1  # the peak since memory was last released
 
     @property
@@ -106,6 +108,8 @@ class Rows:
 
     def hold(self, numbers: Int64s) -> None:
         """Load these accounts' rows into the pool, where the kernels expect them. Invalid numbers are ignored."""
+        for observer in tuple(self.before_change):  # Another thread may remove one.
+            observer(numbers)
         row_store = self.row_store
         self.ask_for(numbers)
         self.used, missing = row_kernels.hold_rows(
@@ -123,7 +127,10 @@ class Rows:
         return places
 
     def row(self, number: int) -> Int64s:
-        """Return a writable view of a row, valid until the next `drop_stored`. Call `touch` after changing it."""
+        """Return a writable view of a row, valid until the next `drop_stored`. Call `touch` after changing it.
+
+        Call `hold` before changing one of `row_kernels.BRIEF`, because a scan may still need the old value.
+        """
         row: Int64s = self.pool[self._held_place(number)]
         return row
 

@@ -43,6 +43,12 @@ def key_body(key: bytes, unkeyed_from: int) -> bytes:
     return json.dumps({"key": key.hex(), "unkeyed_from": unkeyed_from}).encode()
 
 
+@lru_cache(maxsize=2)
+def _table_of(key: bytes) -> Int64s:
+    stream = hashlib.shake_256(b"table" + key).digest(2 * _HALF * 8)
+    return (np.frombuffer(stream, "<u8") % _HALF).astype(np.int64)
+
+
 class _Cipher:
     """A keyed permutation of the numbers below CODES."""
 
@@ -105,8 +111,7 @@ class Receipts:
         self._key, self._generations = bytes.fromhex(fields["key"]), sorted(generations)
         self._keyed_from, self._keyed_at_ns = key.position + 1, key.timestamp_ns
         self._unkeyed = _stored_between(fields["unkeyed_from"], key.position, self._generations)
-        stream = hashlib.shake_256(b"table" + self._key).digest(2 * _HALF * 8)
-        self._table = (np.frombuffer(stream, "<u8") % _HALF).astype(np.int64)
+        self._table = _table_of(self._key)
         self._day_at = lru_cache(maxsize=256)(self._day_of_quarter)
 
     def of(self, position: int, offset: int, timestamp_ns: int, ledger: int) -> str:

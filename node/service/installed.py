@@ -11,6 +11,7 @@ import pkgutil
 
 from node.payments import kinds, tariffs
 from node.service import products, supervision
+from node.service.accounts.closings import CLOSING_CHECKS
 from node.service.approvals import allowances, maker_checker_rules
 from node.service.operations.account_lookup import DELEGATIONS
 from node.service.operations.approvals import PAYOUT
@@ -46,6 +47,7 @@ def _install(product: Product) -> Product:
     REFERENCE_FINDERS.extend(product.reference_finders)
     extensions.REVERSAL_FINDERS.extend(product.reversal_finders)
     extensions.EXPORTERS.extend(product.exporters)
+    CLOSING_CHECKS.extend(product.closing_checks)
     DELEGATIONS.extend(product.delegations)
     supervision.PAUSABLE.update(product.jobs)
     return product

@@ -119,6 +119,7 @@ class Product:
     reference_finders: Sequence[Callable[[LedgerStore, StoredPayment], str]] = ()
     reversal_finders: Sequence[ReversalFinder] = ()
     exporters: Sequence[Exporter] = ()
+    closing_checks: Sequence[Callable[[LedgerStore, int], None]] = ()
     delegations: Sequence[Delegation] = ()
     transfer_texts: Mapping[int, tuple[str, str]] = field(default_factory=dict)  # by code: out and in, for statements
     is_offered: Callable[[LedgerView, str], bool] | None = None  # whether customers in this currency can use it now

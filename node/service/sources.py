@@ -1,8 +1,7 @@
 """The only clocks and randomness of a node's services. The simulator replaces them, so that a seed repeats a run.
 
-The linter forbids direct use in this package. `time.perf_counter` is allowed for metrics, which decide nothing.
+The linter forbids direct use in the node. `time.perf_counter` is allowed for metrics, which decide nothing.
 """
-# ruff: noqa: TID251
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ import lmdb
 import msgspec
 
 from node.storage.books import documents, personal_data
-from node.storage.books.ledger_db import state_in
+from node.storage.books.ledger_snapshot import state_in
 from node.storage.damage import STORAGE_FAILURES
 from node.storage.disk.files import write_durably
 from node.storage.manifest import DATA, crashes_its_reader

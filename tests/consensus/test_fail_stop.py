@@ -47,8 +47,8 @@ applied = []
 
 def answered(outcome):
     if outcome.status is ProposalStatus.APPLIED:
-        applied.append(outcome.position)
         say(applied=outcome.position)
+        applied.append(outcome.position)
 
 def propose():
     engine.propose(encode_entry(time.time_ns()), answered)
@@ -71,6 +71,8 @@ match fault:
         pass
 for _ in range(100):
     propose()
+    time.sleep(0.01)
+while fault == "none" and len(applied) < 120:
     time.sleep(0.01)
 say(still_here=True)
 """
@@ -102,4 +104,4 @@ def test_without_an_error_it_goes_on(tmp_path: Path) -> None:
     code, _, said, _ = run(tmp_path, "none")
     assert said[-1] == {"still_here": True}
     assert code == 0
-    assert sum("applied" in line for line in said) >= 110
+    assert sum("applied" in line for line in said) == 120

@@ -6,7 +6,6 @@ import json
 import os
 import queue
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -17,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from kibubu_admin.layout import free_port_base
 from tests.consensus.certs import Authority
 
 ROOT = Path(__file__).parents[2]
@@ -81,7 +81,7 @@ class Nodes:
         for node_id in IDS:
             authority.issue("node", node_id)
         self._folder = folder
-        self._peers = {node_id: f"127.0.0.1:{port}" for node_id, port in zip(IDS, free_ports(len(IDS)), strict=True)}
+        self._peers = {node_id: f"127.0.0.1:{port}" for port, node_id in enumerate(IDS, free_port_base())}
         self.running: dict[str, NodeProcess] = {}
         self.acknowledged: set[str] = set()
         for node_id in IDS:
@@ -115,16 +115,6 @@ class Nodes:
                 return
             time.sleep(0.02)
         raise RuntimeError("the nodes do not agree on how much is applied")
-
-
-def free_ports(count: int) -> list[int]:
-    sockets = [socket.socket() for _ in range(count)]
-    for item in sockets:
-        item.bind(("127.0.0.1", 0))
-    ports = [int(item.getsockname()[1]) for item in sockets]
-    for item in sockets:
-        item.close()
-    return ports
 
 
 @pytest.fixture

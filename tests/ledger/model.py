@@ -6,7 +6,7 @@ every batch; where the two differ, one of them is wrong.
 
 from __future__ import annotations
 
-import copy
+import pickle
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime, timedelta
@@ -262,14 +262,14 @@ class Model:
         return replace(first, duplicate=True, original=reference, previous=(0, 0))
 
     def _move_all(self, offset: int, chain: list[Transfer]) -> list[Answer]:
-        before = copy.deepcopy((self.accounts, self.pending)) if len(chain) > 1 else None
+        before = pickle.dumps((self.accounts, self.pending)) if len(chain) > 1 else None  # quicker than deepcopy
         answers: list[Answer] = []
         earlier: dict[int, Status] = {}
         for k, transfer in enumerate(chain):
             status = self._first_broken_rule(transfer, earlier)
             if status:
                 if before is not None:
-                    self.accounts, self.pending = before
+                    self.accounts, self.pending = pickle.loads(before)  # noqa: S301
                 return self._refuse(offset, chain, k, status)
             answers.append(self._move(offset + k, transfer))
             earlier[transfer.id] = Status.OK

@@ -68,6 +68,9 @@ class PlainHistory:
     def set_profile(self, account_number: int, profile: Profile) -> None:
         self.profiles[account_number] = profile
 
+    def document_version(self, kind: str, key: str) -> int:
+        return found.version if (found := self.document(kind, key)) else 0
+
     def document(self, kind: str, key: str) -> Document | None:
         return self.documents.get((kind, key), [None])[-1]
 

@@ -59,14 +59,14 @@ def main() -> None:
 
 
 def midnight() -> None:
-    """What payments wait for when a day ends, and what each entry costs to find out whether one does."""
+    """What a checkpoint computes when a day ends, and what each entry costs to find out whether one does."""
     columns = np.ones((250_001, COLUMN_COUNT), dtype=np.int64)
     columns[:, Column.LEDGER], columns[:, Column.LAST_REFERENCE] = 404, np.arange(250_001) << 16
     rows = Rows()
     rows.add_stored(columns, 0)
     for _ in range(3):
         timed("the end of a day, 250,000 accounts of which 100,000 moved",
-              lambda: len(closings.closed(rows, 250_000, 10_800, 1, 150_001, 250_000)))  # fmt: skip
+              lambda: len(closings.begin_closing(rows, 250_000, 10_800, 1, 150_001, 250_000)()))  # fmt: skip
     data = encode_entry(START_NS)
     timed("100,000 entries looked at", lambda: sum(timestamp_of(data, 0, 0) < 0 for _ in range(100_000)))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cache
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -53,6 +54,7 @@ class Party:
     number: str = ""
 
 
+@cache
 def tariffs(path: Path) -> DatedTariffs:
     """A tariff of Kenya, and the same prices in Uganda's shillings, which have no cents."""
     kenya = path.read_bytes()

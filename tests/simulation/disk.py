@@ -198,7 +198,7 @@ class Environment:
     def __init__(self, tables: dict[bytes, Table], name: str, disk: SimDisk, host: Any) -> None:
         self._tables, self._name, self._disk, self._host = tables, name, disk, host
 
-    def open_db(self, name: bytes) -> Table:
+    def open_db(self, name: bytes, txn: object = None) -> Table:
         return self._tables.setdefault(name, Table())
 
     def begin(self, *, write: bool = False, db: Table | None = None, buffers: bool = False) -> Transaction:

@@ -12,6 +12,7 @@ from tests.simulation.ageing import OlderCopy, flip_a_bit
 from tests.simulation.network import Weather
 from tests.simulation.plan import Fault, Settings
 from tests.simulation.points import POINTS
+from tests.simulation.restore import lose_and_restore
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -102,6 +103,13 @@ class FaultInjector:
         for number, each in enumerate(self._world.machines.values()):
             if each.alive:
                 each.crash("power cut of all", silently=True, restart_after_s=fault.duration_s * (1 + number / 3))
+
+    def _restore(self, fault: Fault, machine: Machine) -> None:
+        lose_and_restore(self._world, fault.duration_s)
+
+    def _restore_in_daily_run(self, fault: Fault, machine: Machine) -> None:
+        restore = partial(lose_and_restore, self._world, fault.duration_s, "backup restored in a daily run")
+        self._world.clients.in_next_daily_run = restore
 
     def _crash_at_point(self, fault: Fault, machine: Machine) -> None:
         """Some points need a push before anybody comes by."""

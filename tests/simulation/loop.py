@@ -6,11 +6,24 @@ import asyncio
 import warnings
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from tests.simulation.clock import NodeClock, Timeline, Timer
 
 TURN_S = 0.000_02  # of the loop: what is called soon runs this much later
+
+
+class _Killed(BaseException):
+    """Ends a coroutine. Unlike GeneratorExit, it does not become a RuntimeError where a `finally` block awaits."""
+
+
+def _unwind(coroutine: Any) -> None:
+    """End a coroutine, unless it is running at this moment. Its effects then reach nobody."""
+    while coroutine.cr_frame is not None and not coroutine.cr_running:
+        with suppress(_Killed, BaseExceptionGroup, StopIteration, RuntimeError, ValueError):
+            coroutine.throw(_Killed())
 
 
 class SimLoop(asyncio.AbstractEventLoop):
@@ -121,13 +134,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._ready.clear()
         tasks, self._tasks = list(self._tasks), {}
         for task in tasks:
-            coroutine: Any = task.get_coro()
-            try:
-                with warnings.catch_warnings():  # It may hold another coroutine that has not started.
-                    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
-                    self.run_inside(coroutine.close)
-            except (RuntimeError, ValueError):
-                continue  # it runs at this very moment: its effects reach nobody
+            with warnings.catch_warnings():  # It may hold another coroutine that has not started.
+                warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+                self.run_inside(partial(_unwind, task.get_coro()))
 
     def _push(self, handle: asyncio.Handle) -> None:
         if not self._dead and not handle.cancelled():

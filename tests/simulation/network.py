@@ -135,6 +135,12 @@ class SimNetwork:
         if link.connected:
             self._end(link, self._rng.uniform(*RESET_S))
 
+    def lose_all_frames(self) -> None:
+        """After a restore, the handshake keeps every frame of the earlier generation from the new nodes."""
+        for link in self._links.values():
+            link.epoch += 1
+            link.held.clear()
+
     def slow_down(self, source: str, target: str, delay_s: float) -> None:
         self._slow[source, target] = delay_s
 

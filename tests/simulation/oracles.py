@@ -6,6 +6,7 @@ from typing import Any
 
 from node.consensus.contract import EngineStatus, LogEntry
 from node.ledger.entry import decode_entry
+from node.ledger.generation import may_follow
 from node.storage.books.customer_keys import split_keys
 from node.storage.books.ledger_store import EntryResult, LedgerStore
 from tests.simulation.book import Book
@@ -23,6 +24,7 @@ class Oracles:
         self._trace = trace
         self.violations: list[str] = []
         self.wrong_clocks: set[str] = set()  # of nodes whose wall clock ever jumped
+        self.position = 0  # the highest that any node has applied
         self.acknowledged_position = 0  # the highest that any client was told
         self._agreed: dict[int, tuple[int, bytes, bytes]] = {}  # position -> term, entry, chain hash
         self._states: dict[int, bytes] = {}  # position -> hash of the state
@@ -49,6 +51,10 @@ class Oracles:
             if leader != status.node_id:
                 self.violation(f"term {status.term} is led by {leader} and by {status.node_id}")
 
+    def restored(self) -> None:
+        """Forget the leaders, because a restored cluster counts its terms from the start."""
+        self._leaders.clear()
+
     def applied(self, node: str, entry: LogEntry, result: EntryResult, store: LedgerStore) -> None:
         """One command at each position, and the same state behind it, on every node and after every restart."""
         position = entry.position
@@ -60,10 +66,10 @@ class Oracles:
         if known is not None:
             other = "another entry" if known[:2] != what[:2] else "the same entry with another outcome"
             self.violation(f"{node} applied {other} at {position}")
-        elif position != len(self._agreed) + 1:
+        elif not may_follow(position, entry.data, self.position):
             self.violation(f"{node} applied {position}, but nobody has applied what comes before")
         else:
-            self._agreed[position] = what
+            self._agreed[position], self.position = what, position
             self.entries += 1
             self._first_time(entry, result, store)
 

@@ -11,6 +11,7 @@ from tests.simulation.profiles import PLATFORM, PROFILES
 from tests.simulation.sidecar import MODES
 
 CALM_S = 2.0  # election and accounts, before anything goes wrong
+RESTORES = ("restore", "restore_in_daily_run")  # each in one of five platform seeds
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +35,7 @@ class Settings:
     score_transfers: bool  # raw ones, too
     restart_s: tuple[float, float]  # until whoever watches a process starts it again
     old_programs: int = 0  # nodes that know only the first rules until they are upgraded
+    airtime_provider: str = "instant"
 
     @property
     def has_products(self) -> bool:
@@ -113,8 +115,13 @@ def make_plan(seed: int, profile: str = "") -> Plan:
     )
     if settings.has_products:
         settings = replace(settings, seconds=10.0, clients=6, old_programs=int(seed % 3 == 0))
+        settings = replace(settings, airtime_provider="connectors" if seed % 4 else "simulated")
     ops = tuple(_op(rng, number, settings) for number in range(rng.randint(40, PROFILES[profile].ops_max)))
-    return Plan(seed, settings, ops, tuple(_faults(rng, settings)))
+    faults = _faults(rng, settings)
+    if settings.has_products and seed % 5 < len(RESTORES):
+        busy_s = sum(op.think_s for op in ops) / settings.clients  # The clients need at least twice as long.
+        faults.append(_fault(rng, len(faults), rng.uniform(0.0, 2 * busy_s), RESTORES[seed % 5], settings))
+    return Plan(seed, settings, ops, tuple(faults))
 
 
 def _settings(rng: random.Random, name: str) -> Settings:

@@ -99,13 +99,13 @@ class Process:
         self.reach("start.journal")
         install_if_marked(self, self.journal)
         rows_held = self.world.rng("rows", self.node_id, str(self.machine.starts)).choice(ROWS_HELD)
-        config = StoreConfig(
+        self.store_config = StoreConfig(
             CLUSTER_ID, self.node_id,
             checkpoint_interval_s=plan.checkpoint_interval_s, state_hash_every=STATE_HASH_EVERY,
             rows_written_min=0, redo_bytes=REDO_BYTES, rows_held_min=rows_held,
             master_key=MASTER_KEY if plan.has_products else None,
         )  # fmt: skip
-        self.store = LedgerStore(Path("ledger"), config, host)
+        self.store = LedgerStore(Path("ledger"), self.store_config, host)
         self.reach("start.ledger")
 
     def storage_host(self) -> Host:
@@ -139,7 +139,7 @@ class Process:
         self.consensus = WatchedConsensus(self, self.engine)
         config = NodeConfig(
             self.node_id, CLUSTER_ID, Path(), "", "", "", (), None, Path(), None,
-            airtime_provider="connectors" if settings.has_products else "instant",
+            airtime_provider=settings.airtime_provider,
             unscored_allow_max_minor=UNSCORED_ALLOW_MAX_MINOR,
             scored_codes=(requests.CODE,) if settings.score_transfers else (),
         )  # fmt: skip

@@ -16,6 +16,7 @@ from unittest import mock
 
 from node.service import sources
 from node.service.products.savings import daily
+from node.storage.books import row_sums
 from tests.simulation.canaries import switched_on
 from tests.simulation.plan import Plan, make_plan
 from tests.simulation.world import World
@@ -99,6 +100,7 @@ def run_plan(plan: Plan, canary: str = "", *, keep_trace: bool = False, disk_fol
                 _logged_errors(world.oracles.violation),
                 mock.patch.object(sources, "in_use", world.sources()),
                 mock.patch.object(daily, "PAGE_ACCOUNTS", SAVINGS_PAGE_ACCOUNTS),
+                mock.patch.object(row_sums, "SLICE_ACCOUNTS", 8),  # so that payments overtake the closing of a day
             ):
                 world.run()
         finally:
@@ -120,16 +122,17 @@ def run_plan(plan: Plan, canary: str = "", *, keep_trace: bool = False, disk_fol
 
 
 def run_seed(seed: int, canary: str = "", profile: str = "") -> Result:
-    return run_plan(make_plan(seed, profile), canary)
+    """A whole world becomes garbage at once, so the collector waits for its end."""
+    gc.disable()
+    try:
+        return run_plan(make_plan(seed, profile), canary)
+    finally:
+        gc.collect(0)
+        gc.enable()
 
 
 def _run_seeds(seeds: list[int], canary: str, profile: str) -> list[Result]:
-    """A whole world becomes garbage at once, so it is collected once in a while, not all the time."""
-    gc.disable()
-    try:
-        return [run_seed(seed, canary, profile) for seed in seeds]
-    finally:
-        gc.collect()
+    return [run_seed(seed, canary, profile) for seed in seeds]
 
 
 def run_many(

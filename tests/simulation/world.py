@@ -20,7 +20,7 @@ from tests.simulation.machine import Machine
 from tests.simulation.network import SimNetwork
 from tests.simulation.oracles import Oracles
 from tests.simulation.plan import CALM_S, Plan
-from tests.simulation.platform.people import People
+from tests.simulation.platform.people import SimulatedPeople
 from tests.simulation.points import CrashPoints
 from tests.simulation.real_disk import RealDisk
 from tests.simulation.sidecar import SidecarScript
@@ -59,7 +59,7 @@ class World:
         self.network.connect_all(self.machines)
         self.calls.servers = self.machines
         self.injector = FaultInjector(self)
-        self.clients = People(self) if self.settings.has_products else Clients(self)
+        self.clients = SimulatedPeople(self) if self.settings.has_products else Clients(self)
 
     def rng(self, *name: str) -> random.Random:
         """A stream of its own for each part, so that one part's draws do not move another's."""

@@ -238,3 +238,4 @@ def in_memory() -> Iterator[Path]:
         yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)
+        folder.with_suffix(".toml").unlink(missing_ok=True)

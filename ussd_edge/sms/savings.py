@@ -1,4 +1,4 @@
-"""This module writes the SMS messages about savings. Daily interest causes none."""
+"""This module writes the SMS messages about savings. Interest causes none."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.service.records.codecs import BYTES, BYTES_KEY, NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always, never
 from node.storage.books.personal_data import Fields
 
 
@@ -173,8 +173,8 @@ REGISTRATION = RecordType(
 ID_CLAIMS = RecordType("customer_id", TEXT_KEY, versioned_json(IdClaims))
 PIN_RESET = RecordType("customer_pin_reset", NUMBER_KEY, versioned_json(PinReset))
 PIN_CHANGE = RecordType("customer_pin_change", NUMBER_KEY, versioned_json(PinChange))
-TALLY = RecordType("customer_tally", TEXT_KEY, versioned_json(Tally))
+TALLY = RecordType("customer_tally", TEXT_KEY, versioned_json(Tally), is_finished=never)
 SUSPENSION = RecordType("account_suspension", NUMBER_KEY, versioned_json(Suspension))
-ANSWER = RecordType("customer_answer", BYTES_KEY, versioned_json(Answer))
+ANSWER = RecordType("customer_answer", BYTES_KEY, versioned_json(Answer), is_finished=always)
 # Empty, by account, or under 0 for a person without one. Writing it puts the export into the audit log.
 EXPORT = RecordType("customer_export", NUMBER_KEY, BYTES)

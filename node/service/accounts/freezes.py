@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
@@ -38,22 +38,36 @@ FREEZE = RecordType("account_freeze", NUMBER_KEY, versioned_json(Freeze))
 LEGAL_FREEZE = RecordType("account_freeze_lock", NUMBER_KEY, versioned_json(LegalFreeze))
 
 
-def has_legal_freeze(store: LedgerStore, account: int) -> bool:
-    return LEGAL_FREEZE.read_or_empty(store, account).is_set
+def has_legal_freeze(store: LedgerStore, account: int, unapplied: Iterable[raft_pb2.Command] = ()) -> bool:
+    """Return whether the account has a legal freeze, or gets one from the `unapplied` commands."""
+    written = (LEGAL_FREEZE.written_by(one) for one in unapplied if changes_freeze(one, account))
+    return any(one is not None and one.is_set for one in written) or LEGAL_FREEZE.read_or_empty(store, account).is_set
 
 
-def check_legal_freezes(store: LedgerStore, commands: Iterable[raft_pb2.Command]) -> None:
+def check_legal_freezes(
+    store: LedgerStore, commands: Iterable[raft_pb2.Command], unapplied: Callable[[], Iterable[raft_pb2.Command]]
+) -> None:
     """Raise InvalidRequestError if a command would lift a legal freeze, or close an account that has one.
+
+    `unapplied` returns the commands that are queued or proposed. A legal freeze among them counts too, because it
+    precedes these commands in the log. The caller must therefore submit them without waiting in between.
 
     The message gives no reason, because neither staff nor the customer may learn of a compliance case.
     """
     for command in commands:
-        change, replaced = command.change_flags, command.set_flags
+        change, replaced, account = command.change_flags, command.set_flags, account_of(command)
         unfreezes = change.remove & _FROZEN or (command.HasField("set_flags") and not replaced.flags & _FROZEN)
         closes = (change.add | replaced.flags) & AccountFlag.CLOSED
         is_new = (unfreezes or closes) and store.remembered(command.request_id) is None
-        if is_new and has_legal_freeze(store, account := account_of(command)):
+        if is_new and has_legal_freeze(store, account, unapplied()):
             raise InvalidRequestError(f"account_number: account {account} cannot be unfrozen or closed at present")
+
+
+def changes_freeze(command: raft_pb2.Command, account: int) -> bool:
+    """Return whether a command can change the account's frozen flag or its legal freeze."""
+    if command.WhichOneof("action") in ("change_flags", "set_flags"):
+        return account_of(command) == account
+    return (command.put_document.kind, command.put_document.key) == (LEGAL_FREEZE.name, LEGAL_FREEZE.key(account))
 
 
 def freeze_of(store: LedgerStore, account: int) -> ledger_pb2.Freeze | None:

@@ -110,4 +110,9 @@ class SubAccounts:
 
 
 def _with_room(numbers: Int64s, last: int) -> Int64s:
-    return numbers if last < len(numbers) else np.pad(numbers, (0, last + last // 4 + 1 - len(numbers)))
+    """Leave room for the ledger to double, so that a large one is not copied. Unused room takes no memory."""
+    if last < len(numbers):
+        return numbers
+    larger = np.zeros(2 * last, np.int64)
+    larger[: len(numbers)] = numbers
+    return larger

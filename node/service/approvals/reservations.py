@@ -5,17 +5,22 @@ Approval posts the reservation, and rejection voids it. The ledger ends a reserv
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
+from kibubu.raft.v1 import raft_pb2
 from kibubu.review.v1 import review_pb2
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger import layout
 from node.ledger.columns import Column
-from node.ledger.records import TRANSFER, Records, reference_of
+from node.ledger.records import TRANSFER, Records, TransferFlag, reference_of
 from node.ledger.statuses import Status
 from node.service import sources
+from node.service.accounts.freezes import has_legal_freeze
 from node.service.approvals.maker_checker import State
 from node.service.rpc.admission import Admission
+from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.held_chains import HeldChain
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
@@ -51,16 +56,33 @@ async def end_reservation(store: LedgerStore, admission: Admission, transfers: b
     Their IDs are derived from the reservation, so a retry is recognised. Someone could block the decision by using such
     an ID for a manual transfer. If that has happened and the money is still reserved, they are sent with random IDs.
     """
-    replies = (await admission.submit(transfers=transfers)).replies
     ends = np.frombuffer(bytearray(transfers), TRANSFER)
-    if np.isin(replies["status"], _ID_IS_USED).any():
-        reserved = store.lookup_transfer(int(ends["pending_id_hi"][0]) << 64 | int(ends["pending_id_lo"][0]))
-        if reserved is not None and not store.pending_end(reference_of(reserved.position, reserved.offset)):
-            ids = np.frombuffer(sources.random_bytes(16 * len(ends)), "<u8")
-            ends["id_lo"], ends["id_hi"] = ids[::2], ids[1::2]
-            replies = (await admission.submit(transfers=ends.tobytes())).replies
+    replies = await _submit(store, admission, ends)
+    if np.isin(replies["status"], _ID_IS_USED).any() and _still_reserved(store, ends[:1]):
+        ids = np.frombuffer(sources.random_bytes(16 * len(ends)), "<u8")
+        ends["id_lo"], ends["id_hi"] = ids[::2], ids[1::2]
+        replies = await _submit(store, admission, ends)
     first: Records = replies[0]
     return first
+
+
+async def _submit(store: LedgerStore, admission: Admission, ends: Records) -> Records:
+    posted = _still_reserved(store, ends[ends["flags"] & TransferFlag.POST > 0])
+    accounts = {int(one[side]) for one in posted for side in ("debit_account", "credit_account")}
+    check_not_frozen(store, sorted(accounts), admission.commands_on_their_way())
+    return (await admission.submit(transfers=ends.tobytes())).replies
+
+
+def _still_reserved(store: LedgerStore, ends: Records) -> list[Records]:
+    found = (store.lookup_transfer(int(one["pending_id_hi"]) << 64 | int(one["pending_id_lo"])) for one in ends)
+    return [one.record for one in found if one and not store.pending_end(reference_of(one.position, one.offset))]
+
+
+def check_not_frozen(store: LedgerStore, accounts: Sequence[int], unapplied: Sequence[raft_pb2.Command] = ()) -> None:
+    """Refuse to move reserved money to or from an account with a legal freeze, which the ledger would allow."""
+    for account in accounts:
+        if has_legal_freeze(store, account, unapplied):
+            raise InvalidRequestError(f"verdict: must be refuse, because account {account} is frozen")
 
 
 def review_party(store: LedgerStore, account: int) -> review_pb2.Party:

@@ -17,6 +17,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from node.service import sources
 from node.service.background import repeat
+from node.service.records.record_type import RETENTIONS
 from node.service.rpc.errors import NotAppliedError
 from node.service.rpc.report_threads import OneAtATime
 from node.storage.archive.catalog import ArchiveError
@@ -38,7 +39,7 @@ class Archiver:
 
     def __init__(self, store: LedgerStore, after_days: int = 0, reserve_bytes: int = 0) -> None:
         self._store, self._after_days = store, after_days
-        self._mover = Mover(store, reserve_bytes, self._rest)
+        self._mover = Mover(store, reserve_bytes, self._rest, RETENTIONS)
         self.scrubber = ArchiveScrubber(store)
         self._check = OneAtATime(self.scrubber.check, "kibubu-archive-check")
         self._thread = ThreadPoolExecutor(1, "kibubu-archive")

@@ -21,11 +21,12 @@ from node.service.operations.parties import CREDENTIAL, own_account, require
 from node.service.operations.refusals import RefusedError
 from node.service.operations.stored import ID_BYTES, OPERATION
 from node.service.records.codecs import BYTES, TEXT_KEY
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, never
 from node.service.rpc.auth import is_same_person
 from node.storage.books.ledger_store import LedgerStore
 
-_AWAITING = RecordType("operations-awaiting-approval", TEXT_KEY, BYTES)  # operation IDs, by business
+# operation IDs, by business
+_AWAITING = RecordType("operations-awaiting-approval", TEXT_KEY, BYTES, is_finished=never)
 _RETRY_S = 60
 # This sentence is stored in operations and compared below, so its wording must not change.
 NOT_DECIDED_IN_TIME = "no second person decided in time"

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from node.ledger.ruleset import SAFEGUARDS
 from node.service.operations.party_names import is_looked_up
 from node.service.records.codecs import BYTES_KEY, JsonRecord, versioned_json
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import Fields
 
@@ -53,7 +53,8 @@ def _personal(fields: Fields, _: str, details: Details) -> Details:
     )  # fmt: skip
 
 
-DETAILS = RecordType("operation-details", BYTES_KEY, versioned_json(Details), personal=_personal)  # by operation ID
+# by operation ID
+DETAILS = RecordType("operation-details", BYTES_KEY, versioned_json(Details), personal=_personal, is_finished=always)
 
 
 def refused_registration_id(msisdn: str) -> bytes:

@@ -5,6 +5,8 @@ An operation that the key may not see is reported as not found, so nothing about
 
 from __future__ import annotations
 
+import asyncio
+
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_READ, Key
@@ -18,6 +20,7 @@ from node.service.operations.operation_limits import OPERATIONS_PAGE_DEFAULT, OP
 from node.service.operations.refusals import RefusedError
 from node.service.operations.transactions import Transactions
 from node.service.payments.view import LedgerView
+from node.service.records.long_reads import long_read
 
 _FOR_EVER_NS = 1 << 63
 
@@ -64,7 +67,7 @@ class OperationReader:
                 return operation
         return None
 
-    def page(self, key: Key | None, request: pb.ListOperationsRequest) -> tuple[list[pb.Operation], int]:
+    async def page(self, key: Key | None, request: pb.ListOperationsRequest) -> tuple[list[pb.Operation], int]:
         """Return a page of operations, newest first, and their total count. An operator passes no key."""
         if request.count > OPERATIONS_PAGE_MAX:
             raise RefusedError(common.REASON_INVALID, "count", f"must be at most {OPERATIONS_PAGE_MAX}")
@@ -78,13 +81,17 @@ class OperationReader:
         if not request.only_awaiting_approval:
             listing = Listing(self._store, business, self._account(key, request))
             ids, total = listing.between(from_ns, to_ns, offset, count)
-            return self._read(ids), total
-        waiting = [
-            one for one in self._read(approvals.waiting(self._store, business))
-            if from_ns <= one.create_time_ns < to_ns and (key is None or parties.concerns(key, one))
-        ]  # fmt: skip
-        waiting.sort(key=lambda one: one.create_time_ns)
-        return waiting[::-1][offset : offset + count], len(waiting)
+            return await long_read(self._store, self._read, ids), total
+
+        def read_waiting() -> list[pb.Operation]:
+            found = [
+                one for one in self._read(approvals.waiting(self._store, business))
+                if from_ns <= one.create_time_ns < to_ns and (key is None or parties.concerns(key, one))
+            ]  # fmt: skip
+            return sorted(found, key=lambda one: one.create_time_ns)[::-1]
+
+        waiting = await asyncio.to_thread(read_waiting)
+        return waiting[offset : offset + count], len(waiting)
 
     def _account(self, key: Key | None, request: pb.ListOperationsRequest) -> int:
         found = parties.find(self._view, key or Key(), request.account, request.currency).account_number

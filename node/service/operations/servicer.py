@@ -49,7 +49,7 @@ class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
             await self._barrier()
             try:
                 key = None if _operator(request, context) else key_of(self._keys, request.credential)
-                found, total = self._reading.page(key, request)
+                found, total = await self._reading.page(key, request)
             except RefusedError as error:
                 return pb.ListOperationsResponse(refusal=error.refusal)
             return pb.ListOperationsResponse(operations=[self._operations.show(one, key) for one in found], total=total)

@@ -13,7 +13,9 @@ from node.service.records.codecs import BYTES_KEY, versioned_proto
 from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-OPERATION = RecordType("operation", BYTES_KEY, versioned_proto(Operation))
+OPERATION = RecordType(
+    "operation", BYTES_KEY, versioned_proto(Operation), is_finished=lambda one: one.state != STATE_PENDING
+)
 ID_BYTES = 16
 
 

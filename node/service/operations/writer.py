@@ -22,6 +22,7 @@ from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next
 from node.service.operations.lifecycle import Lifecycle, OperationBatch
 from node.service.operations.operation_limits import QUEUED_CHANGES_MAX, ROUND_BYTES_MAX, ROUND_CHANGES_MAX
+from node.service.operations.paging import paced
 from node.service.operations.refusals import RefusedError
 from node.service.operations.schedule import OperationSchedule
 from node.service.payments.scheduling import Claims
@@ -125,10 +126,10 @@ class OperationWriter(Writer[OperationBatch]):
             self._forget()
             self._guard.check_leader()
             term = self._admission.ready_term
-            self._open = await asyncio.to_thread(OpenOperations.load, self._view.store)
-            self._term, at_once = term, Next(time_ns=1)
-            for operation_id in self._open:
+            found, at_once = await asyncio.to_thread(OpenOperations.load, self._view.store), Next(time_ns=1)
+            async for operation_id in paced(found):
                 self.agenda.plan(operation_id, "", at_once)
+            self._term, self._open = term, found
 
     def _forget(self) -> None:
         self.agenda.close()

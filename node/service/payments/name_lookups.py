@@ -22,13 +22,13 @@ from node.payments.tariffs import Tariffs
 from node.service.limits import NAME_LOOKUPS_DAY_MAX, NAME_LOOKUPS_OF_BUSINESS_DAY_MAX, RECENT_WALK_MAX
 from node.service.payments.parties import PaymentParties
 from node.service.records.codecs import NUMBER_KEY, plain_json
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, never
 from node.service.records.transaction import Transaction
 from node.service.rpc.admission import Admission
 from node.storage.books.ledger_store import LedgerStore
 
 # For each payer, the time of each look-up by phone number.
-_LOOKUPS = RecordType("name-lookups", NUMBER_KEY, plain_json(dict[str, int]))
+_LOOKUPS = RecordType("name-lookups", NUMBER_KEY, plain_json(dict[str, int]), is_finished=never)
 _DAY_NS = DAY_S * NS
 _GROWTH = 1 << 16  # The array grows by this many accounts.
 
@@ -98,6 +98,6 @@ class NameLookups:
 
     def _payer_and_number(self, payment: payments_pb2.Payment) -> tuple[int, str]:
         ledger = self._tariffs.ledger_of(payment.currency)
-        _, payer = self._parties.caller(ledger, KINDS[payment.kind].payer_keys, payment)
+        _, payer = self._parties.caller(ledger, KINDS[payment.kind].payer_keys, payment, 0)
         currency = payment.payee_currency if KINDS[payment.kind].ends_abroad else payment.currency
         return payer, normalised(payment.payee, currency)

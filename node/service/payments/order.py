@@ -37,6 +37,7 @@ class Request(Struct, frozen=True, gc=False):
     payment: payments_pb2.Payment
     secret: str = ""  # The secret code of a voucher.
     is_quote: bool = False
+    first_caller: int = 0  # For a retry: the account that made the payment, which may have lost its number since.
 
 
 class Promise(Struct, frozen=True, gc=False):

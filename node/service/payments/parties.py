@@ -60,12 +60,15 @@ class PaymentParties:
         """Return the account of a phone number, trying it first exactly as given."""
         return self.account(ledger, "msisdn", number) or self.customer(self._tariffs.currency_of(ledger), number)
 
-    def caller(self, ledger: int, keys: Sequence[str], payment: payments_pb2.Payment) -> tuple[str, int]:
-        """Return the payer's handle and account. The payer is named by one of these keys, or else by phone number."""
+    def caller(self, ledger: int, keys: Sequence[str], payment: payments_pb2.Payment, known: int) -> tuple[str, int]:
+        """Return the payer's handle and account. The payer is named by one of these keys, or else by phone number.
+
+        `known` is the account if it must not be looked up, or 0.
+        """
         if keys and payment.payer:
-            return payment.payer, self.by_keys(ledger, keys, payment.payer)
+            return payment.payer, known or self.by_keys(ledger, keys, payment.payer)
         msisdn = normalised(payment.payer_msisdn, payment.currency)
-        return msisdn, self.account(ledger, "msisdn", msisdn)
+        return msisdn, known or self.account(ledger, "msisdn", msisdn)
 
     def system(self, ledger: int, name: str) -> int:
         """Return an account of the operator, such as `KES/fees`."""

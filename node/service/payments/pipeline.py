@@ -158,7 +158,7 @@ class PaymentPipeline:
         return await call.replies()
 
     async def _as_orders(self, incoming: Sequence[Incoming]) -> list[Reply]:
-        orders, requests = [order_or_result(self._view, *one) for one in incoming], [one for one, _ in incoming]
+        orders, requests = [order_or_result(self._view, *one, {}) for one in incoming], [one for one, _ in incoming]
         signed = [(one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)]
         decided = iter(await self.decide_all(signed, origins_of(requests, orders) if TRACER.is_on else None))
         return [next(decided) if isinstance(one, Order) else one for one in orders]
@@ -247,7 +247,7 @@ class PaymentPipeline:
 
     def _accept_request(self, incoming: Incoming, call: Call, index: int, used: Mapping[int, int]) -> None:
         try:
-            order = order_or_result(self._view, *incoming)
+            order = order_or_result(self._view, *incoming, used)
             if isinstance(order, Order):
                 self._accept(order, incoming[0].pin, call, index, is_known=used.get(order.payment_id) != 0)
             else:

@@ -22,7 +22,7 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     ledger = view.tariffs.ledger_of(currency)
     if not ledger:
         return PaymentStatus.CURRENCY_DIFFERS
-    payer, payer_account = parties.caller(ledger, terms.payer_keys, payment)
+    payer, payer_account = parties.caller(ledger, terms.payer_keys, payment, request.first_caller)
     if not payer_account:
         return PaymentStatus.PAYER_NOT_FOUND
     payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee

@@ -8,6 +8,11 @@
 Versions of a record count from 1, and all of them are kept. Declare each type at the top level of a module, and add its
 name to tests/architecture/record_names.txt.
 
+A type's retention says which versions stay in the live database. By default all do, which suits settings, and lists
+whose versions are their items. With `is_finished`, a replaced version leaves once the entry that replaced it is
+archived, and a finished version leaves with its own entry. Reads then use the archive, which is slower.
+`is_finished=never` thus moves only the replaced versions. A new retention applies only to newly archived entries.
+
 A type whose records contain personal data declares those fields. They are then encrypted in the log, decrypted by every
 read, and empty once the person is erased:
 
@@ -30,11 +35,21 @@ from node.ledger.documents import KIND_FORM
 from node.ledger.history import Document
 from node.service import sources
 from node.service.records.codecs import Codec
-from node.storage.books.ledger_reader import DOCUMENTS_PAGE_MAX, LedgerReader
+from node.storage.books.ledger_reader import DOCUMENTS_PAGE_MAX, NO_LAST_KEY, LedgerReader
 from node.storage.books.personal_data import CONVERTERS, Fields
 
 K = TypeVar("K")
 V = TypeVar("V")
+
+RETENTIONS: dict[str, Callable[[bytes], bool]] = {}  # see node/storage/archiver/records.py
+
+
+def always(value: object) -> bool:
+    return True
+
+
+def never(value: object) -> bool:
+    return False
 
 
 class RecordVersion(Struct, Generic[V], frozen=True, gc=False):
@@ -59,6 +74,7 @@ class RecordType(Generic[K, V]):
     def __init__(
         self, name: str, key: Callable[[K], str], codec: Codec[V], author: str = "kibubu", *,
         personal: Callable[[Fields, str, V], V] | None = None, is_erased: Callable[[V], bool] | None = None,
+        is_finished: Callable[[V], bool] | None = None,
     ) -> None:  # fmt: skip
         """`personal` converts a value's personal fields. `read` returns None for a value that `is_erased` accepts."""
         if not KIND_FORM.fullmatch(name):
@@ -66,6 +82,8 @@ class RecordType(Generic[K, V]):
         self.name, self.key, self.codec, self.author = name, key, codec, author
         self.encode, self.decode = codec.encode, codec.decode
         self._is_erased = is_erased
+        if is_finished is not None:
+            RETENTIONS[name] = lambda body: is_finished(codec.decode(body))
         if personal is not None:
             CONVERTERS[name] = lambda fields, key, body: codec.encode(personal(fields, key, codec.decode(body)))
 
@@ -92,8 +110,7 @@ class RecordType(Generic[K, V]):
 
     def version(self, store: LedgerReader, key: K) -> int:
         """Return the current version number, or 0 if the record does not exist."""
-        document = store.stored_document(self.name, self.key(key))
-        return 0 if document is None else document.version
+        return store.document_version(self.name, self.key(key))
 
     def newest(self, store: LedgerReader, key: K) -> RecordVersion[V] | None:
         """Return the current value together with its version, author and time."""
@@ -110,9 +127,11 @@ class RecordType(Generic[K, V]):
         """Return the versions below `before_version`, newest first. With 0, the list starts at the current version."""
         return [*map(self._typed, store.document_versions(self.name, self.key(key), before_version, limit))]
 
-    def page(self, store: LedgerReader, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX) -> list[RecordVersion[V]]:
+    def page(
+        self, store: LedgerReader, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX, last_key: str = NO_LAST_KEY
+    ) -> list[RecordVersion[V]]:
         """Return the current versions of the records that follow `after_key`, in the order of their stored keys."""
-        return [*map(self._typed, store.documents(self.name, after_key, limit))]
+        return [*map(self._typed, store.documents(self.name, after_key, limit, last_key))]
 
     def pages(self, store: LedgerReader, after_key: str = "") -> Iterator[list[RecordVersion[V]]]:
         """Yield all records after `after_key`, a page at a time."""

@@ -86,7 +86,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 widens = changes.widens_key(before, after) or (own is not None and is_faster)
                 waits = needs_two and widens
                 if not after.withdrawn:
-                    salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
+                    salts = [] if before else await first_salts(self._store, self._keys.key_ring, after.business)
                     claims = [*claims_for(self._store, key_id, after, author)]
                     # The approval makes a proposal's claims, except during an upgrade: an older leader would not.
                     await self._write(salts if waits and self._store.rules >= SAFEGUARDS else [*salts, *claims])
@@ -139,7 +139,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             after, proposal_id = changes.account_after(account, request, before), ""
             if after != before:
                 if before is None or before.business != after.business:
-                    await self._write(first_salts(self._store, self._keys.key_ring, after.business))
+                    await self._write(await first_salts(self._store, self._keys.key_ring, after.business))
                 author = person_of(context.auth_context())
                 command = BUSINESS_ACCOUNT.put(account.account_number, after, author=author, replaces_version=version)
                 waits = self._approval_rules.of_api_key() and changes.widens_account(before, after)

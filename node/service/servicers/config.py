@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
@@ -30,6 +31,7 @@ from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
 from node.service.products.fraud_review import lists
 from node.service.products.treasury.public import BankReferences, check_interest_approval
+from node.service.records.long_reads import long_read
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size
@@ -223,9 +225,9 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
 
     async def _check_approval(self, proposed: raft_pb2.Proposed) -> None:
         """Refuse float or interest that another proposal has paid meanwhile, and the lifting of a legal freeze."""
-        check_legal_freezes(self._store, proposed.commands)
         check_interest_approval(self._store, proposed)
         await self._bank_references.check_approval(proposed.transfers)
+        check_legal_freezes(self._store, proposed.commands, self._admission.commands_on_their_way)
 
     async def ListApprovals(
         self, request: config_pb2.ListApprovalsRequest, context: Any
@@ -272,9 +274,10 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             if not request.stale_ok:
                 await self._barrier()
             if request.key:
-                page = self._store.document_versions(request.kind, request.key, int(token or 0), size)
+                read = partial(self._store.document_versions, request.kind, request.key, int(token or 0), size)
             else:
-                page = self._store.documents(request.kind, token, size)
+                read = partial(self._store.documents, request.kind, token, size)
+            page = await long_read(self._store, read)
             last = page[-1] if len(page) == size else None
             return config_pb2.ListDocumentsResponse(
                 documents=[_message(document, with_body=False) for document in page],

@@ -218,7 +218,8 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 )
             if needs_two and self._store.remembered(update.request_id) is None:
                 proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
-        freezes.check_legal_freezes(self._store, commands)  # A proposal is checked when it is approved.
+        # A proposal is checked when it is approved.
+        freezes.check_legal_freezes(self._store, commands, self._admission.commands_on_their_way)
         beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
         beside += closing_records(self._store, commands)
         at_once = (one for i, one in enumerate(request.updates) if i not in proposals)  # Proposals record their maker.

@@ -9,8 +9,8 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import PaymentStatus, Status
-from node.service.accounts.freezes import has_legal_freeze
 from node.service.approvals.maker_checker import Decision
+from node.service.approvals.reservations import check_not_frozen
 from node.service.limits import ANALYST_BYTES_MAX, REVIEW_COMMENT_BYTES_MAX, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX
 from node.service.payments.history import id_of
 from node.service.payments.pipeline import PaymentPipeline
@@ -64,7 +64,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         async with self._guard.call("ListHeldPayments", context):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
-            payments, total = self._queue.waiting(size, request.skip)
+            payments, total = await self._queue.waiting(size, request.skip)
             return review_pb2.ListHeldPaymentsResponse(payments=payments, waiting_total=total)
 
     async def GetHeldPayment(
@@ -102,7 +102,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             payment_id = stored.ids[0] if isinstance(stored, HeldChain) else id_of(stored)
             waits = self._queue.state(stored) == review_pb2.REVIEW_STATE_WAITING
             if waits and request.verdict == review_pb2.VERDICT_RELEASE:
-                self._check_not_frozen(stored)
+                check_not_frozen(self._view.store, self._queue.parties(stored))
             opinion = Opinion(analyst, _VERDICTS[request.verdict], _comment(request.comment))
             decided = await self._verdicts.decide(stored, payment_id, opinion, waits=waits)
             if decided.reply is None:
@@ -160,7 +160,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             await self._barrier()
             stored, approve = self._reversals.find(payment_id), request.verdict == review_pb2.VERDICT_RELEASE
             if approve and self._queue.state(stored) == review_pb2.REVIEW_STATE_WAITING:
-                self._check_not_frozen(stored)
+                check_not_frozen(self._view.store, self._queue.parties(stored))
             reply = await self._reversals.decide(
                 stored, Decision(approver.decode(), role_of(context.auth_context()), approve)
             )
@@ -170,12 +170,6 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                     status=waits, status_name=status_name(waits), state=review_pb2.REVIEW_STATE_WAITING
                 )
             return review_pb2.DecideReversalResponse(**self._result(stored, request.verdict, reply))
-
-    def _check_not_frozen(self, stored: StoredPayment | HeldChain) -> None:
-        """Refuse to move reserved money to or from an account with a legal freeze, which the ledger would allow."""
-        for account in self._queue.parties(stored):
-            if has_legal_freeze(self._view.store, account):
-                raise InvalidRequestError(f"verdict: must be refuse, because account {account} is frozen")
 
     def _result(
         self, stored: StoredPayment | HeldChain, verdict: review_pb2.Verdict.ValueType, reply: Records

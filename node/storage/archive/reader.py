@@ -42,7 +42,7 @@ class ArchiveReader:
     def batches(self, catalog: Catalog, first: int) -> Iterator[tuple[int, bytes]]:
         """Yield (position, stored batch) for every archived entry from `first` on."""
         for segment in catalog.segments(first):
-            for number in range(len(segment.group_firsts)):
+            for number in range(max(bisect_right(segment.group_firsts, first) - 1, 0), len(segment.group_firsts)):
                 group = self.group(segment, number)
                 yield from ((position, group.batch(position)) for position in group.positions if position >= first)
 

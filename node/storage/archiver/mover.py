@@ -20,6 +20,7 @@ from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START, chain_hash
 from node.storage.archive import encryption, files
 from node.storage.archive.catalog import Segment
+from node.storage.archiver.records import RecordMover, Retentions
 from node.storage.batch_codec import chain_hash_of, decode_batch, timestamp_of
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.disk.checksums import DamagedDataError
@@ -59,12 +60,19 @@ class Mover:
     It calls `pause` between steps, outside any transaction. `pause` may raise an exception to abort the move.
     """
 
-    def __init__(self, store: LedgerStore, reserve_bytes: int = 0, pause: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self,
+        store: LedgerStore,
+        reserve_bytes: int = 0,
+        pause: Callable[[], None] = lambda: None,
+        retentions: Retentions | None = None,
+    ) -> None:
         self._store, self._db, self._reserve_bytes, self._pause = store, store.database, reserve_bytes, pause
         self._folder = store.database.archive.folder
+        self._records = RecordMover(store, retentions or {}, self._before_deleting)
 
     def move_next(self, cutoff: Cutoff) -> bool:
-        """Archive the next segment. Return False if there is nothing to archive.
+        """Archive the next segment, or else the next records. Return False if there is nothing to archive.
 
         The newest stored entry always stays in LMDB. This can raise NotMovedError, ArchiveError or one of
         `damage.STORAGE_FAILURES`.
@@ -72,7 +80,7 @@ class Mover:
         try:
             draft = self._tidy()
             if not self._fill(draft, cutoff):
-                return False
+                return self._records.move_next()
             segment = self._write(draft)
         except (OSError, ImportError) as error:
             raise NotMovedError(f"{self._folder} cannot be written: {error}") from error
@@ -203,8 +211,11 @@ class Mover:
         for file in segment.files:
             files.read(self._folder, file)
 
+    def _before_deleting(self) -> None:
+        self._pause()
+        self._check_room(0)
+
     def _delete(self, segment: Segment) -> None:
         while self._db.still_has(segment.last):
-            self._pause()
-            self._check_room(0)
+            self._before_deleting()
             self._db.delete_archived(DELETED_AT_ONCE_MAX)

@@ -17,13 +17,13 @@ ledger. That shows as a gap between the positions of consecutive days, and day_b
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
-from kibubu_client.country_clock import HOME, Clock
+from kibubu_client.country_clock import Clock
 from kibubu_client.currencies import CURRENCIES, clock_of_ledger
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.records import reference_of
@@ -35,11 +35,10 @@ from node.storage.books.row_sums import (
     MOVED_FIELDS,
     POSTED_FIELDS,
     SUM_DEBITS,
-    SUM_FIELDS,
     SUM_HAS_OFFSET,
     SUM_KIND,
     SUM_LEDGER,
-    sum_rows,
+    RowScan,
 )
 from node.storage.disk.checksums import verified_value
 
@@ -47,14 +46,8 @@ NAME = "days"
 ROWS_IN_VALUE = 681  # fills almost exactly four LMDB pages
 _CLOCKS = sorted({one.clock for one in CURRENCIES.values()})
 OFFSETS_S = [clock.offset_s for clock in _CLOCKS]
-_OFFSETS: Int64s = np.array(
-    [(0, HOME.offset_s), *((one.number, one.clock.offset_s) for one in CURRENCIES.values())],
-    dtype=np.int64,
-)
 _DAYS_MAX = 0xFFFF_FFFF
 _KEY, _ENTRIES = struct.Struct(">HIQ"), struct.Struct("<QQ")
-_KINDS_MIN = 64
-_NEVER = (1 << 63) - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,31 +82,21 @@ def day_start_ns(day: int, offset_s: int) -> int:
     return Clock(offset_s // 60).day_start_ns(day)
 
 
-def posted_now(rows: Rows) -> Int64s:
-    """Return the current totals in the form of `Closing.posted`, for all ledgers and including zero totals."""
-    return _looked_through(rows, rows.accounts_total, _NEVER, 0)[0][:, :POSTED_FIELDS]
-
-
-def closed(
+def begin_closing(
     rows: Rows, accounts: int, offset_s: int, day: int, first_position: int, last_position: int
-) -> list[tuple[bytes, bytes]]:
-    """Return the keys and values that store a day's closing, given the account rows after the day's last entry."""
-    sums, moved = _looked_through(rows, accounts, reference_of(first_position, 0), offset_s)
-    posted = sums[sums[:, SUM_HAS_OFFSET] != 0][:, :POSTED_FIELDS]
-    return items(Closing(offset_s, day, first_position, last_position, posted), moved)
+) -> Callable[[], list[tuple[bytes, bytes]]]:
+    """Begin a day's closing after its last entry. Return the function that computes its keys and values.
 
+    Any thread may call that function, while later entries are applied.
+    """
+    scan = RowScan(rows, accounts, reference_of(first_position, 0), offset_s)
 
-def _looked_through(rows: Rows, accounts: int, since: int, offset_s: int) -> tuple[Int64s, Int64s]:
-    kinds = _KINDS_MIN
-    while True:
-        sums: Int64s = np.zeros((kinds, SUM_FIELDS), dtype=np.int64)
-        moved: Int64s = np.empty((accounts if since != _NEVER else 0, MOVED_FIELDS), dtype=np.int64)
-        used, found = sum_rows(
-            rows.pool, rows.places, rows.heads, rows.sorts, accounts, since, _OFFSETS, offset_s, sums, moved
-        )
-        if used >= 0:
-            return sums[:used], moved[:found]
-        kinds *= 2
+    def finish() -> list[tuple[bytes, bytes]]:
+        sums, moved = scan.finish()
+        posted = sums[sums[:, SUM_HAS_OFFSET] != 0][:, :POSTED_FIELDS]
+        return items(Closing(offset_s, day, first_position, last_position, posted), moved)
+
+    return finish
 
 
 def items(closing: Closing, moved: Int64s) -> list[tuple[bytes, bytes]]:

@@ -12,6 +12,7 @@ import lmdb
 
 from node.storage.books.scrub import Database, Scrubber
 from node.storage.disk.checksums import DamagedDataError
+from node.storage.disk.host import SYSTEM_HOST
 
 Formats = tuple[tuple[bytes, ...], ...]  # the database names of each ledger format, newest format first
 CHECK_BYTES_PER_S = 256 << 20  # throttled for payments' sake; each entry counts one extra KiB
@@ -48,7 +49,7 @@ def read_through(database: Database, is_wanted: Callable[[], bool] = lambda: Tru
     Raise one of `damage.DAMAGE` if not.
     """
     scrubber = Scrubber(database)
-    started_at, size = time.monotonic(), 0
+    started_at, size = SYSTEM_HOST.monotonic(), 0
     while is_wanted() and (step := scrubber.step()):
         size += step
-        time.sleep(max(0.0, size / CHECK_BYTES_PER_S - (time.monotonic() - started_at)))
+        time.sleep(max(0.0, size / CHECK_BYTES_PER_S - (SYSTEM_HOST.monotonic() - started_at)))

@@ -16,7 +16,7 @@ from node.storage.archive.catalog import ArchiveError
 from node.storage.books.closings import OFFSETS_S, Closing, day_of, is_of, items
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.postings import added_up, by_kind, moves_of, postings_of
-from node.storage.books.row_sums import MOVE_ACCOUNT, SUM_LEDGER
+from node.storage.books.row_sums import MOVE_ACCOUNT, SLICE_ACCOUNTS, SUM_LEDGER
 from node.storage.books.scrub import STEP_BYTES
 
 BYTES_PER_S, PASS_S_MIN = 1 << 20, 3_600.0  # throttled: a day of a million payments takes twenty minutes
@@ -86,7 +86,8 @@ class DayBackfill:
                 moves.add([moves_of(batch, self._store.first_seen) for batch in of_day])
             yield sum(len(batch.entry) for batch in batches) + 1
         rows = moves.of_each()
-        rows = rows[is_of(self._store.columns[rows[:, MOVE_ACCOUNT], Column.LEDGER], offset_s)]
+        slices = np.array_split(rows[:, MOVE_ACCOUNT], len(rows) // SLICE_ACCOUNTS + 1)  # Each read holds the GIL.
+        rows = rows[np.concatenate([is_of(self._store.columns[some, Column.LEDGER], offset_s) for some in slices])]
         self._store.database.write_day(items(Closing(offset_s, day, first, last, posted), rows))
 
     def _posted_in(self, batches: list[AppliedBatch], offset_s: int) -> Int64s:

@@ -2,6 +2,8 @@
 
 The newest version of each document therefore comes first. A kind's current documents are read in key order by seeking
 from one key to the next.
+
+An archived version keeps a digest in place of its body, by which the body is found in the entry that wrote it.
 """
 
 from __future__ import annotations
@@ -11,13 +13,50 @@ from collections.abc import Iterable, Iterator
 from operator import itemgetter
 from typing import Any
 
+from blake3 import blake3
+from kibubu.raft.v1 import raft_pb2
+
 from node.ledger.history import BrokenHistoryError, Document
+from node.storage.batch_codec import commands_span
 from node.storage.books.gaps import Gaps
 from node.storage.disk.checksums import verified_value
 
 _VALUE = struct.Struct("<QqH")  # position, timestamp_ns, length of the author
 _VERSION_MAX = (1 << 64) - 1
-_VERSION_BYTES = 8
+_VERSION_BYTES, _DIGEST_BYTES = 8, 16
+_ARCHIVED = 0x8000  # a flag in the author's length
+
+Writes = dict[tuple[str, str], list[bytes]]  # the bodies that one entry's commands write, by kind and key
+
+
+class ArchivedDocument(Document, frozen=True, gc=False):
+    """A version whose `body` is only a digest."""
+
+    def completed_from(self, writes: Writes) -> Document:
+        for body in writes.get((self.kind, self.key), ()):
+            if _digest(body) == self.body:
+                return Document(self.kind, self.key, self.version, body, self.author, self.position, self.timestamp_ns)
+        raise BrokenHistoryError(f"document {self.kind} {self.key} {self.version} is not in entry {self.position}")
+
+
+def writes_in(stored_batch: bytes) -> Writes:
+    """Return the writes of a stored batch, including refused ones."""
+    writes: Writes = {}
+    for command in raft_pb2.Commands.FromString(bytes(stored_batch[slice(*commands_span(stored_batch))])).commands:
+        put = command.put_document
+        writes.setdefault((put.kind, put.key), []).append(put.body)
+    return writes
+
+
+def archived_form(value: bytes) -> bytes:
+    """Return a value of `items` with a digest in place of the body."""
+    position, timestamp_ns, author_bytes = _VALUE.unpack_from(value)
+    head, body_at = _VALUE.pack(position, timestamp_ns, author_bytes | _ARCHIVED), _VALUE.size + author_bytes
+    return head + value[_VALUE.size : body_at] + _digest(value[body_at:])
+
+
+def _digest(body: bytes) -> bytes:
+    return blake3(body).digest(_DIGEST_BYTES)
 
 
 def _of_key(kind: str, key: str) -> bytes:
@@ -41,10 +80,13 @@ def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:
     value = bytes(verified_value("documents", key, stored))
     version = _VERSION_MAX - int.from_bytes(key[-_VERSION_BYTES:], "big")
     position, timestamp_ns, author_bytes = _VALUE.unpack_from(value)
-    body_at = _VALUE.size + author_bytes
+    body_at, form = (
+        _VALUE.size + (author_bytes & ~_ARCHIVED),
+        ArchivedDocument if author_bytes & _ARCHIVED else Document,
+    )
     if len(value) < body_at:
         raise BrokenHistoryError(f"document {kind} {name} {version} is truncated: it is stored in {len(value)} bytes")
-    return Document(kind, name, version, value[body_at:], value[_VALUE.size : body_at].decode(), position, timestamp_ns)
+    return form(kind, name, version, value[body_at:], value[_VALUE.size : body_at].decode(), position, timestamp_ns)
 
 
 def newest(gaps: Gaps, database: Any, kind: str, key: str) -> Document | None:
@@ -53,13 +95,16 @@ def newest(gaps: Gaps, database: Any, kind: str, key: str) -> Document | None:
     return _document(kind, key, *found) if found is not None else None
 
 
-def newest_bodies(txn: Any, database: Any, kind: str, keys: Iterable[str]) -> Iterator[bytes | None]:
-    """Yield the current body of each of these documents, or None."""
+def newest_bodies(txn: Any, database: Any, kind: str, keys: Iterable[str]) -> Iterator[bytes | Document | None]:
+    """Yield the current body of each of these documents, or its `ArchivedDocument`, or None."""
     with txn.cursor(database) as cursor:
         for key in keys:
             if cursor.set_range(prefix := _of_key(kind, key)) and (found := cursor.key()).startswith(prefix):
                 value = verified_value("documents", found, cursor.value())
-                yield bytes(value[_VALUE.size + _VALUE.unpack_from(value)[2] :])
+                if (author_bytes := _VALUE.unpack_from(value)[2]) & _ARCHIVED:
+                    yield _document(kind, key, found, cursor.value())
+                else:
+                    yield bytes(value[_VALUE.size + author_bytes :])
             else:
                 yield None
 

@@ -24,11 +24,10 @@ Every value has a checksum (see checksums.py). id_runs.py adds its own.
 from __future__ import annotations
 
 import os
-import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from itertools import islice, takewhile
 from pathlib import Path
 from typing import Any, TypeVar
@@ -44,18 +43,28 @@ from node.ledger.history import (
     Erasure,
     Int64s,
     Profile,
-    Reservation,
     StoredCommand,
 )
-from node.ledger.layout import PENDING_FIELDS
 from node.storage.archive.catalog import FOLDER, Catalog, Segment
 from node.storage.archive.copies import ImageWithArchive
-from node.storage.archive.reader import ArchiveReader
+from node.storage.archive.reader import BATCHES_KEPT_MAX, ArchiveReader
 from node.storage.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
 from node.storage.books import closings, customer_keys, documents, id_runs, row_chunks
 from node.storage.books.copies import check_copy
-from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in, reservation_in
+from node.storage.books.documents import ArchivedDocument, Writes
+from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in
 from node.storage.books.gaps import Gaps
+from node.storage.books.ledger_snapshot import (
+    DIGEST,
+    DIGEST_KEY,
+    INDEXES,
+    ROWS_POSITION,
+    STATE,
+    DurableState,
+    Snapshot,
+    index_databases,
+    state_in,
+)
 from node.storage.books.long_readers import copy_compacted, oldest_reader_lag
 from node.storage.books.memtable import Memtable, id_words, payment_ids
 from node.storage.books.row_store import ChunkRowStore
@@ -71,10 +80,11 @@ It is used once a cluster has newer rules (node/ledger/ruleset.py) or has been r
 """
 WITH_ARCHIVE = b"kibubu-ledger-8"  # the same layout, once old batches have been archived
 WITH_CUSTOMER_KEYS = b"kibubu-ledger-9"  # once personal data is encrypted, with or without an archive
+WITH_ARCHIVED_RECORDS = b"kibubu-ledger-10"  # once some documents' bodies are only in the archive
 WITH_PAYMENT_KEYS = b"kibubu-ledger-5"  # an older format, with one LMDB key for each payment
 WITH_ROW_KEYS = b"kibubu-ledger-4"  # still older, also with one LMDB value for each account row
-FORMATS = (FORMAT, WITH_PAYMENT_KEYS, WITH_ROW_KEYS, LATER_RULES, WITH_ARCHIVE, WITH_CUSTOMER_KEYS)
-_RAISED_FORMATS = (LATER_RULES, WITH_ARCHIVE, WITH_CUSTOMER_KEYS)  # in ascending order
+_RAISED_FORMATS = (LATER_RULES, WITH_ARCHIVE, WITH_CUSTOMER_KEYS, WITH_ARCHIVED_RECORDS)  # in ascending order
+FORMATS = (FORMAT, WITH_PAYMENT_KEYS, WITH_ROW_KEYS, *_RAISED_FORMATS)
 DATABASES = (
     b"meta",
     b"batches",
@@ -92,7 +102,6 @@ DATABASES = (
     b"days",
     b"customer_keys",
 )
-_INDEXES = {"transfers": ("ids", "runs"), "payments": ("payment_ids", "payment_runs")}
 _PAYMENT_KEYS = b"payments"
 _WITHOUT_CUSTOMER_KEYS = tuple(name for name in DATABASES if name != b"customer_keys")
 _WITHOUT_DAYS = tuple(name for name in _WITHOUT_CUSTOMER_KEYS if name != b"days")
@@ -107,24 +116,11 @@ CHECKED_BATCHES_MAX = 65_536
 _LONG_READER_COMMITS = 2  # Any short read may overlap with one commit.
 _OVERHEAD_BYTES = 1 << 20  # for LMDB's own pages, such as its list of free pages
 T = TypeVar("T")
-_STATE = struct.Struct("<QqQQ32s32s")
-_ROWS_POSITION = b"rows"
-_DIGEST_KEY = b"digest"  # use a new key if the definition of the state hash ever changes
-_DIGEST = struct.Struct("<Q32s")
+_RECORDS_POSITION = b"records"  # the last archived entry that archiver/records.py has handled
 
 
 class ForeignDataError(Exception):
     """The data folder belongs to another cluster or node, or has an unsupported format version."""
-
-
-@dataclass(frozen=True, slots=True)
-class DurableState:
-    position: int = 0
-    timestamp_ns: int = 0
-    accounts_total: int = 0
-    transfers_total: int = 0
-    chain_hash: bytes = bytes(32)
-    commands_hash: bytes = bytes(32)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,115 +136,14 @@ class Checkpoint:
     has_later_rules: bool = False
 
 
-class Snapshot:
-    """A consistent view of the whole database, through one read transaction."""
-
-    def __init__(self, txn: Any, db: dict[str, Any], archive: ArchiveReader) -> None:
-        self._txn = txn
-        self._archive, self.catalog = archive, Catalog(txn, db["meta"])
-        self._db = db
-        self._runs: dict[str, id_runs.Directory] = {}
-
-    def state(self) -> DurableState:
-        return state_in(self._txn, self._db["meta"])
-
-    def items(self, db: str, first: int = 0) -> Iterator[tuple[bytes, bytes]]:
-        """Yield one database's keys and values in key order. If the keys are numbers, start at `first`."""
-        with self._txn.cursor(self._db[db]) as cursor:
-            found = cursor.set_range(number_key(first)) if first else cursor.first()
-            for key, value in cursor.iternext() if found else ():
-                yield key, verified_value(db, key, value)
-
-    def get(self, db: str, key: bytes) -> bytes | None:
-        value = self._txn.get(key, db=self._db[db])
-        return verified_value(db, key, value) if value is not None else None
-
-    def count(self, db: str) -> int:
-        return int(self._txn.stat(self._db[db])["entries"])
-
-    def check_ids(self, index: str) -> int:
-        """Verify the "transfers" or "payments" ID index and return its size.
-
-        Raise BrokenHistoryError if it is corrupt.
-        """
-        return id_runs.check_runs(self._txn, _index(self._db, index))
-
-    def find_ids(self, words: Int64s, out: Int64s, index: str = "transfers") -> None:
-        """Fill each zero in `out` with the stored reference of that transfer's or payment's ID, if there is one."""
-        databases = _index(self._db, index)
-        if index not in self._runs:
-            self._runs[index] = id_runs.load(self._txn, databases)
-        id_runs.find(id_runs.candidates_of(self._runs[index], words, out), self._txn, databases, words, out)
-
-    def batch(self, position: int) -> bytes | None:
-        value = self.get("batches", number_key(position))
-        return value if value is not None else self._archive.batch(self.catalog, position)
-
-    def batches(self, first: int = 0) -> Iterator[tuple[int, bytes]]:
-        """Yield (position, stored batch) from position `first` on, from both the archive and LMDB."""
-        if (newest := self.catalog.newest()) is not None:
-            yield from self._archive.batches(self.catalog, first)
-            first = max(first, newest.last + 1)
-        for key, value in self.items("batches", first):
-            yield int.from_bytes(key, "big"), value
-
-    def chunk(self, chunk: int) -> bytes | None:
-        """Return a stored chunk of account rows (see row_chunks.py), or None."""
-        return self.get("rows", number_key(chunk))
-
-    def rows_position(self) -> int:
-        """Return the position up to which all stored rows are current. Some chunks are more recent."""
-        value = self._txn.get(_ROWS_POSITION, db=self._db["meta"])
-        return int.from_bytes(verified_value("meta", _ROWS_POSITION, value), "little") if value is not None else 0
-
-    def state_digest(self) -> bytes | None:
-        """Return the state hash of the last checkpoint, or None if an older release wrote that checkpoint."""
-        value = self.get("meta", _DIGEST_KEY)
-        position, digest = _DIGEST.unpack(value) if value is not None else (None, None)
-        return digest if position == self.state().position else None
-
-    def reservation(self, reference: int) -> Reservation | None:
-        """Return what an ended pending transfer had reserved, or None if it is active or has an older format."""
-        body = self.get("ended", number_key(reference)) or b""
-        return reservation_in(body)
-
-    def remembered(self, request_id: bytes) -> StoredCommand | None:
-        value = self.get("requests", request_id)
-        return remembered_in(value) if value is not None else None
-
-    def document_versions(self, kind: str, key: str) -> Iterator[Document]:
-        """Yield a document's versions, newest first."""
-        return documents.versions(self._txn, self._db["documents"], kind, key)
-
-    def document_before(self, kind: str, key: str, position: int) -> Document | None:
-        return documents.in_force_before(self._txn, self._db["documents"], kind, key, position)
-
-    def closed_days(self, offset_s: int) -> Iterator[closings.Closing]:
-        """Yield the closed days of this UTC offset, newest first. Some days may be missing."""
-        return closings.newest_first(self._txn, self._db[closings.NAME], offset_s)
-
-    def row_of_day(self, closing: closings.Closing, account: int) -> tuple[int, int] | None:
-        """Return an account's closing balance and last reference, or None if it moved no money on that day."""
-        return closings.row_of(self._txn, self._db[closings.NAME], closing, account)
-
-    def pending(self) -> Iterator[tuple[int, tuple[int, int], Int64s]]:
-        """Yield (reference, ID words, fields) for each active pending transfer."""
-        for key, value in self.items("pending"):
-            if len(value) != (2 + PENDING_FIELDS) * 8:
-                raise BrokenHistoryError(
-                    f"pending transfer {key.hex()} has the wrong size: it is stored in {len(value)} bytes"
-                )
-            words = np.frombuffer(value, dtype="<i8")
-            yield int.from_bytes(key, "big"), (int(words[0]), int(words[1])), words[2 : 2 + PENDING_FIELDS].copy()
-
-
 class LedgerDb:
     def __init__(self, path: Path, cluster_id: str, node_id: str, map_bytes: int, host: Host = SYSTEM_HOST) -> None:
         self.folder = path
         self.archive = ArchiveReader(path / FOLDER)
         self._env = host.open_environment(path, map_bytes=map_bytes, max_dbs=len(DATABASES) + 1)
-        self._db = {name.decode(): self._env.open_db(name) for name in DATABASES}
-        self._indexes = {name: _index(self._db, name) for name in _INDEXES}
+        with self._env.begin(write=True) as txn:
+            self._db = {name.decode(): self._env.open_db(name, txn) for name in DATABASES}
+        self._indexes = {name: index_databases(self._db, name) for name in INDEXES}
         self._checked_batches: set[int] = set()
         self._last_reusable = (0, 0)  # the file's size and reusable bytes when there was last no long reader
         self._gaps = Gaps(self._env)
@@ -258,6 +153,8 @@ class LedgerDb:
             self._runs = {name: id_runs.load(txn, index) for name, index in self._indexes.items()}
             newest = self._catalog(txn).newest()
         self.archived_position = newest.last if newest is not None else 0
+        # This comes last, because its reference cycle would keep a refused environment open.
+        self._writes_at = lru_cache(BATCHES_KEPT_MAX)(self._read_writes)
 
     def _check_identity(self, cluster_id: str, node_id: str) -> None:
         wanted = {b"format": FORMAT, b"cluster": cluster_id.encode(), b"node": node_id.encode()}
@@ -308,7 +205,7 @@ class LedgerDb:
         for chunk, value in row_chunks.chunk_values(rows, state.position) if loaded else ():
             txn.put(number_key(chunk), add_checksum(number_key(chunk), value), db=self._db["rows"])
         position = state.position.to_bytes(8, "little")
-        txn.put(_ROWS_POSITION, add_checksum(_ROWS_POSITION, position), db=self._db["meta"])
+        txn.put(ROWS_POSITION, add_checksum(ROWS_POSITION, position), db=self._db["meta"])
 
     @contextmanager
     def read(self) -> Iterator[tuple[Any, dict[str, Any]]]:
@@ -490,21 +387,34 @@ class LedgerDb:
             cursor = txn.cursor(self._db["requests"])
             return bool(cursor.set_range(first_id) and cursor.key() <= last_id)
 
+    def document_version(self, kind: str, key: str) -> int:
+        found = documents.newest(self._gaps, self._db["documents"], kind, key)
+        return 0 if found is None else found.version
+
     def document(self, kind: str, key: str) -> Document | None:
-        return documents.newest(self._gaps, self._db["documents"], kind, key)
+        found = documents.newest(self._gaps, self._db["documents"], kind, key)
+        return found and self._with_body(found)
 
     def document_bodies(self, kind: str, keys: Sequence[str]) -> list[bytes | None]:
         with self._env.begin() as txn:
-            return list(documents.newest_bodies(txn, self._db["documents"], kind, keys))
+            found = list(documents.newest_bodies(txn, self._db["documents"], kind, keys))
+        return [self._with_body(one).body if isinstance(one, Document) else one for one in found]
 
-    def documents(self, kind: str, after_key: str, limit: int) -> list[Document]:
+    def documents(self, kind: str, after_key: str, limit: int, last_key: str) -> list[Document]:
         with self._env.begin() as txn:
-            return list(islice(documents.newest_of(txn, self._db["documents"], kind, after_key), limit))
+            found = list(islice(documents.newest_of(txn, self._db["documents"], kind, after_key), limit))
+        return [self._with_body(one) for one in found if one.key <= last_key]
 
     def document_versions(self, kind: str, key: str, before_version: int, limit: int) -> list[Document]:
         with self._env.begin() as txn:
-            found = documents.versions(txn, self._db["documents"], kind, key, before_version)
-            return list(islice(found, limit))
+            found = list(islice(documents.versions(txn, self._db["documents"], kind, key, before_version), limit))
+        return [*map(self._with_body, found)]
+
+    def _with_body(self, found: Document) -> Document:
+        return found.completed_from(self._writes_at(found.position)) if isinstance(found, ArchivedDocument) else found
+
+    def _read_writes(self, position: int) -> Writes:
+        return documents.writes_in(batch) if (batch := self.batch(position)) is not None else {}
 
     def ended(self, reference: int) -> int:
         value = self._get("ended", number_key(reference))
@@ -557,6 +467,20 @@ class LedgerDb:
                 while count and cursor.key() <= number_key(newest.last) and cursor.delete():
                     count -= 1
 
+    def records_archived_position(self) -> int:
+        return int.from_bytes(self._get("meta", _RECORDS_POSITION) or b"", "big")
+
+    def archive_documents(self, versions: Sequence[Document], position: int) -> None:
+        """Replace the bodies of these versions, whose entries are archived, and store how far that work has come."""
+        with self._env.begin(write=True, db=self._db["documents"]) as txn:
+            for key, value in documents.items([one] for one in versions):
+                if len(shorter := documents.archived_form(value)) < len(value):
+                    txn.delete(key)  # Only a deletion merges pages that have become sparse.
+                    txn.put(key, add_checksum(key, shorter))
+            txn.put(_RECORDS_POSITION, add_checksum(_RECORDS_POSITION, number_key(position)), db=self._db["meta"])
+            if versions:
+                self._raise_format(txn, WITH_ARCHIVED_RECORDS)
+
     # --- the checkpoint -------------------------------------------------------------------------------------------
 
     def write(self, checkpoint: Checkpoint) -> None:
@@ -590,11 +514,11 @@ class LedgerDb:
                 for name, index in self._indexes.items()
             }
             put_all("rows", ((number_key(chunk), value) for chunk, value in checkpoint.rows.values(before.chunk)))
-            put_all("meta", [(_ROWS_POSITION, checkpoint.rows_position.to_bytes(8, "little"))])
+            put_all("meta", [(ROWS_POSITION, checkpoint.rows_position.to_bytes(8, "little"))])
             for db, items in fact_items(memtable):
                 put_all(db, items)
             put_all("pending", ((number_key(ref), value) for ref, value in sorted(checkpoint.pending.items())))
-            put_all(closings.NAME, memtable.closings)
+            put_all(closings.NAME, (item for finish in memtable.closings for item in finish()))
             for reference in memtable.ended:
                 txn.delete(number_key(reference), db=self._db["pending"])
             for handle in (handle for handle, number in memtable.handles.items() if not number):
@@ -604,9 +528,9 @@ class LedgerDb:
                 self._raise_format(txn, WITH_CUSTOMER_KEYS if memtable.customer_keys else LATER_RULES)
             state = checkpoint.state
             numbers = (state.position, state.timestamp_ns, state.accounts_total, state.transfers_total)
-            packed = _STATE.pack(*numbers, state.chain_hash, state.commands_hash)
+            packed = STATE.pack(*numbers, state.chain_hash, state.commands_hash)
             txn.put(b"state", add_checksum(b"state", packed), db=self._db["meta"])
-            put_all("meta", [(_DIGEST_KEY, _DIGEST.pack(state.position, checkpoint.state_hash))])
+            put_all("meta", [(DIGEST_KEY, DIGEST.pack(state.position, checkpoint.state_hash))])
         self._runs, self._gaps = runs, Gaps(self._env)
 
     def _raise_format(self, txn: Any, wanted: bytes) -> None:
@@ -624,8 +548,8 @@ class LedgerDb:
     def finish_rebuild(self, position: int, pending: dict[int, bytes], state_hash: bytes) -> None:
         """Store the rest of a rebuilt state, after every chunk has been replaced as of `position`."""
         items = [("pending", number_key(reference), value) for reference, value in pending.items()]
-        items.append(("meta", _ROWS_POSITION, position.to_bytes(8, "little")))
-        items.append(("meta", _DIGEST_KEY, _DIGEST.pack(position, state_hash)))
+        items.append(("meta", ROWS_POSITION, position.to_bytes(8, "little")))
+        items.append(("meta", DIGEST_KEY, DIGEST.pack(position, state_hash)))
         with self._env.begin(write=True) as txn:
             txn.drop(self._db["pending"], delete=False)
             for db, key, value in items:
@@ -642,16 +566,6 @@ class LedgerDb:
         stored, index = np.zeros_like(references), self._indexes["payments"]
         id_runs.find(id_runs.candidates_of(self._runs["payments"], ids, stored), txn, index, ids, stored)
         return ids[stored == 0], references[stored == 0]
-
-
-def state_in(txn: Any, meta: Any) -> DurableState:
-    value = txn.get(b"state", db=meta)
-    return DurableState(*_STATE.unpack(verified_value("meta", b"state", value))) if value else DurableState()
-
-
-def _index(databases: dict[str, Any], name: str) -> id_runs.Databases:
-    ids, runs = _INDEXES[name]
-    return {"ids": databases[ids], "runs": databases[runs]}
 
 
 def _check_chunk(env: Any, rows: Any, chunk: int) -> None:

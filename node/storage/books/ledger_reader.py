@@ -34,7 +34,6 @@ from node.payments import keyed_receipts
 from node.payments.keyed_receipts import Receipts
 from node.payments.receipts import POSITIONS, ParsedReceipt
 from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
-from node.storage.books import closings
 from node.storage.books.debits import Step, steps_in
 from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb
@@ -45,12 +44,14 @@ from node.storage.books.personal_data import CONVERTERS, PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import reserved_for_in
 from node.storage.books.row_bound import RowBound
+from node.storage.books.row_sums import POSTED_FIELDS, RowScan
 from node.storage.books.verify import VerifyReport, verify_history
 
 T = TypeVar("T")
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 _FIRST_GENERATION = Generation()
 DOCUMENTS_PAGE_MAX = 1_000
+NO_LAST_KEY = "\U0010ffff"  # sorts after every key
 LEDGER_HASH_FORM = 1  # increase this when the hash's input changes, because releases run side by side
 
 
@@ -215,6 +216,13 @@ class LedgerReader:
             versions = flushing.documents.get((kind, key))
         return versions[-1] if versions else self._db.document(kind, key)
 
+    def document_version(self, kind: str, key: str) -> int:
+        """Return a document's current version, or 0. This never reads the archive."""
+        versions = self._active.documents.get((kind, key))
+        if not versions and (flushing := self._flushing) is not None:
+            versions = flushing.documents.get((kind, key))
+        return versions[-1].version if versions else self._db.document_version(kind, key)
+
     def document_bodies(self, kind: str, keys: Sequence[str]) -> list[bytes | None]:
         """Return the current body of each of these documents, or None."""
         if kind in CONVERTERS:
@@ -227,20 +235,22 @@ class LedgerReader:
                     bodies[at] = versions[-1].body
         return bodies
 
-    def documents(self, kind: str, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX) -> list[Document]:
-        """Return a page of a kind's current documents in key order.
+    def documents(
+        self, kind: str, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX, last_key: str = NO_LAST_KEY
+    ) -> list[Document]:
+        """Return a page of a kind's current documents in key order, up to `last_key`.
 
-        Pass the last key as `after_key` for the next page.
+        Pass the page's last key as `after_key` for the next page.
         """
-        return [*map(self.personal.document, self.stored_documents(kind, after_key, limit))]
+        return [*map(self.personal.document, self.stored_documents(kind, after_key, limit, last_key))]
 
-    def stored_documents(self, kind: str, after_key: str, limit: int) -> list[Document]:
+    def stored_documents(self, kind: str, after_key: str, limit: int, last_key: str = NO_LAST_KEY) -> list[Document]:
         memtables = self._memtables()
-        found = {document.key: document for document in self._db.documents(kind, after_key, limit)}
+        found = {document.key: document for document in self._db.documents(kind, after_key, limit, last_key)}
         for memtable in reversed(memtables):
             for key in sorted(one for one in tuple(memtable.document_keys.get(kind, ())) if one > after_key)[:limit]:
                 found[key] = memtable.documents[kind, key][-1]
-        return [found[key] for key in sorted(found)[:limit]]
+        return [found[key] for key in sorted(found)[:limit] if key <= last_key]
 
     def document_versions(
         self, kind: str, key: str, before_version: int = 0, limit: int = DOCUMENTS_PAGE_MAX
@@ -496,7 +506,8 @@ class LedgerReader:
     def posted_now(self) -> tuple[int, Int64s]:
         """Return the applied position, and its totals as int64 (n, 4): ledger, kind, debits posted, credits posted."""
         with self._applying:
-            return self._applied_position, closings.posted_now(self._state.rows)
+            position, scan = self._applied_position, RowScan(self._state.rows, self._state.accounts_total)
+        return position, scan.finish()[0][:, :POSTED_FIELDS]
 
     def applied_row(self, account_number: int) -> Int64s:
         """Return a copy of an account's row, taken between two entries so that its last transfer is readable."""

@@ -30,8 +30,9 @@ from node.ledger.tiers import Tiers
 from node.storage.books import closings, personal_data
 from node.storage.books.checkpoint_times import BUSY_TIMES, CheckpointSlots
 from node.storage.books.customer_keys import split_keys
-from node.storage.books.ledger_db import Checkpoint, DurableState, LedgerDb
+from node.storage.books.ledger_db import Checkpoint, LedgerDb
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
+from node.storage.books.ledger_snapshot import DurableState
 from node.storage.books.memtable import Memtable
 from node.storage.books.recovery import pending_items, recovered_state
 from node.storage.books.replies import StoredPayment, StoredTransfer, replies_of
@@ -90,7 +91,7 @@ class _StoredHistory:
         self.find_ids, self.first_seen, self.pending_end = store.find_ids, store.first_seen, store.pending_end
         self.remembered, self.may_remember_any = store.remembered, store.may_remember_any
         self.account_by_handle = store.account_by_handle
-        self.profile, self.document = store.stored_profile, store.stored_document
+        self.profile, self.document_version = store.stored_profile, store.document_version
 
 
 class LedgerStore(LedgerReader):
@@ -261,14 +262,15 @@ class LedgerStore(LedgerReader):
         )
 
     def _close_days(self, timestamp_ns: int) -> None:
-        """Record the closing balances of the days that have ended, before the first entry of a new day is applied."""
+        """Begin the closings of the days that have ended, before the first entry of a new day is applied."""
         state = self._state
         if state.position:
             self._note_ledgers()
             for offset_s, day in closings.ended_between(state.timestamp_ns, timestamp_ns):
                 first = self.position_at(closings.day_start_ns(day, offset_s))
                 accounts = state.accounts_total if offset_s in self._day_offsets_s else 0
-                self._active.closings += closings.closed(state.rows, accounts, offset_s, day, first, state.position)
+                finish = closings.begin_closing(state.rows, accounts, offset_s, day, first, state.position)
+                self._active.closings.append(finish)
         self._day_ends_ns = closings.next_end_ns(timestamp_ns)
 
     def _note_ledgers(self) -> None:
@@ -303,6 +305,7 @@ class LedgerStore(LedgerReader):
         if self._db.row_store.stale is not None:  # A reader on another thread may have found it.
             raise self._db.row_store.stale
         self._drop_stored_rows()
+        self._note_ledgers()  # so that little is left for the end of the day
         due = self._host.monotonic() - self._last_checkpoint_at >= self._config.checkpoint_interval_s
         is_busy = self._busy_moments.has_come(now_ns, self._active.bytes_held) or self._share_full() >= 0.5
         if due or is_busy or self._bound.is_due(self.accounts_total, self.rows_held):

@@ -6,7 +6,7 @@ At most two memtables exist: the active one, and the one that a checkpoint is wr
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from itertools import count
 
@@ -41,8 +41,8 @@ class Memtable:
     profiles_set: int = 0
     ended: dict[int, int] = field(default_factory=dict)  # pending transfer's reference -> its final state
     released: dict[int, Reservation] = field(default_factory=dict)  # what those transfers had reserved
-    # the closings of days that ended; see closings.py
-    closings: list[tuple[bytes, bytes]] = field(default_factory=list)
+    # the closings of days that ended, which the checkpoint finishes; see closings.py
+    closings: list[Callable[[], list[tuple[bytes, bytes]]]] = field(default_factory=list)
     transfers: int = 0
     bytes_held: int = 0
 

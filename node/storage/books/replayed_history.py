@@ -20,15 +20,16 @@ import numpy as np
 
 from node.ledger import encrypted_text
 from node.ledger.entry import decode_entry
-from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, StoredCommand
+from node.ledger.history import AppliedBatch, BrokenHistoryError, FirstSeen, Int64s, Profile, StoredCommand
 from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS
 from node.ledger.state import LedgerState
 from node.ledger.tables import IdTable
 from node.storage.batch_codec import decode_batch, first_seen_in, open_batch
 from node.storage.books import customer_keys, personal_data
+from node.storage.books.documents import archived_form
 from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in
-from node.storage.books.ledger_db import Snapshot
+from node.storage.books.ledger_snapshot import Snapshot
 from node.storage.books.memtable import Memtable, payment_ids
 
 WINDOW_BYTES = 16 << 20  # the stored batches that are replayed before their results are compared
@@ -124,7 +125,8 @@ class ReplayedHistory:
 
     def _compare(self, db: str, key: bytes, value: bytes) -> None:
         stored = self._snapshot.get(db, key)
-        if stored == value or (db == "ended" and stored == value[:1]):  # the older format stored only the state
+        is_older_form = db == "ended" and stored == value[:1]  # It stored only the state.
+        if stored == value or is_older_form or (db == "documents" and stored == archived_form(value)):
             self.totals[db] += 1
         else:
             found = stored.hex() if stored is not None else "nothing"
@@ -227,9 +229,10 @@ class ReplayedHistory:
         stored = self._snapshot.get("profiles", number_key(account_number))
         return profile_in(stored) if stored is not None else None
 
-    def document(self, kind: str, key: str) -> Document | None:
+    def document_version(self, kind: str, key: str) -> int:
         versions = self.memtable.documents.get((kind, key))
-        return versions[-1] if versions else self._snapshot.document_before(kind, key, self._first_position)
+        found = versions[-1] if versions else self._snapshot.document_before(kind, key, self._first_position)
+        return 0 if found is None else found.version
 
 
 def _ids_of(batch: AppliedBatch) -> Int64s:

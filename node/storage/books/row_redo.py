@@ -14,7 +14,7 @@ from node.ledger.tiers import Tiers
 from node.payments.pin_tries import apply_verdicts
 from node.storage.batch_codec import decode_batch
 from node.storage.books import row_chunks
-from node.storage.books.ledger_db import Snapshot
+from node.storage.books.ledger_snapshot import Snapshot
 from node.storage.books.row_store import ChunkRowStore
 
 

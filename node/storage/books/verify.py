@@ -21,7 +21,7 @@ from node.ledger.rows import Rows
 from node.ledger.state import LedgerState
 from node.payments.pin_tries import apply_verdicts
 from node.storage.books import closings
-from node.storage.books.ledger_db import DurableState, Snapshot
+from node.storage.books.ledger_snapshot import DurableState, Snapshot
 from node.storage.books.long_readers import ReaderCancelledError
 from node.storage.books.postings import POSTING_AMOUNT, POSTING_CREDIT, POSTING_DEBIT, postings_of
 from node.storage.books.replayed_history import LOOKED_UP, ReplayedHistory, windows_of
@@ -30,7 +30,7 @@ from node.storage.books.row_chunks import rows_in
 from node.storage.books.row_redo import load_rows
 from node.storage.books.row_scratch import Spill
 from node.storage.books.row_store import ChunkRowStore
-from node.storage.books.row_sums import SUM_CREDITS, SUM_DEBITS, SUM_LEDGER
+from node.storage.books.row_sums import SUM_CREDITS, SUM_DEBITS, SUM_LEDGER, RowScan
 
 PROBLEMS_MAX = 20
 ROWS_AT_ONCE = 4_096  # the node's other threads wait while this many rows are copied
@@ -151,7 +151,8 @@ class _Days:
         state = self._state
         for offset_s, day in closings.ended_between(state.timestamp_ns, stored.timestamp_ns) if state.position else ():
             first, self._firsts[offset_s] = self._firsts[offset_s], stored.position
-            self._compare(closings.closed(state.rows, state.accounts_total, offset_s, day, first, state.position))
+            finish = closings.begin_closing(state.rows, state.accounts_total, offset_s, day, first, state.position)
+            self._compare(finish())
 
     def _compare(self, expected: list[tuple[bytes, bytes]]) -> None:
         if self._snapshot.get(closings.NAME, expected[0][0]) is None:
@@ -215,7 +216,7 @@ def _compare_rows(
         posted = again[:, [Column.DEBITS_POSTED, Column.CREDITS_POSTED]]
         for at in np.flatnonzero((posted != sums[piece]).any(axis=1)).tolist():
             report.problem(f"account {first + at}: its transfers do not add up to its balance")
-    by_kind = closings.posted_now(state.rows)
+    by_kind, _ = RowScan(state.rows, state.accounts_total).finish()
     for ledger in np.unique(by_kind[:, SUM_LEDGER]).tolist():
         of_ledger = by_kind[by_kind[:, SUM_LEDGER] == ledger]
         if of_ledger[:, SUM_DEBITS].sum() != of_ledger[:, SUM_CREDITS].sum():

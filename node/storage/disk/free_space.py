@@ -60,7 +60,7 @@ class FreeSpaceMonitor:
         map_room: Callable[[], int],
         journal_room: Callable[[], int],
         reusable: Callable[[], int] = lambda: 0,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = time.monotonic,  # noqa: TID251 (only the default; host.py imports this module)
     ) -> None:
         """Start monitoring.
 

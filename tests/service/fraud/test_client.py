@@ -39,7 +39,7 @@ def good(request: fraud_pb2.ScoreRequest) -> fraud_pb2.ScoreResponse:
 class Sidecar(fraud_pb2_grpc.FraudServiceServicer):
     def __init__(self) -> None:
         self.answer: Answer = good
-        self.pause_s = 0.0
+        self.pause_s, self.turn = 0.0, asyncio.Lock()
         self.calls = self.schema = 0
         self.answers_each = 1
         self.first_calls: asyncio.Queue[None] = asyncio.Queue()
@@ -49,6 +49,8 @@ class Sidecar(fraud_pb2_grpc.FraudServiceServicer):
     ) -> AsyncIterator[fraud_pb2.ScoreResponse]:
         async for request in requests:
             self.calls += 1
+            async with self.turn:
+                pass  # A test holds the lock to delay the answer.
             await asyncio.sleep(self.pause_s)
             for _ in range(self.answers_each):
                 yield self.answer(request)
@@ -135,9 +137,10 @@ async def test_each_question_has_its_own_answer_though_one_before_was_given_up(
 
     sidecar.answer = numbered
     assert await client.score(ROWS) is not None
-    sidecar.pause_s, client._deadline_s = 0.3, 0.1
-    assert await client.score(rows(50)) is None
-    sidecar.pause_s, client._deadline_s = 0.0, 10.0
+    client._deadline_s = 0.1
+    async with sidecar.turn:
+        assert await client.score(rows(50)) is None
+    client._deadline_s = 10.0
     scores = await asyncio.gather(*(client.score(rows(count)) for count in range(1, 40)))
     assert [found.model_version if found else 0 for found in scores] == list(range(1, 40))
     assert sidecar.calls == 41

@@ -103,6 +103,14 @@ def money(node: OneNode, people: dict[str, int]) -> list[int]:
 BEFORE, AFTER = [1_000_000, 1_000_000, 0, 0], [949_300, 1_050_000, 609, 91]
 
 
+async def test_answer_does_not_debit_the_next_holder_of_the_number(node: OneNode, leader: Asking, people) -> None:
+    assert (await leader.pay(1)).status_name == "payment_challenged"
+    phone = leader.view.parties.handle_of(people["wanjiku"], "msisdn")
+    node.command(remove_handle={"account_number": people["wanjiku"], "handle": {"key": "msisdn", "value": phone}})
+    node.fund(node.account("msisdn", phone, pin="8642"), 1_000_000, people["issuance"])
+    assert ((await leader.answer(1, "2")).status_name, money(node, people)) == ("payer_not_found", BEFORE)
+
+
 async def test_right_answer_is_recorded_after_scoring_was_switched_off(node: OneNode, leader: Asking) -> None:
     assert (await leader.pay(1)).status_name == "payment_challenged"
     leader.pipeline = Leader(node).pipeline
@@ -246,7 +254,7 @@ async def test_an_analyst_finds_it_under_the_payments_id_and_decides(
     await leader.pay(1)
     await leader.answer(1, "9")
     view = ReviewQueue(node.store, load_tariffs(), Thresholds)
-    (waiting,), total = view.waiting(10)
+    (waiting,), total = await view.waiting(10)
     assert (waiting.payment_id, total) == ((1).to_bytes(16, "big"), 1)
     assert (waiting.question, waiting.answer) == (payments_pb2.QUESTION_STRANGER, Answer.WAIT)
     held = view.held(1)

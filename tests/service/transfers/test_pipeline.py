@@ -340,7 +340,7 @@ async def test_an_analyst_releases_or_refuses_a_chain_once(leader: Leader) -> No
     for first in (1, 11):
         await leader.create(leader.send(first, 1_002, flags=int(LINKED)), leader.send(first + 1, 7, **fee))
     await leader.create(leader.send(30, 50, flags=int(PENDING)))  # a client's own
-    waiting, _ = leader.queue.waiting(10)
+    waiting, _ = await leader.queue.waiting(10)
     assert [int.from_bytes(held.payment_id, "big") for held in waiting] == [1, 11]
     described = waiting[0]
     assert (described.amount_minor, described.fee_minor, described.score_ppm) == (1_002, 7, 200_000)
@@ -365,7 +365,7 @@ async def test_an_analyst_releases_or_refuses_a_chain_once(leader: Leader) -> No
         assert (other["status"] != OK).all()
         assert leader.queue.describe(held).analyst == "amina"
     assert leader.balance("wanjiku") == (1_000_000 - 1_009, 50)
-    assert not leader.queue.waiting(10)[0]
+    assert not (await leader.queue.waiting(10))[0]
     assert leader.queue.held(30) is None
 
 

@@ -37,6 +37,7 @@ class Move:
     expiry_ns: int
     is_from_frozen: bool
     is_explained: bool = False
+    has_expired: bool = False
 
 
 def net(moves):
@@ -53,6 +54,7 @@ class Journal:
         self.moves, self.by_group, self.frozen = [], defaultdict(list), set()
         self.payments = []  # ID, position and record of every decided payment
         self.documents = defaultdict(list)  # by kind and key: the day and the body of each version
+        self.closed = {}  # by account: the position of its closing
         self.position = self.today = 0
         self._reserved = {}
 
@@ -60,10 +62,13 @@ class Journal:
         decoded, now_ns = decode_entry(split_keys(bytes(entry.data))[0]), result.timestamp_ns
         self.position, self.today = entry.position, day_of(now_ns)
         for number in [number for number, one in self._reserved.items() if 0 < one.expiry_ns <= now_ns]:
-            self._reserved.pop(number).state = VOIDED
+            expired = self._reserved.pop(number)
+            expired.state, expired.has_expired = VOIDED, True
         if decoded.commands:  # An entry's commands are applied before its transfers.
             flags = store.columns[: store.accounts_total + 1, Column.FLAGS]
             self.frozen = set((flags & AccountFlag.FROZEN).nonzero()[0].tolist())
+            for account in (flags & AccountFlag.CLOSED).nonzero()[0].tolist():
+                self.closed.setdefault(account, entry.position)
         commands = raft_pb2.Commands.FromString(decoded.commands).commands
         for put, outcome in zip((one.put_document for one in commands), result.commands, strict=True):
             if put.kind and not outcome.status:

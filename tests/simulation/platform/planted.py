@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import inspect
 import pkgutil
+import runpy
+import sys
 import textwrap
 from contextlib import ExitStack
 from types import CodeType
@@ -73,6 +75,21 @@ FAULTS = {
     "maker_approves_own_batch": (
         "products.bulk.servicer:BulkServicer.DecideBatch", "Objection.OWN_REQUEST in found", "False",
     ),
+    "refused_airtime_is_charged": (
+        "products.airtime.delivery:AirtimeRunner._settle", "narrative, end,", "narrative, TransferFlag.POST,",
+    ),
+    "bill_misses_other_case": ("products.bills.keys:bill_key", ".upper()", ""),
+    "operator_lifts_legal_freeze": ("accounts.freezes:check_legal_freezes", "(unfreezes or closes)", "closes"),
+    "id_opens_two_wallets": (
+        "products.customers.first_pin:open_account", "states.id_is_used(phone.currency, customer)", "False",
+    ),
+    "open_wallet_is_erasable": ("products.customers.erasing:_check", "not is_closed(store, account)", "False"),
+    "mandate_ignores_limit": ("products.mandates.consent_payments:_not_covered", "if 0 < terms", "if 0 > terms"),
+    "paid_code_is_free_again": (
+        "products.qr.paying:_use_once", "!= pb.STATE_FAILED", "not in (pb.STATE_FAILED, pb.STATE_COMPLETED)",
+    ),
+    "quote_covers_other_amount": ("products.remittances.orders:_promised", "quote.amount_minor", "order.amount_minor"),
+    "bank_reference_in_other_case": ("products.treasury.references:_key", "normalise(reference)", "reference"),
 }  # fmt: skip
 
 
@@ -85,3 +102,9 @@ def plant(name: str, stack: ExitStack) -> None:
     module = compile(source.replace(right, wrong), path, "exec")
     stack.callback(setattr, function, "__code__", function.__code__)
     function.__code__ = next(one for one in module.co_consts if isinstance(one, CodeType))
+
+
+if __name__ == "__main__":  # The arguments are a fault's name and a real node's command: NAME python -m node ...
+    fault, _, _, *sys.argv = sys.argv[1:]
+    plant(fault, ExitStack())
+    runpy.run_module(sys.argv[0], run_name="__main__")

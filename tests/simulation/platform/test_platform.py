@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from node.service.installed import PRODUCTS
+from node.storage import backup
 from tests.simulation.platform.planted import FAULTS, plant
 from tests.simulation.platform.workloads import WORKLOADS
 from tests.simulation.platform.workloads.rails import FATES
@@ -14,15 +15,14 @@ from tests.simulation.run import run_many, run_seed
 from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
 
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
-# Their services and jobs run in the simulator, but nobody uses them there. A new product must not be added here.
-WITHOUT_WORKLOAD = {
-    "airtime", "bills", "compliance", "customers", "mandates", "qr", "remittances", "treasury",
-}  # fmt: skip
 EVENTS = {
     "interest paid", "lock released", "overdraft drawn", "overdraft repaid", "daily fee charged", "instalment paid",
     "salary paid", "hold posted", "hold voided", "credit received", "credit in suspense", "job paused", "reversal ok",
     "redeem_voucher ok", "pay_request ok", "send_money payer_frozen", "leader killed in a daily run",
-    "operation completed", "operation failed",
+    "operation completed", "operation failed", "registration ok", "number changed", "closing refused",
+    "customer erased", "legal freeze lifted", "mandate debited", "bill paid", "code paid", "remittance ok",
+    "float moved", "trust interest shared", "airtime posted", "airtime voided",
+    "backup restored", "backup restored in a daily run",
     *(f"partner reported {fate.lower()}" for fate in FATES),
 }  # fmt: skip
 
@@ -34,8 +34,8 @@ def events_without_violation(seeds):
     return set(summary.events)
 
 
-def test_every_product_has_a_workload_or_is_listed_without_one():
-    assert PRODUCTS.keys() - WORKLOADS.keys() == WITHOUT_WORKLOAD
+def test_every_product_has_a_workload():
+    assert PRODUCTS.keys() - WORKLOADS.keys() == set()
 
 
 def test_two_seeds_keep_every_invariant():
@@ -64,6 +64,13 @@ def test_planted_fault_is_found(name):
     found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in FIXED_SEEDS)), [])
     assert found
     assert not re.search("Error|logged|Traceback", found[0]), "an invariant must find the fault, not a crash"
+
+
+@pytest.mark.long
+def test_backup_that_omits_the_journal_is_found(monkeypatch):
+    monkeypatch.setattr(backup, "_apply_journal", lambda *_: None)
+    found = next(filter(None, (run_seed(seed, profile=PLATFORM).violations for seed in FIXED_SEEDS)))
+    assert "what comes before" in found[0]
 
 
 @pytest.mark.long

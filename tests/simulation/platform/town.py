@@ -22,6 +22,7 @@ OPENING_MINOR = (3_000_000,) * 6 + (20_000,) * 3
 FEES = {
     "send_money": (5, 15), "pay_till": (0, 0), "pay_bill": (0, 10), "cash_out": (10, 30), "buy_airtime": (0, 5),
     "bulk_payout": (5, 10), "send_to_unregistered": (20, 40), "redeem_voucher": (0, 0), "merchant_payout": (5, 20),
+    "remittance": (25, 50),
 }  # fmt: skip
 COMMISSION_MINOR = 400  # for a cash-out
 _TARIFF = (
@@ -32,9 +33,10 @@ _BORROWING = (TransferCode.OVERDRAFT_DRAW, TransferCode.DEBT, TransferCode.DEBT_
 _PASSING = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED")
 
 
-class Party(NamedTuple):
+@dataclass(eq=False)
+class Party:
     account: int
-    number: str  # of its phone, till, paybill or agency
+    number: str  # of its phone, till, paybill or agency; a customer may change it
 
 
 class Flow(NamedTuple):
@@ -70,7 +72,9 @@ class Town:
     def __init__(self, world):
         self.world, self.journal, self.orders = world, Journal(), []
         self._rng, self._leader, self._ids = world.rng("town"), world.node_ids[0], count(1 << 70)
-        self._openings, self.in_review = {}, set()
+        self.in_review = set()
+        self.given_up = set()  # phone numbers whose holders have asked for another number, or for closing
+        self.trust = []  # the flows that the bank's statement of the trust account justifies
 
     async def set_up(self):
         await self.put("tiers", tiers_request().body.decode())
@@ -107,6 +111,28 @@ class Town:
                 self._leader = error.leader or self._rng.choice(world.node_ids)
                 await asyncio.sleep(self._rng.uniform(0.01, 0.1))
 
+    async def attempt(self, method, who=EDGE, /, **fields):
+        """Repeat a call until it is answered, and return None if it is rejected as invalid."""
+        try:
+            return await self.ask(method, who, **fields)
+        except CallError as error:
+            if error.code != "INVALID_ARGUMENT":
+                raise
+            self.world.trace.note(f"{method}: {error}")
+            return None
+
+    async def update(self, party, **change):
+        """Change an account as an operator, and return whether the change was made."""
+        update = {"request_id": self.new_id(), "account_number": party.account, **change}
+        answer = await self.attempt("UpdateAccounts", MAKER, updates=[update])
+        return answer is not None and answer.results[0].status_name in ("ok", "exists")
+
+    async def approve(self, proposal_id):
+        """Approve a proposal and return its outcome. There is none if a jump of the clocks has made it expire."""
+        digest = (await self.ask("GetProposal", CHECKER, proposal_id=proposal_id)).proposal.digest
+        decided = await self.attempt("DecideProposal", CHECKER, proposal_id=proposal_id, digest=digest, approve=True)
+        return decided.proposal.outcome if decided else ""
+
     async def put(self, kind, text, key=""):
         answer = await self.ask(
             "PutDocument", MAKER, request_id=self.new_id(), kind=kind, key=key, body=text.encode(), accept_unusual=True
@@ -116,16 +142,23 @@ class Town:
     async def system(self, name, kind):
         return (await self.open("system", f"KES/{name}", kind)).account
 
-    async def open(self, key, value, kind, opening_minor=0):
-        new = {"request_id": self.new_id(), "ledger": KES, "kind": kind, "handles": [{"key": key, "value": value}]}
+    async def open(self, key, value, kind, opening_minor=0, ledger=KES):
+        new = {"request_id": self.new_id(), "ledger": ledger, "kind": kind, "handles": [{"key": key, "value": value}]}
         if key != "system":
-            new |= {"flags": AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS, "pin": PIN, "tier": int(key == "msisdn")}
+            new |= {
+                "flags": AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS,
+                "pin": PIN,
+                "tier": int(key == "msisdn" and ledger == KES),
+            }
         account = (await self.ask("CreateAccounts", MAKER, accounts=[new | {"name": value}])).results[0].account_number
         if opening_minor:
-            issue = {"id": self.new_id(), "debit_account": self.issuance, "credit_account": account, "ledger": KES}
-            await self.ask("CreateTransfers", MAKER, transfers=[issue | {"amount_minor": opening_minor, "code": 1}])
-            self._openings[account] = Flow(self.issuance, account, opening_minor)
+            self.trust.append(opening := Flow(self.issuance, account, opening_minor))
+            await self.issue(opening, ledger)
         return Party(account, value)
+
+    async def issue(self, flow, ledger):
+        issue = {"id": self.new_id(), "debit_account": flow.debit, "credit_account": flow.credit, "ledger": ledger}
+        await self.ask("CreateTransfers", MAKER, transfers=[issue | {"amount_minor": flow.amount_minor, "code": 1}])
 
     # Payments
 
@@ -192,7 +225,7 @@ class Town:
 
     def check(self):
         """Call this after the workloads have explained their own moves."""
-        self.explain("the trust account", self.journal.of(self.issuance), self._openings.values())
+        self.explain("the trust account", self.journal.of(self.issuance), self.trust)
         for order in self.orders:
             what, state = f"payment {order.number:x} ({order.outcome.status_name})", self.state_of(order)
             self.explain(what, self.moves_of(order), order.flows if order.is_accepted else [])
@@ -209,6 +242,9 @@ class Workload:
 
     def __init__(self, town):
         self.town, self.journal = town, town.journal
+
+    def actions(self):
+        return [getattr(self, name) for name in dir(self) if name.startswith("do_")]
 
     async def set_up(self):
         """Configure the product."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from node.service.records.record_type import RETENTIONS
 from node.storage.archiver.mover import DAY_NS, Cutoff, Mover
 from node.storage.batch_codec import encode_batch
 from node.storage.books.ledger_store import LedgerStore
@@ -28,7 +29,8 @@ def three_days(node: OneNode, amount_minor: int = 5) -> None:
 
 def move(store: LedgerStore, cutoff: Cutoff = ALL, pause: Callable[[], None] = lambda: None) -> None:
     store.checkpoint(wait=True)
-    mover, cutoff = Mover(store, pause=pause), cutoff._replace(position=min(cutoff.position, store.applied_position))
+    mover = Mover(store, pause=pause, retentions=RETENTIONS)
+    cutoff = cutoff._replace(position=min(cutoff.position, store.applied_position))
     while mover.move_next(cutoff):
         pass
 

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from node.ledger.records import TransferFlag
-from node.storage.books import closings
+from node.storage.books import closings, row_sums
 from node.storage.books.day_backfill import DayBackfill
 from node.storage.books.history_start import newest_move_before
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
@@ -51,7 +51,8 @@ def some_days(store: LedgerStore) -> None:
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> LedgerStore:
+def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LedgerStore:
+    monkeypatch.setattr(row_sums, "SLICE_ACCOUNTS", 1)  # As in a large ledger, later entries overtake each scan.
     made = open_store(tmp_path, map_bytes=MAP_BYTES)
     some_days(made)
     made.checkpoint(wait=True)
@@ -86,6 +87,23 @@ def test_what_a_checkpoint_writes_is_what_the_log_leads_to(store: LedgerStore, t
         in_use = [(key, value) for key, value in written if int.from_bytes(key[:2], "big") in (60, 180)]
         assert [(key, made.get(key)) for key, _ in in_use] == in_use
         store.close()
+
+
+def test_totals_are_those_of_one_position_although_entries_are_applied_during_the_scan(store, monkeypatch):
+    position, before = store.posted_now()
+    finish = row_sums.RowScan.finish
+
+    def overtaken(scan):
+        write(store, commands_entry([create(KES)]))
+        write(store, transfers_entry([transfer(1, 1, 4, 5), transfer(2, 3, 7, 1), transfer(3, 2, 99, 1)]))
+        store.checkpoint(wait=True)
+        return finish(scan)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(row_sums.RowScan, "finish", overtaken)
+        found = store.posted_now()
+    assert (found[0], found[1].tolist()) == (position, before.tolist())
+    assert store.posted_now()[1][:, 2].sum() == before[:, 2].sum() + 6
 
 
 def plain_history(store: LedgerStore, account: int) -> list[tuple[int, int, int]]:

@@ -15,10 +15,11 @@ from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.history import BrokenHistoryError
 from node.ledger.rows import ASKED_FOR_FROM
-from node.storage.books import closings, row_scratch, row_store
+from node.storage.books import row_scratch, row_store
 from node.storage.books.facts import number_key
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.row_chunks import CHUNK_ROWS
+from node.storage.books.row_sums import RowScan
 from node.storage.disk.checksums import DamagedDataError, add_checksum
 from tests.ledger.building import START_NS, commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger
@@ -59,7 +60,7 @@ def test_a_tiny_bound_changes_no_result(tmp_path: Path, monkeypatch: pytest.Monk
                 write(store, data)
         assert store.chain_hash == plain.state.chain_hash
         assert np.array_equal(store.columns[:], plain.state.columns[:])
-        assert np.array_equal(store.posted_now()[1], closings.posted_now(plain.state.rows))
+        assert np.array_equal(store.posted_now()[1], RowScan(plain.state.rows, store.accounts_total).finish()[0][:, :4])
         assert n < 10 or store.rows_held <= HELD + 2 * ENTRY_ROWS_MAX
         if chance.random() < 0.2:
             assert store.state_hash() == plain.state.state_hash()

@@ -10,6 +10,7 @@ from functools import cache, partial
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation
 
+from kibubu_process.tasks import run_together
 from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.operations import stored as operations
 from node.service.operations.party_names import add_payer_name
@@ -36,6 +37,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.errors import NotAppliedError
 from node.service.supervision import Jobs
+from node.storage.archive.catalog import ArchiveError
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
 
@@ -71,9 +73,7 @@ class Dispatcher:
 
     async def run(self) -> None:
         """Dispatch until the term ends, and then raise an ExceptionGroup of ServiceErrors."""
-        async with asyncio.TaskGroup() as group:
-            for work in (self.writer.run(), self._load_outboxes(), self._follow()):
-                group.create_task(work)
+        await run_together([self.writer.run(), self._load_outboxes(), self._follow()])
 
     async def _load_outboxes(self) -> None:
         for page in records.OUTBOX.pages(self._store):
@@ -120,7 +120,11 @@ class Dispatcher:
             if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
                 self.writer.add(partial(DeliveryDraft.withhold, item=item))
                 continue
-            parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, keys_of(business))
+            try:
+                parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, keys_of(business))
+            except ArchiveError as error:  # It is tried again when its lease ends.
+                self._job.set_aside(f"delivery {item.number} of {business}", error)
+                continue
             parcels.append(parcel)
             if (size := size + parcel.ByteSize()) >= CLAIM_BYTES_MAX:
                 break

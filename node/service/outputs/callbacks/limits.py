@@ -36,3 +36,4 @@ OVERLAP_S_DEFAULT, OVERLAP_S_MAX = 24 * _HOUR_S, 7 * 24 * _HOUR_S
 VALIDATION_S = 8.0
 VALIDATION_CLAIM_S = 2.0  # if no edge claims it, the default applies soon enough for the phone to show the outcome
 VALIDATIONS_MAX, VALIDATIONS_OF_BUSINESS_MAX = 2_048, 256
+ARCHIVED_RESENDS_MAX = 32  # in one log entry, because the writer may read each from the archive on the event loop

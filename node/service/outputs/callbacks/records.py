@@ -8,7 +8,7 @@ from functools import partial
 from kibubu.business.v1 import callbacks_pb2
 
 from node.service.records.codecs import BYTES_KEY, NUMBER_KEY, TEXT_KEY, prefixed_proto
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always, never
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import Fields
 
@@ -32,13 +32,22 @@ def _personal(fields: Fields, _: str, delivery: callbacks_pb2.Delivery) -> callb
 
 
 # By delivery_key. The versions of a delivery are the history of its attempts.
-DELIVERY = RecordType("callback", TEXT_KEY, prefixed_proto(callbacks_pb2.Delivery), personal=_personal)
-OUTBOX = RecordType("callback_outbox", TEXT_KEY, prefixed_proto(callbacks_pb2.Outbox))  # by business
-PAGE = RecordType("callback_page", TEXT_KEY, prefixed_proto(callbacks_pb2.QueuePage))  # by Queue.key_of
-MARK = RecordType("callback_mark", TEXT_KEY, prefixed_proto(callbacks_pb2.LogMark))  # the only key is MARK_KEY
+DELIVERY = RecordType(
+    "callback",
+    TEXT_KEY,
+    prefixed_proto(callbacks_pb2.Delivery),
+    personal=_personal,
+    is_finished=lambda one: one.state != callbacks_pb2.DELIVERY_STATE_PENDING,
+)
+# by business
+OUTBOX = RecordType("callback_outbox", TEXT_KEY, prefixed_proto(callbacks_pb2.Outbox), is_finished=never)
+# by Queue.key_of
+PAGE = RecordType("callback_page", TEXT_KEY, prefixed_proto(callbacks_pb2.QueuePage), is_finished=never)
+MARK = RecordType("callback_mark", TEXT_KEY, prefixed_proto(callbacks_pb2.LogMark), is_finished=never)  # by MARK_KEY
 SWITCH = RecordType("callback_switch", TEXT_KEY, prefixed_proto(callbacks_pb2.AddressSwitch))  # by address_key
 REGISTRATION = RecordType("callback_registration", NUMBER_KEY, prefixed_proto(callbacks_pb2.Registration))
-VERDICT = RecordType("callback_verdict", BYTES_KEY, prefixed_proto(callbacks_pb2.Verdict))  # by payment ID
+# by payment ID
+VERDICT = RecordType("callback_verdict", BYTES_KEY, prefixed_proto(callbacks_pb2.Verdict), is_finished=always)
 SALTS = RecordType("callback_salts", TEXT_KEY, prefixed_proto(callbacks_pb2.SigningSalts))  # by business
 MARK_KEY = "log"
 

@@ -23,6 +23,7 @@ from node.service.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.service.outputs.callbacks.history import DeliveryHistory
 from node.service.outputs.callbacks.registrations import MERCHANTS, ONE_URL_FOR_BOTH, Registrations, has_one_url
 from node.service.outputs.callbacks.signing import next_salts, signing_secrets
+from node.service.records.long_reads import long_read
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
@@ -53,9 +54,11 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             _check_at_most("page_size", request.page_size, limits.LIST_MAX)
             size = request.page_size or limits.LIST_DEFAULT
             if request.newest_first:
-                deliveries, response.next_before_number = history.newest(size, request.before_number)
+                deliveries, response.next_before_number = await long_read(
+                    self._store, history.newest, size, request.before_number
+                )
             else:
-                deliveries, response.next_after_number = history.page(request, size)
+                deliveries, response.next_after_number = await long_read(self._store, history.page, request, size)
             response.deliveries.extend(deliveries)
             for delivery in response.deliveries:
                 self._show(delivery)
@@ -66,7 +69,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             history = self._history(self._caller(request, context))
             response.delivery.CopyFrom(history.one(request.number))
             self._show(response.delivery)
-            response.attempts.extend(history.attempts(request.number))
+            response.attempts.extend(await long_read(self._store, history.attempts, request.number))
         return response
 
     async def ResendDeliveries(self, request: pb.ResendDeliveriesRequest, context: Any) -> pb.ResendDeliveriesResponse:
@@ -79,11 +82,15 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
                 if obstacle := self._obstacle(caller, deliveries[0]):
                     raise RefusedError(common.REASON_WRONG_STATE, "number", obstacle)
             else:
-                deliveries, response.next_after_number = self._history(caller).page(request, limits.LIST_WALK_MAX)
+                deliveries, response.next_after_number = await long_read(
+                    self._store, self._history(caller).page, request, limits.LIST_WALK_MAX
+                )
             for delivery in deliveries:
                 if not self._obstacle(caller, delivery):
                     dispatch.resend(caller.business, delivery.number, self._url_now(caller, delivery))
                     response.count += 1
+                    if self._store.database.archived_position and not response.count % limits.ARCHIVED_RESENDS_MAX:
+                        await dispatch.writer.flush()
             await dispatch.writer.flush()
         return response
 

@@ -5,6 +5,7 @@ A secret uses the PIN key that was in force when its salt was written, so rotati
 
 from __future__ import annotations
 
+import asyncio
 import hmac
 from base64 import b64encode
 
@@ -33,14 +34,16 @@ def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
     return ends_ns
 
 
-def first_salts(store: LedgerStore, ring: KeyRing, business: str) -> list[raft_pb2.Command]:
+async def first_salts(store: LedgerStore, ring: KeyRing, business: str) -> list[raft_pb2.Command]:
     """Return the commands to log before a new business is first stored.
 
     Without a salt record, its secret would be derived from the first PIN key, which may have been rotated because it
     was stolen.
     """
-    if ring.current == ring.all[0] or SALTS.version(store, business) or _is_known(store, business):
+    if ring.current == ring.all[0] or SALTS.version(store, business):
         return []
+    if await asyncio.to_thread(_is_known, store, business) or SALTS.version(store, business):
+        return []  # The record may have been written during the search.
     return [SALTS.put(business, callbacks_pb2.SigningSalts())]
 
 

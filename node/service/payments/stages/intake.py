@@ -5,6 +5,8 @@ A status is returned instead if there is no account under which the refusal coul
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
@@ -19,27 +21,39 @@ from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
+from node.storage.books.ledger_store import StoredPayment
 
 _FOR_EVER_NS = 1 << 63
 
 
 def order_or_result(
-    view: LedgerView, request: payments_pb2.MakePaymentRequest, payment: payments_pb2.Payment
+    view: LedgerView, request: payments_pb2.MakePaymentRequest, payment: payments_pb2.Payment, used: Mapping[int, int]
 ) -> Order | payments_pb2.Outcome | InvalidRequestError:
-    """Return the request's order, or the refusal or error that explains why it has none."""
+    """Return the request's order, or the refusal or error that explains why it has none.
+
+    `used` maps IDs that are known to be new to 0, which saves their look-up.
+    """
     try:
         payment_id = id_from_bytes(payment.payment_id, "payment.payment_id")
-        order = order_of(view, payment_id, payment, request.secret, request.answer)
+        first = view.store.lookup_payment(payment_id) if used.get(payment_id) != 0 else None
+        order = order_of(view, payment_id, payment, request.secret, request.answer, first)
     except InvalidRequestError as error:
         return error
     return order if isinstance(order, Order) else refusal(order)
 
 
 def order_of(
-    view: LedgerView, payment_id: int, payment: payments_pb2.Payment, secret: str = "", answer: str = ""
-) -> Order | PaymentStatus:
-    """Build an order. `answer` answers a step-up challenge for this payment. Raises InvalidRequestError."""
-    order = _answered(view, payment_id, payment, answer) if answer else _by_kind(view, payment_id, payment, secret)
+    view: LedgerView, payment_id: int, payment: payments_pb2.Payment, secret: str = "", answer: str = "",
+    first: StoredPayment | None = None,
+) -> Order | PaymentStatus:  # fmt: skip
+    """Build an order. Raises InvalidRequestError.
+
+    `answer` answers a step-up challenge for this payment. `first` is the payment that already has the ID.
+    """
+    if answer:
+        order = _answered(view, payment_id, payment, answer)
+    else:
+        order = _by_kind(view, payment_id, payment, secret, first=first)
     if isinstance(order, PaymentStatus):
         return order
     order = with_conditions(order, payment)
@@ -71,8 +85,9 @@ def order_to_quote(view: LedgerView, payment: payments_pb2.Payment) -> Order | P
 
 
 def _by_kind(
-    view: LedgerView, payment_id: int, payment: payments_pb2.Payment, secret: str = "", *, is_quote: bool = False
-) -> Order | PaymentStatus:
+    view: LedgerView, payment_id: int, payment: payments_pb2.Payment, secret: str = "", *, is_quote: bool = False,
+    first: StoredPayment | None = None,
+) -> Order | PaymentStatus:  # fmt: skip
     terms = KINDS.get(payment.kind)
     if payment_id == 0:
         return PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
@@ -81,7 +96,11 @@ def _by_kind(
     if terms.only_in_batch:
         return PaymentStatus.PAYMENT_ONLY_IN_A_BATCH
     make_order = view.order_makers.get(terms.kind) or ORDER_MAKERS.get(terms.kind, plain_orders.pay)
-    return make_order(view, Request(payment_id, terms, payment, secret, is_quote))
+    return make_order(view, Request(payment_id, terms, payment, secret, is_quote, _caller_of(first) if first else 0))
+
+
+def _caller_of(stored: StoredPayment) -> int:
+    return int(stored.record["payee_account" if stored.record["signer"] else "payer_account"])
 
 
 def _answered(view: LedgerView, payment_id: int, payment: payments_pb2.Payment, answer: str) -> Order | PaymentStatus:
@@ -92,11 +111,15 @@ def _answered(view: LedgerView, payment_id: int, payment: payments_pb2.Payment, 
     waits = int(stored.record["status"]) == PaymentStatus.PAYMENT_CHALLENGED
     if waits and challenges.is_late(view, stored):
         return PaymentStatus.QUESTION_HAS_EXPIRED
-    order = _by_kind(view, answered_id(payment_id) if waits else id_of(stored), payment)
+    order = _by_kind(
+        view, answered_id(payment_id) if waits else id_of(stored), payment, first=None if waits else stored
+    )
     if isinstance(order, PaymentStatus):
         return order
     if not waits:
         return replace(order, signing=Signing(answer=challenges.earlier_answer(view, stored)))
     if order.content_hash != int(stored.record["content_hash"]):
         return PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT
+    if order.signer_account != _caller_of(stored):  # The number has a new holder, who has entered no PIN.
+        return PaymentStatus.PAYER_NOT_FOUND
     return challenges.with_answer(view, order, stored, answer)

@@ -115,7 +115,8 @@ class AirtimeRunner:
         request = self._stored.described(stored).payment
         purchase = Purchase(request.payment_id, request.payee, request.amount_minor, request.currency)
         try:
-            return await asyncio.wait_for(self._provider.top_up(purchase), ANSWER_S)
+            async with asyncio.timeout(ANSWER_S):
+                return await self._provider.top_up(purchase)
         except Exception as error:
             _log.warning(
                 "the airtime provider failed or timed out; the top-up's outcome is unknown: %s", type(error).__name__

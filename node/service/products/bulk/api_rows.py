@@ -19,10 +19,11 @@ from node.service.payments.view import LedgerView
 from node.service.products.bulk.engine import TERMS
 from node.service.products.bulk.problems import row_faults
 from node.service.records.codecs import BYTES_KEY, TEXT_KEY, versioned_proto
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, never
 
 API_BATCH = RecordType("payout-batch", BYTES_KEY, versioned_proto(StoredBatch))  # by operation ID
-API_BATCH_PART = RecordType("payout-batch-part", TEXT_KEY, versioned_proto(StoredBatchPart))  # by part_key
+# by part_key
+API_BATCH_PART = RecordType("payout-batch-part", TEXT_KEY, versioned_proto(StoredBatchPart), is_finished=never)
 PART_ROWS_MAX = 100
 _OUTCOME_BYTES = 500  # the most that a row grows by: the parties' names, and a receipt or a refusal
 

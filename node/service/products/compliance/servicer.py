@@ -14,7 +14,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.usage import TIER_MASK
 from node.service import sources
 from node.service.accounts.customer_records import CUSTOMER
-from node.service.accounts.freezes import FREEZE, LEGAL_FREEZE, LegalFreeze, has_legal_freeze
+from node.service.accounts.freezes import FREEZE, LEGAL_FREEZE, LegalFreeze, changes_freeze, has_legal_freeze
 from node.service.accounts.suspensions import takeovers
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.limits import HOLDERS_PAGE_DEFAULT, HOLDERS_PAGE_MAX
@@ -85,6 +85,8 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
             account = request.account_number
             if kind_of(self._store, account) not in _HOLDERS:
                 raise InvalidRequestError("account_number: must be the account of a customer, an agent or a business")
+            while any(changes_freeze(one, account) for one in self._admission.commands_on_their_way()):
+                await self._admission.submit()  # An empty entry, which is applied after them.
             if commands := self._freeze_commands(account, is_frozen=request.is_frozen):
                 await self._admission.submit(commands=[*commands, *takeovers(self._store, commands)])
             return pb.SetLegalFreezeResponse(holder=self._holders([account])[0])

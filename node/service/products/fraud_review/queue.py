@@ -29,6 +29,7 @@ from node.service.approvals.summaries import payment_text
 from node.service.fraud.rules import RULE_REASON_FIRST, Rule
 from node.service.fraud.thresholds import Thresholds, thresholds_in_force
 from node.service.limits import REVIEW_HISTORY_MAX
+from node.service.operations.paging import paced
 from node.service.payments.history import id_of
 from node.service.products.fraud_review.links import links_around
 from node.service.products.fraud_review.verdicts import OPINIONS, REFUSE, RELEASE, held_minor
@@ -48,11 +49,11 @@ class ReviewQueue:
         self._thresholds = thresholds
         self._tariffs = tariffs
 
-    def waiting(self, limit: int, skip: int = 0) -> tuple[list[review_pb2.HeldPayment], int]:
+    async def waiting(self, limit: int, skip: int = 0) -> tuple[list[review_pb2.HeldPayment], int]:
         """Return the oldest held payments after the first `skip`, and an upper bound of their total number."""
         references = self._store.waiting_references(_PRINCIPALS, held=True, timed=True)
         found, others = list[StoredPayment | HeldChain](), 0
-        for reference in references:
+        async for reference in paced(references):
             if len(found) >= skip + limit:
                 break
             if (stored := _held_at(self._store, reference)) is not None:

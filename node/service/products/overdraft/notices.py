@@ -14,7 +14,7 @@ from node.service.payments.history import receipt_text
 from node.service.payments.view import LedgerView
 from node.service.products.overdraft.customers import CONSENT
 from node.service.records.codecs import ID_KEY, JsonRecord, versioned_json
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always
 from node.storage.batch_codec import OpenBatch
 
 
@@ -27,7 +27,8 @@ class OverdraftNotice(JsonRecord, frozen=True, kw_only=True):
     due_ns: int = 0
 
 
-NOTICE = RecordType("overdraft-notice", ID_KEY, versioned_json(OverdraftNotice))  # by payment
+# by payment
+NOTICE = RecordType("overdraft-notice", ID_KEY, versioned_json(OverdraftNotice), is_finished=always)
 
 
 def notice_command(payment_id: int, notice: OverdraftNotice) -> raft_pb2.Command:

@@ -38,7 +38,8 @@ def _others(draft: Draft, requests: PayRequests, listed: OpenPayRequests, operat
         askers = {request_id: asker for request_id, asker in pairs if draft.may_be_open(request_id)}
         if _has_room(askers, business):
             return askers
-    askers = _still_open(draft, requests, listed)
+    expired = requests.expired_ids(operation.transaction.payer.account_number)
+    askers = _still_open(draft, requests, [one for one in listed.pay_request_ids if one not in expired])
     # Requests that the same account has made from its phone count as the business's too.
     by_phone = (requests.find(request_id) for request_id, asker in askers.items() if not asker)
     own = [one for one in by_phone if one is not None and requests.merchant_account(one) == operation.account_number]
@@ -51,10 +52,10 @@ def _has_room(askers: dict[bytes, str], business: str) -> bool:
     return len(askers) < OPEN_REQUESTS_MAX and [*askers.values()].count(business) < REQUESTS_OF_BUSINESS_MAX
 
 
-def _still_open(draft: Draft, requests: PayRequests, listed: OpenPayRequests) -> dict[bytes, str]:
+def _still_open(draft: Draft, requests: PayRequests, request_ids: list[bytes]) -> dict[bytes, str]:
     """Map each open request's ID to the requesting business, or to "" if it was not made through the API."""
     askers = {}
-    for request_id in listed.pay_request_ids:
+    for request_id in request_ids:
         if (operation := draft.operation(request_id)) is not None:
             if operation.wait == WAIT_CUSTOMER and draft.now_ns < operation.expire_time_ns:
                 askers[request_id] = operation.business

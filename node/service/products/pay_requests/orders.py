@@ -10,7 +10,6 @@ from kibubu.payments.v1.payments_pb2 import PayRequest
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import CHECK_BALANCE, PIN_ALONE
 from node.payments.plan import content_hash, derived_id
@@ -29,8 +28,8 @@ _NO_TRY = frozenset({
 
 def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     payment, requests = request.payment, PayRequests(view)
-    ledger, payer = view.tariffs.ledger_of(payment.currency), normalised(payment.payer_msisdn, payment.currency)
-    account = view.parties.account(ledger, "msisdn", payer)
+    ledger = view.tariffs.ledger_of(payment.currency)
+    payer, account = view.parties.caller(ledger, (), payment, request.first_caller)
     found = requests.find_stored(payment.original_payment_id or requests.numbered(account, payment.pay_request_number))
     if found is None:
         return PaymentStatus.REQUEST_NOT_FOUND

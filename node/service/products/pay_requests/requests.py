@@ -30,10 +30,13 @@ from node.service.payments.long_references import beginning
 from node.service.payments.view import LedgerView
 from node.service.products.pay_requests.terms import PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL
 from node.service.records.codecs import BYTES_KEY, DECIMAL, ID_KEY, NUMBER_KEY, plain_proto
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always
 from node.storage.books.ledger_store import StoredPayment
 
-REQUEST = RecordType("pay-request", BYTES_KEY, plain_proto(payments_pb2.PayRequest), author="payments")
+# A request never changes, and normally expires long before it is archived.
+REQUEST = RecordType(
+    "pay-request", BYTES_KEY, plain_proto(payments_pb2.PayRequest), author="payments", is_finished=always
+)
 OPEN = RecordType("pay-requests-open", NUMBER_KEY, plain_proto(payments_pb2.OpenPayRequests), author="payments")
 REFUSED = RecordType("pay-request-refused", ID_KEY, DECIMAL, author="payments")  # the payment's status
 OPEN_REQUESTS_MAX = 10  # per customer
@@ -133,9 +136,19 @@ class PayRequests:
 
     def open_of(self, account: int) -> list[payments_pb2.PayRequest]:
         """Return the customer's open requests, oldest first."""
-        ids = OPEN.read_or_empty(self._store, account).pay_request_ids
+        listed = OPEN.newest(self._store, account)
+        ids = () if listed is None or self._has_expired(listed.timestamp_ns) else listed.value.pay_request_ids
         found = [request for one in ids if (request := self.find(one)) is not None]
         return [request for request in found if self.state(request) == _State.PAY_REQUEST_STATE_OPEN]
+
+    def expired_ids(self, account: int) -> list[bytes]:
+        """Return the customer's stored list if its age alone shows that every request on it has expired."""
+        listed = OPEN.newest(self._store, account)
+        return [*listed.value.pay_request_ids] if listed and self._has_expired(listed.timestamp_ns) else []
+
+    def _has_expired(self, listed_ns: int) -> bool:
+        """Checking this first keeps a customer from waiting while old requests are read from the archive."""
+        return self._time_ns() > listed_ns + EXPIRE_S_MAX * 10**9
 
     def commands(self, new: payments_pb2.PayRequest, account: int) -> list[raft_pb2.Command]:
         """Return the commands that store a request and add it to the customer's list.

@@ -15,7 +15,7 @@ from node.service.payments.outside import OutsideParty
 from node.service.products.rails.kinds import TO_INSTITUTIONS
 from node.service.products.rails.plan import Bank, Institution
 from node.service.records.codecs import ID_KEY, JsonRecord, versioned_json
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.personal_data import Fields
 
@@ -51,7 +51,9 @@ def _personal(fields: Fields, _: str, destination: Destination) -> Destination:
 
 
 # By the payment's stored ID.
-DESTINATION = RecordType("outgoing-destination", ID_KEY, versioned_json(Destination), personal=_personal)
+DESTINATION = RecordType(
+    "outgoing-destination", ID_KEY, versioned_json(Destination), personal=_personal, is_finished=always
+)
 
 
 def party_of(store: LedgerStore, stored: StoredPayment) -> OutsideParty | None:

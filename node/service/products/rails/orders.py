@@ -112,7 +112,7 @@ def route(view: LedgerView, request: Request) -> Routed | PaymentStatus:
     ledger = view.tariffs.ledger_of(payment.currency)
     if not ledger:
         return PaymentStatus.CURRENCY_DIFFERS
-    payer, payer_account = view.parties.caller(ledger, terms.payer_keys or MERCHANT_KEYS, payment)
+    payer, payer_account = view.parties.caller(ledger, terms.payer_keys or MERCHANT_KEYS, payment, request.first_caller)
     if not payer_account:
         return PaymentStatus.PAYER_NOT_FOUND
     # The hash leaves out the quote and the routes, so that a retry is recognised after either has changed.

@@ -6,7 +6,6 @@ import asyncio
 import heapq
 import re
 from datetime import UTC, date, datetime
-from itertools import takewhile
 from typing import Any
 
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -23,6 +22,7 @@ from node.service.products.rails import bank_accounts, review, routes, states, s
 from node.service.products.rails.engine import BATCH_MAX, OutgoingEngine
 from node.service.products.rails.incoming_states import index_start
 from node.service.products.rails.states import PROGRESS, Outgoing
+from node.service.records.long_reads import long_read
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
@@ -115,14 +115,18 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
             await self._barrier()
             account = self._partner_account(request.currency, request.partner)
             after_key = f"{account}/{token}" if token else self._key_before(account, start_ns)
-            last_key = self._key_before(account, end_ns)
-            page = [*takewhile(lambda one: one.key <= last_key, PROGRESS.page(self._store, after_key, BATCH_MAX))]
-            payments = (self._find("page_token", int(one.value.payment_id, 16)) for one in page)
-            return pb.GetPartnerReportResponse(
-                payments=[review.described(self._view, states.standing_of(self._store, one)) for one in payments],
-                next_page_token=page[-1].key.partition("/")[2] if len(page) == BATCH_MAX else "",
-                prepaid_minor=routes.prepaid_minor(self._store, account),
+            return await long_read(
+                self._store, self._report_page, account, after_key, self._key_before(account, end_ns)
             )
+
+    def _report_page(self, account: int, after_key: str, last_key: str) -> pb.GetPartnerReportResponse:
+        page = PROGRESS.page(self._store, after_key, BATCH_MAX, last_key)
+        payments = (self._find("page_token", int(one.value.payment_id, 16)) for one in page)
+        return pb.GetPartnerReportResponse(
+            payments=[review.described(self._view, states.standing_of(self._store, one)) for one in payments],
+            next_page_token=page[-1].key.partition("/")[2] if len(page) == BATCH_MAX else "",
+            prepaid_minor=routes.prepaid_minor(self._store, account),
+        )
 
     async def ListIncomingPayments(
         self, request: pb.ListIncomingPaymentsRequest, context: Any

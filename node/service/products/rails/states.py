@@ -76,7 +76,7 @@ class FollowUp(JsonRecord, frozen=True, kw_only=True):
 
 
 # Both are keyed by `Outgoing.key`.
-PROGRESS = RecordType("outgoing-payment", TEXT_KEY, versioned_json(Progress))
+PROGRESS = RecordType("outgoing-payment", TEXT_KEY, versioned_json(Progress), is_finished=lambda one: one.is_final)
 FOLLOW_UP = RecordType("outgoing-follow-up", TEXT_KEY, versioned_json(FollowUp))
 
 

@@ -36,7 +36,7 @@ def send(view: LedgerView, request: Request) -> Order | PaymentStatus:
     ledger, target = view.tariffs.ledger_of(payment.currency), CURRENCIES.get(payment.payee_currency)
     if not ledger or payment.currency not in CURRENCIES or target is None or target.number == ledger:
         return PaymentStatus.CURRENCY_DIFFERS
-    payer, payer_account = view.parties.caller(ledger, request.terms.payer_keys, payment)
+    payer, payer_account = view.parties.caller(ledger, request.terms.payer_keys, payment, request.first_caller)
     if not payer_account:
         return PaymentStatus.PAYER_NOT_FOUND
     payee = normalised(payment.payee, payment.payee_currency)

@@ -83,7 +83,7 @@ def reverse(view: LedgerView, request: Request) -> Order | PaymentStatus:
     ledger, received = view.tariffs.ledger_of(payment.currency), view.past.received(original)
     if ledger not in (int(original.record["ledger"]), received.ledger):
         return PaymentStatus.CURRENCY_DIFFERS
-    who, account = view.parties.caller(ledger, terms.payer_keys, payment)
+    who, account = view.parties.caller(ledger, terms.payer_keys, payment, request.first_caller)
     if not account:
         return PaymentStatus.PAYER_NOT_FOUND
     original_id = f"{id_of(original):032x}"

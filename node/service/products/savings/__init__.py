@@ -1,1 +1,1 @@
-"""Savings: money that a partner bank holds for customers, with daily interest and optional locks."""
+"""Savings: money that a partner bank holds for customers, with interest and optional locks."""

@@ -12,7 +12,7 @@ from node.ledger.columns import AccountKind, Column
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always
 
 
 class Lock(Struct, frozen=True):
@@ -39,7 +39,8 @@ class SavingsNotice(JsonRecord, frozen=True):
 
 
 CHOICES = RecordType("savings-choices", NUMBER_KEY, versioned_json(Choices))  # by wallet
-NOTICE = RecordType("savings-notice", NUMBER_KEY, versioned_json(SavingsNotice))  # by wallet
+# by wallet
+NOTICE = RecordType("savings-notice", NUMBER_KEY, versioned_json(SavingsNotice), is_finished=always)
 
 
 def today(view: LedgerView, wallet: int) -> int:

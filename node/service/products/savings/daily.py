@@ -9,9 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import struct
 from itertools import count
-from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -28,14 +26,13 @@ from node.payments.plan import derived_id
 from node.service import sources
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.daily_run import DailyRun
-from node.service.payments.rules import NO_ROWS
 from node.service.payments.view import LedgerView
 from node.service.products.savings.choices import NOTICE, Choices, SavingsNotice
-from node.service.products.savings.day_end import DayEnd, choices_at
+from node.service.products.savings.day_end import DayEnd
 from node.service.products.savings.interest import CARRY, ORDINARY, Day, Earnings, Mask, earnings
+from node.service.products.savings.pages import PAGE, DailyPage
+from node.service.products.savings.posting import last_posting_day
 from node.service.products.savings.terms import BANK, TAX, TERMS, SavingsTerms, system_account
-from node.service.records.codecs import TEXT_KEY, Codec
-from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction, submit_each
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError
@@ -45,39 +42,13 @@ JOB = "savings"
 PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
 # After each page the run rests this many times as long as the page took, which leaves the node to ordinary payments.
 REST_FACTOR, REST_MAX_S = 4, 0.08
-REFUSALS_MAX = 8  # Each refused account repeats its page. After this many, the later accounts' interest waits a day.
+REFUSALS_MAX = 8  # Each refused account repeats its page. After this many, the later accounts' interest is put off.
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
-_HEADER, _UNNAMED, _FORMAT = struct.Struct("<BI"), 1, 2
-_ACCOUNT = np.dtype("<u4")
 _CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
 
 
 class PageAccountsDifferError(Exception):
     """A stored page holds the interest of other accounts than those that now belong to it."""
-
-
-class DailyPage(NamedTuple):
-    day: int  # the last day that is done
-    carry: Records
-    accounts: Int64s = NO_ROWS  # whose carry it is; empty in the format of release 0.3.0
-
-
-def _decode(body: bytes) -> DailyPage:
-    found, day = _HEADER.unpack_from(body)
-    if found not in (_UNNAMED, _FORMAT):
-        raise ValueError(f"savings page: format {found} is that of a newer release")
-    named = 0 if found == _UNNAMED else (len(body) - _HEADER.size) // (_ACCOUNT.itemsize + CARRY.itemsize)
-    accounts = np.frombuffer(body, _ACCOUNT, named, _HEADER.size)
-    return DailyPage(day, np.frombuffer(body, CARRY, offset=_HEADER.size + accounts.nbytes), accounts.astype(np.int64))
-
-
-def _encode(page: DailyPage) -> bytes:
-    header = _HEADER.pack(_FORMAT if len(page.accounts) else _UNNAMED, page.day)
-    return header + page.accounts.astype(_ACCOUNT).tobytes() + page.carry.tobytes()
-
-
-# by currency and page number
-PAGE = RecordType("savings-page", TEXT_KEY, Codec(_encode, _decode, lambda: DailyPage(0, np.zeros(0, CARRY)), _FORMAT))
 
 
 def daily_run(view: LedgerView, admission: Admission) -> DailyRun:
@@ -93,7 +64,7 @@ def daily_run(view: LedgerView, admission: Admission) -> DailyRun:
 class _OneDay:
     def __init__(self, view: LedgerView, admission: Admission, raft_term: int, terms: SavingsTerms, day: int) -> None:
         self._store, self._admission, self._raft_term, self._terms = view.store, admission, raft_term, terms
-        self._time_ns = view.time_ns
+        self._time_ns, self._is_posting_day = view.time_ns, last_posting_day(view.store, terms.currency, day) == day
         self._day, self._ledger, self._index = day, CURRENCIES[terms.currency].number, view.cached(SubAccounts)
         self._bank, self._tax = (system_account(view.store, terms.currency, name) for name in (BANK, TAX))
 
@@ -103,7 +74,7 @@ class _OneDay:
             lambda: np.sort(np.concatenate([self._index.all_of(kind, self._ledger) for kind in kinds]))
         )
         accounts = accounts[: accounts.searchsorted(last, "right")]  # The scan may have seen only some newer ones.
-        choices, day_end = await choices_at(self._store, midnight_ns), DayEnd(self._store, midnight_ns, self._day)
+        day_end = DayEnd(self._store, midnight_ns, self._day)
         rest_s = 0.0
         for number, first in enumerate(range(0, len(accounts), PAGE_ACCOUNTS)):
             await asyncio.sleep(rest_s)
@@ -111,13 +82,13 @@ class _OneDay:
             started_at, key = sources.monotonic(), f"{self._terms.currency}/{number}"
             try:
                 if key not in run.set_aside:
-                    await self._page(key, accounts[first:][:PAGE_ACCOUNTS], choices, day_end)
+                    await self._page(key, accounts[first:][:PAGE_ACCOUNTS], day_end)
             except Exception as error:
                 run.job.set_aside(f"page {key}", error)
                 run.set_aside.add(key)
             rest_s = min((sources.monotonic() - started_at) * REST_FACTOR, REST_MAX_S)
 
-    async def _page(self, key: str, accounts: Int64s, choices: dict[int, Choices], day_end: DayEnd) -> None:
+    async def _page(self, key: str, accounts: Int64s, day_end: DayEnd) -> None:
         """Pay a page. If the ledger refuses an account, carry its interest forward and pay the others."""
         is_refused, owners = np.zeros(len(accounts), bool), self._index.owners_of(accounts)
         for attempt in count(1):
@@ -130,12 +101,16 @@ class _OneDay:
                 raise PageAccountsDifferError
             before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
             rows, balances_minor = await day_end.read(accounts)
-            day, release_to = self._state(rows, owners, balances_minor, choices)
+            # An emptied account does not wait for the month's end, because its owner may want to close the wallet.
+            is_due = self._is_posting_day | (balances_minor == 0) | np.isin(accounts, stored.overdue)
+            is_due &= rows[:, Column.KIND] == AccountKind.SAVINGS
+            day, release_to = self._state(rows, owners, balances_minor, day_end.choices(owners), is_due)
             earned, released_minor = self._due(day, before, release_to, is_refused)
             transfers, places = self._transfers(accounts, earned, release_to, released_minor)
             if self._store.rules >= ATOMIC_GROUPS:
                 transaction.transfers = self._with_unused_ids(transfers).tobytes()
-                self._write(transaction, key, DailyPage(self._day, earned.carry, accounts), owners, released_minor)
+                after = DailyPage(self._day, earned.carry, accounts, accounts[is_due & (~day.is_paid | is_refused)])
+                self._write(transaction, key, after, owners, released_minor)
                 (is_paid,), applied = await submit_each(self._admission, [transaction], term=self._raft_term)
                 is_cause = ~np.isin(applied.replies["status"], (Status.OK, Status.LINKED_CHAIN_FAILED))
                 if not is_paid and not is_cause.any():
@@ -171,7 +146,7 @@ class _OneDay:
             )
 
     def _state(
-        self, rows: Int64s, owners: Int64s, balances_minor: Int64s, choices: dict[int, Choices]
+        self, rows: Int64s, owners: Int64s, balances_minor: Int64s, choices: dict[int, Choices], is_due: Mask
     ) -> tuple[Day, Int64s]:
         """Return the accounts' state, and for each lock that ends the savings account to which it is released."""
         columns, count = self._store.columns, len(rows)
@@ -187,7 +162,7 @@ class _OneDay:
                 savings = self._index.of(owner, AccountKind.SAVINGS)
                 release_to[at] = savings if lock.last_day <= self._day and self._is_open(savings) else 0
         can_move = (rows[:, Column.FLAGS] & _SHUT == 0) & (self._is_open(self._bank) and self._is_open(self._tax))
-        is_paid = can_move & (~is_locked | (release_to > 0))
+        is_paid = can_move & np.where(is_locked, release_to > 0, is_due)
         return Day(balances_minor, rates_bps, earns, is_paid, is_early), release_to * is_paid
 
     def _is_open(self, account: int) -> bool:

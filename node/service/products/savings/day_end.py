@@ -28,7 +28,7 @@ class DayEnd:
     """
 
     def __init__(self, store: LedgerStore, midnight_ns: int, day: int) -> None:
-        self._day = day
+        self._day, self._midnight_ns = day, midnight_ns
         self._store, self._read_to = store, store.position_at(midnight_ns) - 1
         self._gained_minor = np.zeros(store.accounts_total + 1, np.int64)  # by account
 
@@ -45,6 +45,17 @@ class DayEnd:
             await asyncio.sleep(0)
         return rows, rows[:, Column.CREDITS_POSTED] - rows[:, Column.DEBITS_POSTED] - self._gained_minor[accounts]
 
+    def choices(self, wallets: Int64s) -> dict[int, Choices]:
+        """Return the choices that were in force just before the midnight, for the wallets that had made any."""
+        found = {}
+        for wallet in wallets.tolist():
+            then = CHOICES.newest(self._store, wallet)
+            while then is not None and then.timestamp_ns >= self._midnight_ns:
+                then = CHOICES.at(self._store, wallet, then.version - 1) if then.version > 1 else None
+            if then is not None:
+                found[wallet] = then.value
+        return found
+
     def _follow(self, last: int) -> None:
         for batch in self._store.export(self._store.stored_from(self._read_to + 1), last, _STEP_BYTES):
             if len(batch.outcomes):
@@ -60,17 +71,3 @@ class DayEnd:
         for accounts, sign in (debited, -1), (credited, 1):
             is_known = accounts < len(self._gained_minor)
             np.add.at(self._gained_minor, accounts[is_known].astype(np.int64), sign * amounts_minor[is_known])
-
-
-async def choices_at(store: LedgerStore, midnight_ns: int) -> dict[int, Choices]:
-    """Return the choices that were in force just before a midnight, by wallet."""
-    found = {}
-    for page in CHOICES.pages(store):
-        for one in page:
-            wallet, then = int(one.key), one
-            while then.timestamp_ns >= midnight_ns and then.version > 1:
-                then = CHOICES.at(store, wallet, then.version - 1)
-            if then.timestamp_ns < midnight_ns:
-                found[wallet] = then.value
-        await asyncio.sleep(0)
-    return found

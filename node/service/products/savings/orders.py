@@ -42,7 +42,7 @@ def make_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     amount_minor, ledger = payment.amount_minor, view.tariffs.ledger_of(payment.currency)
     if not ledger:
         return PaymentStatus.CURRENCY_DIFFERS
-    payer, wallet = view.parties.caller(ledger, (), payment)
+    payer, wallet = view.parties.caller(ledger, (), payment, request.first_caller)
     if not wallet:
         return PaymentStatus.PAYER_NOT_FOUND
     kind = AccountKind.LOCKED_SAVINGS if terms.kind == LOCK.kind else AccountKind.SAVINGS

@@ -9,7 +9,7 @@ from node.ledger.statuses import TransferCode
 from node.service.daily_run import POLL_S
 from node.service.payments.view import LedgerView
 from node.service.product import Notification, PaymentType, Product, Service, Setting
-from node.service.products.savings import choices, daily, orders, terms
+from node.service.products.savings import choices, daily, orders, pages, terms
 from node.service.products.savings.servicer import SavingsServicer
 from node.service.rpc.roles import ALL_METHODS, STAFF
 from node.service.supervision import Job
@@ -22,6 +22,7 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 
 PRODUCT = Product(
     exporters=[_export],
+    closing_checks=[pages.check_closing],
     payment_types=[
         PaymentType(orders.SAVE, ("Moved to savings", "Saved"), orders.make_deposit),
         PaymentType(orders.WITHDRAW, ("Moved to the wallet", "Withdrawn from savings"), orders.make_order),

@@ -29,6 +29,7 @@ from node.service.products.savings.choices import (
     today,
 )
 from node.service.products.savings.daily import daily_run
+from node.service.products.savings.posting import last_posting_day
 from node.service.products.savings.terms import BALANCE_MINOR_MAX, BANK, SavingsTerms, system_account, terms_now
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
@@ -49,6 +50,7 @@ class SavingsServicer(savings_pb2_grpc.SavingsServiceServicer):
             if (terms := terms_now(self._view, request.currency)) is None:
                 return pb.GetSavingsTermsResponse()
             last_day = daily_run(self._view, self._admission).last_day(terms.currency)
+            last_day = last_day and last_posting_day(self._view.store, terms.currency, last_day)
             return pb.GetSavingsTermsResponse(
                 bank=terms.bank,
                 bands=[pb.InterestBand(from_minor=one.from_minor, rate_bps=one.rate_bps) for one in terms.bands],

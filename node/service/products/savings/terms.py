@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import Annotated
+from typing import Annotated, Literal
 
 from kibubu.raft.v1 import raft_pb2
 from msgspec import Meta, Struct
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountFlag, AccountKind, Column
-from node.ledger.ruleset import SAFEGUARDS
+from node.ledger.ruleset import ATOMIC_GROUPS, SAFEGUARDS
 from node.ledger.usage import TIERS_MAX
 from node.payments.tariff_changes import Changes
 from node.service.payments.view import LedgerView
@@ -50,6 +50,7 @@ class SavingsTerms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True)
     locks: Annotated[tuple[LockTerm, ...], Meta(max_length=5)] = ()
     unlock_wait_days: Annotated[int, Meta(ge=0, le=90)] = 2
     tiers: tuple[TierMaximum, ...] = ()
+    interest_posting: Literal["daily", "monthly"] | None = None  # None keeps the earlier rule; see posting.py
 
     def balance_max_of(self, tier: int) -> int:
         """Return the largest balance that deposits from a wallet of this KYC tier may reach."""
@@ -84,6 +85,8 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
     terms, store = TERMS.parse(put.body), present.store
     if store.rules < SAFEGUARDS:
         raise ValueError("kind: some node still runs an older release, which has no savings; upgrade it first")
+    if terms.interest_posting and store.rules < ATOMIC_GROUPS:
+        raise ValueError("interest_posting: a node still runs an older release; upgrade all nodes first")
     _check_accounts(store, terms.currency)
     timeline, currency = TERMS(store), CURRENCIES[terms.currency]
     before = timeline.in_force(terms.currency, terms.effective_ns)
@@ -103,6 +106,7 @@ def _described(terms: SavingsTerms) -> dict[str, str]:
     return {
         "bank": terms.bank,
         "bands": ", ".join(f"{_percent(one.rate_bps)} above {plain(one.from_minor)}" for one in terms.bands),
+        "interest posting": terms.interest_posting or "not stated",
         "withholding tax": _percent(terms.withholding_tax_bps),
         "largest balance": plain(terms.balance_max_minor),
         "largest balance by KYC tier": by_tier or "none",

@@ -24,9 +24,10 @@ from node.service.payments.order import OK, Order, Signing
 from node.service.payments.stages.intake import order_of
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import NUMBER_KEY, versioned_proto
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always
 
-NOTICE = RecordType("standing-order-notice", NUMBER_KEY, versioned_proto(pb.StandingOrderEvent))  # by account
+# by account
+NOTICE = RecordType("standing-order-notice", NUMBER_KEY, versioned_proto(pb.StandingOrderEvent), is_finished=always)
 _LABELLED = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL)
 
 

@@ -1,7 +1,7 @@
 """Pays each day's orders on the leader, and then reminds customers of the next day's.
 
-One record for each currency holds the last finished day. A new leader repeats an unfinished day from its start, which
-is safe because each instalment and each reminder has one ID.
+One record for each currency holds the last finished day. A new leader continues an unfinished day from its cursor.
+Repeating the work since then is safe, because each instalment and each reminder has one ID.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
+from itertools import dropwhile
 
 from kibubu.payments.v1.payments_pb2 import Outcome
 from kibubu.raft.v1 import raft_pb2
@@ -21,7 +22,7 @@ from node.service.product import NodeParts
 from node.service.products.bulk.public import TimeSlicer
 from node.service.products.standing_orders import instalments, schedule
 from node.service.products.standing_orders.settings import SETTINGS, settings_now
-from node.service.products.standing_orders.store import ORDER, RUN, OrderStore, is_closed
+from node.service.products.standing_orders.store import CURSOR, ORDER, RUN, OrderStore, is_closed
 from node.service.records.record_type import RecordVersion
 from node.service.rpc.errors import NotAppliedError, ServiceError
 from node.service.supervision import Jobs
@@ -31,6 +32,7 @@ _log = logging.getLogger("kibubu.service")
 JOB = "standing-orders"
 POLL_S, RETRY_S = 1.0, 0.05
 PAGE_ORDERS_MAX, SLICE_ORDERS_MAX, SLICES_IN_FLIGHT_MAX = 256, 16, 6
+SEGMENT_ORDERS = 1_024  # due orders between two cursors
 _PAID = (PaymentStatus.OK, PaymentStatus.HELD_FOR_REVIEW, PaymentStatus.MAY_STILL_BE_STOPPED)
 
 
@@ -67,41 +69,59 @@ class OrderRun:
         if not term or self._admission.ready_term != term:
             raise NotAppliedError("this node is no longer the leader")
 
-    async def _due(self, currency: str, day: int) -> AsyncIterator[Sequence[str]]:
-        """Yield the keys of the day's orders in slices, and leave time for other payments between them.
-
-        Orders to a business that validates its payments come last, because it may take seconds to answer each one.
-        """
+    async def _due(self, currency: str, day: int, after_key: str = "") -> AsyncIterator[dict[str, int]]:
+        """Yield the day's orders in segments, as payees by key. Other payments get time between slices of the scan."""
 
         def is_due(record: RecordVersion[pb.StoredOrder]) -> bool:
             return self._is_due(record.value, day)
 
-        last, may_ask = list[str](), self._pipeline.payee_check.may_ask
-        for slot in schedule.slots_on(day):
-            after = prefix = f"{currency}/{slot}/"
+        segment, prefixes = dict[str, int](), [f"{currency}/{slot}/" for slot in schedule.slots_on(day)]
+        for prefix in dropwhile(lambda one: after_key and not after_key.startswith(one), prefixes):
+            after = after_key if after_key.startswith(prefix) else prefix
             while page := [
                 one for one in ORDER.page(self._view.store, after, PAGE_ORDERS_MAX) if one.key.startswith(prefix)
             ]:
                 after = page[-1].key
                 async for some in self._turns.slices(page, SLICE_ORDERS_MAX):
-                    keys = list[str]()
-                    for one in some:
-                        if self._job.attempt(f"order {one.key}", is_due, one):
-                            (last if may_ask(one.value.payee_account) else keys).append(one.key)
-                    if keys:
-                        yield keys
+                    due = (one for one in some if self._job.attempt(f"order {one.key}", is_due, one))
+                    segment |= {one.key: one.value.payee_account for one in due}
+                if len(segment) >= SEGMENT_ORDERS:
+                    yield segment
+                    segment = {}
                 await asyncio.sleep(0)
-        async for validated in self._turns.slices(last, SLICE_ORDERS_MAX):
-            yield validated
+        yield segment
 
     def _is_due(self, stored: pb.StoredOrder, day: int) -> bool:
         is_active = stored.state == pb.ORDER_STATE_ACTIVE and stored.active_from_day <= day
         return is_active and schedule.is_due(stored.terms, day) and not is_closed(self._view, stored.account_number)
 
     async def _pay_day(self, currency: str, run: pb.Run, term: int, *, is_too_late: bool) -> None:
+        """Pay the day's orders from its cursor on, and add them to `run`.
+
+        Orders to a business that validates its payments come last, because it may take seconds to answer each one.
+        """
+        name, may_ask = f"{currency}/{run.day}", self._pipeline.payee_check.may_ask
+        deferred, cursor = dict[str, None](), pb.RunCursor(totals=run)
+        for version in range(1, CURSOR.version(self._view.store, name) + 1):
+            cursor = CURSOR.at(self._view.store, name, version).value
+            deferred |= dict.fromkeys(cursor.deferred_keys)
+            await asyncio.sleep(0)
+        run.CopyFrom(cursor.totals)
+        async for segment in self._due(currency, run.day, cursor.after_key):
+            later = [key for key, payee in segment.items() if may_ask(payee)]
+            deferred |= dict.fromkeys(later)
+            await self._pay([key for key in segment if key not in deferred], run, term, is_too_late)
+            if len(segment) >= SEGMENT_ORDERS:
+                cursor = pb.RunCursor(totals=run, after_key=next(reversed(segment)), deferred_keys=later)
+                (stored,) = (await self._admission.submit(commands=[CURSOR.put(name, cursor)], term=term)).commands
+                if stored.status:  # A later cursor would skip this one's deferred orders.
+                    raise NotAppliedError("the ledger refused the cursor of the standing orders")
+        await self._pay([*deferred], run, term, is_too_late)
+
+    async def _pay(self, orders: Sequence[str], run: pb.Run, term: int, is_too_late: bool) -> None:
         running: set[asyncio.Task[None]] = set()
         try:
-            async for keys in self._due(currency, run.day):
+            async for keys in self._turns.slices(orders, SLICE_ORDERS_MAX):
                 running.add(asyncio.create_task(self._pay_slice(keys, run, term, is_too_late)))
                 if len(running) >= SLICES_IN_FLIGHT_MAX:
                     done, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
@@ -163,10 +183,11 @@ class OrderRun:
 
     async def _remind(self, currency: str, day: int, term: int) -> None:
         """Write a notice for each order that is due on `day`. A daily order's receipt serves as its reminder."""
-        async for keys in self._due(currency, day):
-            orders = (ORDER.read_or_empty(self._view.store, key) for key in keys)
-            if commands := [command for one in orders if (command := self._reminder(one, day)) is not None]:
-                await self._admission.submit(commands=commands, term=term)
+        async for segment in self._due(currency, day):
+            async for keys in self._turns.slices([*segment], SLICE_ORDERS_MAX):
+                orders = (ORDER.read_or_empty(self._view.store, key) for key in keys)
+                if commands := [command for one in orders if (command := self._reminder(one, day)) is not None]:
+                    await self._admission.submit(commands=commands, term=term)
 
     def _reminder(self, stored: pb.StoredOrder, day: int) -> raft_pb2.Command | None:
         view, notice_id = self._view, instalments.id_of(stored, "reminder", day).to_bytes(16, "big")

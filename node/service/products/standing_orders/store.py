@@ -21,13 +21,14 @@ from node.service.products.savings.public import SAVE
 from node.service.products.standing_orders import instalments, schedule
 from node.service.products.standing_orders.settings import settings_now
 from node.service.records.codecs import BYTES_KEY, NUMBER_KEY, TEXT, TEXT_KEY, versioned_proto
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always
 
 ORDER = RecordType("standing-order", TEXT_KEY, versioned_proto(pb.StoredOrder))  # by currency, slot, account, number
 LIST = RecordType("standing-order-list", NUMBER_KEY, versioned_proto(pb.OrderList))  # by account
 CREATED = RecordType("standing-order-request", BYTES_KEY, TEXT)  # the order that a request created or approved
 RUN = RecordType("standing-order-run", TEXT_KEY, versioned_proto(pb.Run))  # by currency; one version for each day
-
+# by currency and day; one version for each finished segment of the day's orders
+CURSOR = RecordType("standing-order-cursor", TEXT_KEY, versioned_proto(pb.RunCursor), is_finished=always)
 
 KINDS = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, SAVE.kind)
 OVER = (pb.ORDER_STATE_CANCELLED, pb.ORDER_STATE_ENDED)

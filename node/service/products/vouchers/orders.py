@@ -103,7 +103,9 @@ def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
 def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
     """Build the order that redeems a voucher, as cash at an agent or into the recipient's own account."""
     payment_id, terms, payment = request.payment_id, request.terms, request.payment
-    named, account = view.parties.caller(view.tariffs.ledger_of(payment.currency), ("agent",), payment)
+    named, account = view.parties.caller(
+        view.tariffs.ledger_of(payment.currency), ("agent",), payment, request.first_caller
+    )
     is_agent = view.parties.kind_of(account) in terms.payer_kinds
     # A retry gets its first outcome, even if the setting was switched on in between.
     needs_number = view.voucher_needs_number and is_agent and (request.is_quote or not view.past.payment(payment_id))

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, PAYMENT_KIND_PAY_TILL, PayRequest
 
 from node.service.outputs.callbacks import limits
+from node.service.outputs.callbacks.dispatch import Dispatcher
 from node.service.products.pay_requests.requests import PayRequests
 from node.service.rpc.errors import NotAppliedError, QueueFullError
 from tests.service.operations.shop import Context
@@ -128,3 +130,18 @@ async def test_a_request_that_is_declined_meanwhile_is_not_paid(office: Office) 
     await office.leader.admission.submit(commands=[requests.decline(due)])
     await office.report([parcel], verdict=YES)
     assert (await paying).status_name == "request_was_declined"
+
+
+@pytest.mark.parametrize("steps", range(4))
+async def test_dispatcher_stops_when_it_is_cancelled_just_as_its_term_ends(office: Office, steps: int) -> None:
+    await office.register()
+    await office.stop()
+    with patch.object(Dispatcher, "leads", return_value=False):
+        running = asyncio.create_task(office.callbacks.run())
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        running.cancel()
+        for _ in range(20):
+            await asyncio.sleep(0)
+    await office.start()
+    assert running.cancelled()

@@ -143,8 +143,8 @@ async def test_requests_that_wait_count_against_the_queue(street: Street) -> Non
 async def test_a_request_that_breaks_the_program_fails_no_other_call(street: Street, monkeypatch, caplog) -> None:
     order_or_result = pipeline_module.order_or_result
 
-    def fragile(view, request, payment):
-        return order_or_result(view, request, payment) if payment.amount_minor else 1 / 0
+    def fragile(view, request, payment, used):
+        return order_or_result(view, request, payment, used) if payment.amount_minor else 1 / 0
 
     monkeypatch.setattr(validation, "content_hash", lambda *_: 1 / 0)
     monkeypatch.setattr(pipeline_module, "order_or_result", fragile)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -193,6 +194,13 @@ async def test_nobody_else_lifts_a_legal_freeze_or_learns_its_reason(bank: Bank)
     assert not await bank.listed(method="SetLegalFreeze")
 
 
+async def test_an_unfreeze_cannot_follow_a_legal_freeze_that_is_not_yet_applied(bank: Bank) -> None:
+    unfreezing = update(bank, AMINA, bank.me, change_flags={"remove": FROZEN})
+    _, refusal = await asyncio.gather(freeze(bank, bank.me), unfreezing, return_exceptions=True)
+    assert is_frozen(bank, bank.me)
+    assert NOT_NOW in str(refusal)
+
+
 @pytest.mark.parametrize("other_freeze", ["never", "before", "during"])
 async def test_lifting_keeps_a_freeze_by_somebody_else(bank: Bank, other_freeze: str) -> None:
     for moment in ("before", "during"):
@@ -215,3 +223,39 @@ async def test_staff_can_neither_read_nor_write_the_record_of_a_legal_freeze(ban
         await bank.call("ListDocuments", who, kind=LEGAL_FREEZE.name)
     with pytest.raises(AbortedError):
         await bank.call("PutDocument", who, request_id=bank.new_id(), **record)
+
+
+async def soon_after(first, second, steps):
+    async def later():
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        return await second
+
+    await asyncio.gather(first, later(), return_exceptions=True)
+
+
+@pytest.mark.parametrize("steps", range(4))
+@pytest.mark.parametrize("decision", ["release", "reversal", "unfreeze"])
+async def test_no_approval_overtakes_a_legal_freeze(bank: Bank, decision: str, steps: int) -> None:
+    if decision == "release":
+        bank.town.check.decision = FraudDecision.HOLD
+        held = await bank.id_of((await bank.pay()).receipt)
+        deciding = bank.call("DecideHeldPayment", "analyst/imani", payment_id=held, verdict=VERDICT_RELEASE)
+    elif decision == "reversal":
+        proposed = await bank.id_of((await bank.propose((await bank.pay()).receipt)).receipt)
+        deciding = bank.call("DecideReversal", "operator/baraka", payment_id=proposed, verdict=VERDICT_RELEASE)
+    else:
+        await update(bank, "analyst/imani", bank.me, change_flags={"add": FROZEN})
+        deciding = bank.second((await update(bank, "care/neema", bank.me, change_flags={"remove": FROZEN})).proposal_id)
+    posted = [Column.DEBITS_POSTED, Column.CREDITS_POSTED]
+    before = bank.store.columns[bank.me.account, posted].tolist()
+    await soon_after(freeze(bank, bank.me), deciding, steps)
+    assert (is_frozen(bank, bank.me), bank.store.columns[bank.me.account, posted].tolist()) == (True, before)
+
+
+@pytest.mark.parametrize("steps", range(4))
+async def test_lifting_keeps_a_freeze_that_is_not_yet_applied(bank: Bank, steps: int) -> None:
+    await freeze(bank, bank.me)
+    freezing = update(bank, "analyst/imani", bank.me, change_flags={"add": FROZEN})
+    await soon_after(freezing, freeze(bank, bank.me, is_frozen=False), steps)
+    assert (is_frozen(bank, bank.me), LEGAL_FREEZE.read(bank.store, bank.me.account).is_set) == (True, False)

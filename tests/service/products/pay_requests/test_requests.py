@@ -16,7 +16,7 @@ from node.payments.plan import derived_id
 from node.service.operations.operation_limits import REQUESTS_OF_BUSINESS_MAX
 from node.service.outputs.feed.events import FeedReader
 from node.service.payments.stored import StoredPayments
-from node.service.products.pay_requests.requests import EXPIRE_S_DEFAULT, OPEN_REQUESTS_MAX
+from node.service.products.pay_requests.requests import EXPIRE_S_DEFAULT, EXPIRE_S_MAX, OPEN_REQUESTS_MAX, PayRequests
 from node.service.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -24,6 +24,8 @@ from tests.service.books import open_books
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN, START_NS, OneNode, raw
 from tests.service.served import channel_to
+from tests.service.test_record_retention import archived
+from tests.storage.archive.moved import move
 
 PAY = payments_pb2.PAYMENT_KIND_PAY_REQUEST
 WANJIKU, OTIENO = "254712000001", "254712000002"
@@ -160,6 +162,20 @@ async def test_declined_and_expired_are_not_paid(shop: Shop) -> None:
     ]  # fmt: skip
     assert not (await shop.waiting()).requests
     assert available_minor(shop.node, shop.people["wanjiku"]) == 1_000_000
+
+
+async def test_an_archived_request_can_be_paid_and_is_not_read_once_it_must_have_expired(shop, monkeypatch):
+    shop.node.put_rules()
+    await shop.ask(1, expire_s=EXPIRE_S_MAX)
+    shop.node.write(b"")
+    move(shop.node.store)
+    assert archived(shop.node.store, "pay-request") == 1
+    shop.leader.now_ns += (EXPIRE_S_MAX - 1) * 10**9
+    assert len((await shop.waiting()).requests) == 1
+    assert [(await shop.pay(number, 1)).status_name for number in (2, 3)] == ["ok", "request_already_paid"]
+    shop.leader.now_ns += 2 * 10**9
+    monkeypatch.delattr(PayRequests, "find")
+    assert not (await shop.waiting()).requests
 
 
 async def test_a_wrong_pin_pays_nothing_and_leaves_it_open(shop: Shop) -> None:

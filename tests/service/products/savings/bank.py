@@ -25,13 +25,18 @@ BANDS, TAX_BPS, LOCKS, WAIT_DAYS = ((0, 1_500), (500_000, 700), (2_000_000, 333)
 
 
 def document(
-    effective: str = "2020-01-01T00:00:00", bands: Any = BANDS, currency: str = "KES", locks: Any = LOCKS
+    effective: str = "2020-01-01T00:00:00",
+    bands: Any = BANDS,
+    currency: str = "KES",
+    locks: Any = LOCKS,
+    posting: str | None = None,
 ) -> bytes:
     listed = ", ".join(f"{{ from_minor = {minor}, rate_bps = {rate} }}" for minor, rate in bands)
     locked = ", ".join(f"{{ days = {days}, rate_bps = {rate} }}" for days, rate in locks.items())
     return (
         f'currency = "{currency}"\neffective = {effective}+03:00\nbank = "Demo Bank"\nbands = [{listed}]\n'
         f"withholding_tax_bps = {TAX_BPS}\nlocks = [{locked}]\nbalance_max_minor = 900_000_000\n"
+        + (f'interest_posting = "{posting}"\n' if posting else "")
     ).encode()
 
 
@@ -39,7 +44,7 @@ def offer(node: OneNode, currency: str = "KES", ledger: int = 404) -> None:
     if not terms.system_account(node.store, currency, terms.BANK):
         node.account("system", f"{currency}/{terms.BANK}", kind=AccountKind.SAVINGS, flags=0, ledger=ledger)
         node.account("system", f"{currency}/{terms.TAX}", kind=AccountKind.OTHER, ledger=ledger)
-        put_terms(node, document(currency=currency))
+        put_terms(node, document(currency=currency, posting="daily"))
 
 
 def put_terms(node: OneNode, body: bytes) -> None:

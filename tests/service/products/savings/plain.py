@@ -41,7 +41,7 @@ class Saver:
     last_day: int = -1
     is_early: bool = False
 
-    def end_day(self, day: int, bands: Sequence[tuple[int, int]], tax_bps: int) -> None:
+    def end_day(self, day: int, bands: Sequence[tuple[int, int]], tax_bps: int, *, posts: bool = True) -> None:
         saved, locked = self.saved, self.locked
         if saved.balance:
             saved.owed += daily(saved.balance, bands)
@@ -50,7 +50,8 @@ class Saver:
             locked.owed_if_early += daily(locked.balance, bands)
         if self.declines:
             saved.owed = locked.owed = locked.owed_if_early = Fraction()
-        saved.pay(tax_bps)
+        if posts or not saved.balance:
+            saved.pay(tax_bps)
         if locked.balance and self.last_day <= day:
             locked.owed = min(locked.owed, locked.owed_if_early) if self.is_early else locked.owed
             locked.pay(tax_bps)

@@ -6,9 +6,10 @@ from node.service.products.savings import daily, day_end
 from tests.service.products.savings.year import Year
 
 
-async def test_two_months_match_the_plain_calculation(town, monkeypatch):
+@pytest.mark.parametrize("posting", ["daily", "monthly"])
+async def test_two_months_match_the_plain_calculation(town, monkeypatch, posting):
     monkeypatch.setattr(daily, "PAGE_ACCOUNTS", 16)
-    year = Year(town, customers=20, seed=1)
+    year = Year(town, customers=20, seed=1, posting=posting)
     await year.live(60, acts_a_day=4)
     assert year.interruptions
     assert year.days_down

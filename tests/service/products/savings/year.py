@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from datetime import UTC, datetime
 
 from kibubu_client.country_clock import HOME
 from node.ledger.columns import AccountKind
@@ -20,9 +21,11 @@ LATER_BANDS = ((10_000, 901), (1_000_000, 1_203))
 class Year:
     """Another product joins by extending `runs`, `act`, `end_day` and `compare`."""
 
-    def __init__(self, town: Town, customers: int, seed: int) -> None:
+    def __init__(self, town: Town, customers: int, seed: int, posting: str = "daily") -> None:
         print(f"seed {seed}")
         self.town, self.bank, self.draw = town, Bank(town), random.Random(seed)
+        self.posting = posting
+        put_terms(town.node, document(posting=posting))
         self.people = town.parties([AccountKind.CUSTOMER] * customers, shillings=1_000_000)
         self.savers = {one: Saver() for one in self.people}
         self.bands: tuple[tuple[int, int], ...] = BANDS
@@ -107,8 +110,9 @@ class Year:
         pot.balance += sign * amount_minor * is_allowed
 
     def end_day(self, day: int) -> None:
+        posts = self.posting == "daily" or datetime.fromtimestamp((day + 1) * 86_400, UTC).day == 1
         for saver in self.savers.values():
-            saver.end_day(day, self.bands, TAX_BPS)
+            saver.end_day(day, self.bands, TAX_BPS, posts=posts)
 
     def compare(self) -> None:
         for who, saver in self.savers.items():

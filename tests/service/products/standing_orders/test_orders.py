@@ -166,6 +166,27 @@ async def test_a_new_leader_pays_and_reminds_exactly_once(customer: Customer, sh
     assert RUN.read_or_empty(shop.store, "KES").paid == 1
 
 
+async def test_a_new_leader_continues_from_the_cursor(customer: Customer, shop: Shop, monkeypatch) -> None:
+    monkeypatch.setattr(run, "SEGMENT_ORDERS", 1)
+    monkeypatch.setattr(run, "PAGE_ORDERS_MAX", 1)
+    await customer.create(kind=2, payee=shop.till.number, every_days=7)
+    for every_days in (7, 1, 1):
+        await customer.create(every_days=every_days)
+    shop.leader.pipeline.payee_check, tried, attempt = SlowPayee(shop.till), [], run.OrderRun._attempt
+
+    async def losing_the_term(self, keys, *arguments):
+        tried.extend(key[-3:] for key in keys)
+        shop.node.term += len(tried) == 3
+        return await attempt(self, keys, *arguments)
+
+    monkeypatch.setattr(run.OrderRun, "_attempt", losing_the_term)
+    await customer.next_day()
+    shop.elect()
+    await customer.run()
+    assert tried == ["102", "103", "104", "104", "101"]
+    assert (RUN.read_or_empty(shop.store, "KES").paid, shop.gained(shop.friend)) == (4, 3 * AMOUNT_MINOR)
+
+
 async def test_a_paused_order_skips_its_days_and_resumes_only_with_the_pin(customer: Customer, shop: Shop) -> None:
     await customer.create()
     assert await customer.change(PAUSED, pin="") == "ok"

@@ -1,27 +1,40 @@
 """The workloads of a platform run. A product's workload has the name of the product's folder."""
 
 from tests.simulation.platform.workloads import (
+    airtime,
     between_people,
     bulk,
     business_payments,
+    collecting,
     core,
+    customers,
     overdraft,
     rails,
+    remittances,
     savings,
     standing_orders,
+    treasury,
 )
 
 WORKLOADS = {
     "payments": core.Payments,
     "operators": core.Operators,
     "fraud_review": core.FraudReview,
+    "airtime": airtime.Airtime,
+    "bills": collecting.Bills,
     "bulk": bulk.Bulk,
     "business_payments": business_payments.BusinessPayments,
+    "compliance": customers.Compliance,
+    "customers": customers.Customers,
+    "mandates": collecting.Mandates,
     "overdraft": overdraft.Overdraft,
     "pay_requests": between_people.PayRequests,
+    "qr": collecting.QrCodes,
     "rails": rails.Rails,
+    "remittances": remittances.Remittances,
     "reversals": between_people.Reversals,
     "savings": savings.Savings,
     "standing_orders": standing_orders.StandingOrders,
+    "treasury": treasury.Treasury,
     "vouchers": between_people.Vouchers,
 }

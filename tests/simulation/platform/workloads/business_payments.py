@@ -8,12 +8,27 @@ from __future__ import annotations
 import asyncio
 
 from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.common_pb2 import REASON_UNAVAILABLE
 
 from tests.simulation.platform.journal import POSTED
 from tests.simulation.platform.town import MAKER, Party, Workload
 
 API, URL = "api/api", "https://shop.example/callback"
 CREDENTIAL = {"key_id": "simulated", "secret": "the-simulated-secret"}
+
+
+def new_reference(town):
+    return f"api{town.new_id().hex()[-6:]}"
+
+
+def phone(customer):
+    return {"kind": "msisdn", "number": customer.number}
+
+
+async def submit(town, **order):
+    """Submit an order of the business, and return its operation."""
+    submission = pb.Submission(credential=CREDENTIAL, idempotency_key=new_reference(town), order=order)
+    return (await town.ask("SubmitOperations", API, submissions=[submission])).answers[0].operation
 
 
 class BusinessPayments(Workload):
@@ -28,20 +43,25 @@ class BusinessPayments(Workload):
 
     async def _submit(self, payer, payee, amount_minor):
         """Submit an operation twice at once, and return its ID and its reference."""
-        reference = f"api{self.town.new_id().hex()[-6:]}"
+        reference = new_reference(self.town)
         pay = {"payer": payer, "payee": payee, "amount_minor": amount_minor, "currency": "KES", "reference": reference}
         submission = pb.Submission(
             credential=CREDENTIAL, idempotency_key=reference, callback_url=URL, order={"pay": pay}
         )
-        answers = await asyncio.gather(
-            *(self.town.ask("SubmitOperations", API, submissions=[submission]) for _ in "12")
-        )
-        (operation_id,) = {one.answers[0].operation.operation_id for one in answers}
+
+        async def submit():
+            while True:
+                (answer,) = (await self.town.ask("SubmitOperations", API, submissions=[submission])).answers
+                if answer.refusal.reason != REASON_UNAVAILABLE:
+                    return answer.operation.operation_id
+                await asyncio.sleep(0.05)
+
+        (operation_id,) = set(await asyncio.gather(submit(), submit()))
         return operation_id, reference
 
     async def do_collect(self, rng):
         town, payer, minor = self.town, rng.choice(self.town.customers), self.town.amount_minor(rng)
-        operation_id, reference = await self._submit({"kind": "msisdn", "number": payer.number}, self._shop, minor)
+        operation_id, reference = await self._submit(phone(payer), self._shop, minor)
         flows = town.priced("pay_bill", payer.account, town.paybill.account, minor)
         self._operations.append((operation_id, reference, flows))
         orders = [
@@ -54,7 +74,7 @@ class BusinessPayments(Workload):
 
     async def do_pay_out(self, rng):
         town, payee, minor = self.town, rng.choice(self.town.customers), self.town.amount_minor(rng)
-        submitted = await self._submit(self._shop, {"kind": "msisdn", "number": payee.number}, minor)
+        submitted = await self._submit(self._shop, phone(payee), minor)
         self._operations.append(
             (*submitted, town.priced("merchant_payout", town.paybill.account, payee.account, minor))
         )

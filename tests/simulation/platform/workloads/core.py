@@ -8,7 +8,7 @@ from node.ledger.columns import AccountFlag
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.service.supervision import PAUSABLE
 from tests.simulation.platform.journal import POSTED, RESERVED, VOIDED
-from tests.simulation.platform.town import MAKER, Workload
+from tests.simulation.platform.town import Workload
 from tests.simulation.requests import PIN, WRONG_PIN
 
 
@@ -49,10 +49,9 @@ class Payments(Workload):
 
 class Operators(Workload):
     async def do_freeze(self, rng):
-        account = rng.choice(self.town.customers).account
+        customer = rng.choice(self.town.customers)
         for change in ("add", "remove"):
-            update = {"account_number": account, "change_flags": {change: AccountFlag.FROZEN}}
-            await self.town.ask("UpdateAccounts", MAKER, updates=[update | {"request_id": self.town.new_id()}])
+            await self.town.update(customer, change_flags={change: AccountFlag.FROZEN})
             await asyncio.sleep(rng.random() * (change == "add"))
 
     async def do_pause_a_job(self, rng):
@@ -73,10 +72,12 @@ class FraudReview(Workload):
     async def do_decide(self, rng):
         for order in self._held()[-2:]:
             verdict, state = rng.choice((("VERDICT_RELEASE", POSTED), ("VERDICT_REFUSE", VOIDED)))
-            answer = await self.town.ask(
+            answer = await self.town.attempt(
                 "DecideHeldPayment", "analyst/maker", payment_id=order.payment.payment_id, verdict=verdict
             )
-            if not answer.status and not answer.analysts_missing:
+            if answer is None:  # A legal freeze forbids a release.
+                self.town.require(state == POSTED, f"the held payment {order.number:x} could not be refused")
+            elif not answer.status and not answer.analysts_missing:
                 self.town.require(
                     self._verdicts.setdefault(order, state) == state, f"{order.number:x} has two verdicts"
                 )

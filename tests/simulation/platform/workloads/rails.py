@@ -21,6 +21,9 @@ FATES = {
 
 
 class Rails(Workload):
+    def actions(self):
+        return super().actions() if self.town.world.settings.airtime_provider == "connectors" else [self.do_receive]
+
     async def set_up(self):
         town, self._purchases, self._incoming = self.town, [], []
         self._fates, self._sent, self._reporting, self._rng = {}, set(), [], town.world.rng("partner")
@@ -91,7 +94,11 @@ class Rails(Workload):
             is_contradicted = "SETTLED" in fate and "FAILED" in fate
             town.require(order.number in town.in_review or not is_contradicted, f"{what} is not in review")
             flows = [Flow(self._telco, town.fees, DISCOUNT_MINOR)] if state == POSTED else []
-            if "REVERSED" in fate:
+            moves = [one for one in self.journal.moves if one.narrative == b"%032x" % order.number]
+            if "REVERSED" in fate and order.flows[0].debit in self.journal.closed and order.number in town.in_review:
+                # Staff must refund a customer who has left. An attempt before the closing has returned the discount.
+                flows = flows if len(moves) == 1 else []
+            elif "REVERSED" in fate:
                 flows = [Flow(credit, debit, minor) for debit, credit, minor in order.flows]
-            town.explain(what, [one for one in self.journal.moves if one.narrative == b"%032x" % order.number], flows)
+            town.explain(what, moves, flows)
             town.count(f"partner reported {fate.lower() or 'nothing'}")

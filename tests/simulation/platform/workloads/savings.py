@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
+from datetime import UTC, datetime
 from fractions import Fraction
 
 from node.ledger.columns import AccountKind
+from node.ledger.ruleset import ATOMIC_GROUPS
 from tests.simulation.platform.journal import net
 from tests.simulation.platform.town import DATED, Flow, Party, Workload
 from tests.simulation.requests import PIN
@@ -28,7 +30,10 @@ class Savings(Workload):
         town, self._savers = self.town, {}  # by customer: the savings account and the locked account
         self._bank = await town.system("savings-bank", AccountKind.SAVINGS)
         self._tax = await town.system("withholding-tax", AccountKind.OTHER)
-        await town.put("savings", DATED + TERMS)
+        # A product that begins on older rules posts daily, and so must go on after an upgrade.
+        can_choose = int(self.journal.documents["rules", "rules"][-1][1]) >= ATOMIC_GROUPS
+        self._is_monthly = can_choose and town.world.rng("savings").random() < 0.5
+        await town.put("savings", DATED + TERMS + 'interest_posting = "daily"' * (can_choose and not self._is_monthly))
         await asyncio.gather(*(self._manage(one, "OPEN") for one in town.customers[::2]))
         town.require(len(self._savers) == len(town.customers[::2]), "a savings account was opened, but is not found")
         self._first_day = self.journal.today
@@ -88,7 +93,8 @@ class Savings(Workload):
                     accrued[account] = ordinary[account] = 0
                 if lock and lock.get("is_early"):
                     accrued[account] = ordinary[account]
-                if lock and lock["last_day"] > day:
+                waits = self._is_monthly and minor and datetime.fromtimestamp((day + 1) * 86_400, UTC).day != 1
+                if lock["last_day"] > day if lock else waits:
                     continue
                 interest_minor, accrued[account] = divmod(accrued[account], 1)
                 tax_minor, tax_due[account] = divmod(tax_due[account] + interest_minor * TAX, 1)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import count
+from math import inf
 
 from tests.simulation.calls import CallError
 from tests.simulation.platform.town import DATED, Workload
@@ -30,16 +31,22 @@ class StandingOrders(Workload):
             return
         if answer.status_name == "ok":
             self._orders.append((payer, payee, answer.order, self.journal.today))
+        elif answer.status_name == "payer_not_found" and quoted.order.quote_digest:
+            # An earlier attempt may have created the order before the number was given up. No instalment is certain.
+            self._orders.append((payer, payee, quoted.order, inf))
 
     async def do_cancel(self, rng):
-        if self._orders and rng.random() < 0.5:
-            payer, _, order, _ = rng.choice(self._orders)
+        confirmed = [(payer, order) for payer, _, order, made_day in self._orders if made_day < inf]
+        if confirmed and rng.random() < 0.5:
+            payer, order = rng.choice(confirmed)
             own = {"msisdn": payer.number, "currency": "KES", "request_id": self.town.new_id(), "pin": PIN}
             answer = await self.town.ask(
                 "ChangeStandingOrder", number=order.number, state="ORDER_STATE_CANCELLED", **own
             )
             if answer.status_name == "ok":
                 self._cancelled_at.setdefault(order.terms.amount_minor, self.journal.position)
+            elif own["msisdn"] in self.town.given_up:  # An earlier attempt may have cancelled the order.
+                self._cancelled_at.setdefault(order.terms.amount_minor, inf)
 
     async def check(self):
         town, today, asked = self.town, self.journal.today, {one.number for one in self.town.orders}
@@ -54,7 +61,8 @@ class StandingOrders(Workload):
                 if (record["kind"], record["amount_minor"]) == (terms.kind, minor) and number not in asked
             }  # fmt: skip
             days = range(terms.first_day, min(terms.last_day or today, today) + 1)
-            least = 0 if minor in self._cancelled_at else sum(day > made_day for day in days)
+            has_ended = minor in self._cancelled_at or payer.account in self.journal.closed
+            least = 0 if has_ended else sum(day > made_day for day in days)
             town.require(least <= len(attempts) <= len(days), f"{what} has {len(attempts)} instalments for {days}")
             for number, position in attempts.items():
                 town.require(position <= self._cancelled_at.get(minor, position), f"{what} ran after its cancellation")

@@ -142,7 +142,7 @@ class GetSavingsTermsResponse(_message.Message):
     bank_account: _builtins.int
     """the ledger account of the partner bank"""
     interest_paid_until_ns: _builtins.int
-    """the end of the last day whose run has finished; 0 = none"""
+    """the end of the last day whose run has posted interest; 0 = none"""
     @_builtins.property
     def bands(self) -> _containers.RepeatedCompositeFieldContainer[Global___InterestBand]: ...
     @_builtins.property

@@ -456,6 +456,40 @@ class Run(_message.Message):
 Global___Run: _TypeAlias = Run  # noqa: Y015
 
 @_typing.final
+class RunCursor(_message.Message):
+    """How far a day's run has come. Only the nodes use it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FORMAT_FIELD_NUMBER: _builtins.int
+    TOTALS_FIELD_NUMBER: _builtins.int
+    AFTER_KEY_FIELD_NUMBER: _builtins.int
+    DEFERRED_KEYS_FIELD_NUMBER: _builtins.int
+    format: _builtins.int
+    after_key: _builtins.str
+    @_builtins.property
+    def totals(self) -> Global___Run: ...
+    @_builtins.property
+    def deferred_keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """orders since the previous cursor that are paid at the end of the run"""
+
+    def __init__(
+        self,
+        *,
+        format: _builtins.int = ...,
+        totals: Global___Run | None = ...,
+        after_key: _builtins.str = ...,
+        deferred_keys: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["totals", b"totals"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_key", b"after_key", "deferred_keys", b"deferred_keys", "format", b"format", "totals", b"totals"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RunCursor: _TypeAlias = RunCursor  # noqa: Y015
+
+@_typing.final
 class QuoteStandingOrderRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -1,0 +1,67 @@
+"""Partner payments, operations and callbacks work as before once their records are archived."""
+
+import asyncio
+from unittest.mock import patch
+
+from kibubu.business.v1 import callbacks_pb2, operations_pb2
+from kibubu.rails.v1 import rails_pb2
+
+from node.service.outputs.callbacks import dispatch
+from node.service.records.record_type import RETENTIONS
+from node.storage.archive.catalog import ArchiveError
+from node.storage.books.documents import ArchivedDocument
+from tests.service.street import Context
+from tests.service.test_budgets import COUNT, Platform
+from tests.storage.archive.moved import assert_proven, move
+
+
+def archive(platform):
+    store = platform.bank.store
+    before = [store.documents(kind) for kind in RETENTIONS]
+    platform.town.node.write(b"")
+    move(store)
+    assert [store.documents(kind) for kind in RETENTIONS] == before
+
+
+def archived(store, kind):
+    keys = [one.key for one in store.documents(kind)]
+    with store.database.snapshot() as snapshot:
+        return sum(isinstance(next(snapshot.document_versions(kind, key)), ArchivedDocument) for key in keys)
+
+
+async def test_archived_purchase_is_not_sent_again_and_can_still_be_reversed(tmp_path):
+    platform = Platform(tmp_path)
+    await platform.pay("airtime", payments := [await platform.prepare("airtime")])
+    archive(platform)
+    assert archived(platform.bank.store, "outgoing-payment") == 1
+    platform.town.node.term += 1
+    assert await platform.engine.claim([rails_pb2.Capacity(partner="alpha", sends_max=9)]) == ([], [])
+    late = rails_pb2.Report(payment_id=payments[0].payment_id, partner="alpha", outcome=rails_pb2.OUTCOME_REVERSED)
+    (standing,) = await platform.engine.report([late])
+    assert standing.follow_up.is_refunded
+    platform.bank.close()
+
+
+async def test_archived_operations_are_listed_and_recognised_and_their_callbacks_can_be_resent(tmp_path):
+    platform = Platform(tmp_path)
+    store, writing = platform.bank.store, asyncio.create_task(platform.callbacks.writer.run())
+    await platform.request(payments := [await platform.prepare("request") for _ in range(COUNT)])
+    archive(platform)
+    assert archived(store, "operation") == 0
+    await platform.pay("request", payments)
+    archive(platform)
+    assert (archived(store, "operation"), archived(store, "callback")) == (COUNT, COUNT)
+    position = store.applied_position
+    await platform.request(payments)
+    assert store.applied_position == position
+    callbacks, own = platform.bank.business.callbacks, {"credential": platform.credential}
+    callbacks._dispatch = platform.callbacks
+    listed = await callbacks.servicer.ListDeliveries(callbacks_pb2.ListDeliveriesRequest(**own), Context())
+    assert [one.attempts for one in listed.deliveries] == [1] * COUNT
+    await callbacks.servicer.ResendDeliveries(callbacks_pb2.ResendDeliveriesRequest(**own), Context())
+    with patch.object(dispatch.operations, "read", side_effect=ArchiveError("a file is missing")):
+        assert platform.callbacks.parcels(1, 1) == []
+    assert platform.callbacks.parcels(1, 1)[0].event.operation.state == operations_pb2.STATE_COMPLETED
+    assert_proven(store)
+    writing.cancel()
+    platform.bank.close()
