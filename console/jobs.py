@@ -50,6 +50,10 @@ class Job:
         progress.set_result(self.result)
         return progress
 
+    def snapshot(self) -> Job:
+        """Return the job's current state, so that a page shows either its progress or its result."""
+        return Job.of(Progress(self.began_s, True, self.done, self.total, [*self.lines])) if self.is_running else self
+
     @classmethod
     def of(cls, progress: Progress) -> Job:
         """Return a snapshot of a job that another console runs or has run."""
@@ -77,6 +81,9 @@ class Jobs:
         if (found := self._shared.find(key)) is None:
             return None
         return own if own is not None and own.run == found[0] else Job.of(found[1])
+
+    def snapshot(self, key: str) -> Job | None:
+        return job.snapshot() if (job := self.find(key)) else None
 
     def forget(self, key: str) -> None:
         """Remove a finished job. A running job stays, or it could be started twice."""

@@ -12,7 +12,7 @@ import time
 import traceback
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 import sqlalchemy as sa
@@ -29,6 +29,7 @@ from console.records import Records
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
+from kibubu_process.tasks import cancel_all, in_thread
 
 LEASE_S, RENEW_EVERY_S, RETRY_S = 10.0, 2.0, 5.0
 COMMIT_EVERY_S = 0.5  # unless the worker is behind; each commit briefly holds SQLite's only write lock
@@ -36,7 +37,6 @@ FOLLOWER_DEADLINE_S = 5.0
 PAGES_AT_ONCE_MAX = 8
 _log = logging.getLogger("kibubu.compliance")
 Write = Callable[[sa.Connection], None]
-_Result = TypeVar("_Result")
 
 
 class Check:
@@ -152,7 +152,7 @@ class Worker:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             done.pop().result()
         finally:
-            await _cancel(tasks)
+            await cancel_all(tasks)
 
     async def _renew(self) -> None:
         while True:
@@ -194,10 +194,10 @@ class Worker:
                     await ahead.rest(pages, began_s + COMMIT_EVERY_S)
         except AheadOfLogError as error:
             _log.warning("the compliance checks go back in the log: %s", error)
-            await _cancel(background)
+            await cancel_all(background)
             await in_thread(self._go_back, checks, start, max(error.next_position, 1))
         finally:
-            await _cancel(background)
+            await cancel_all(background)
 
     async def _keep_running(self, check: Check) -> None:
         while True:
@@ -238,19 +238,3 @@ def _move_cursor(db: sa.Connection, start: tuple[int, int], end: tuple[int, int]
     moved = cursor.update().where(cursor.c.position == start[0], cursor.c.offset == start[1])
     if not db.execute(moved.values(position=end[0], offset=end[1], as_of_ns=later_ns)).rowcount:
         raise LeaseLostError  # another worker held the lease, and released it
-
-
-async def in_thread(function: Callable[..., _Result], *arguments: Any) -> _Result:
-    """Call a function in a thread. If cancelled, wait for it, so that it cannot write after its successor has begun."""
-    call = asyncio.ensure_future(asyncio.to_thread(function, *arguments))
-    try:
-        return await asyncio.shield(call)
-    except asyncio.CancelledError:
-        await asyncio.gather(call, return_exceptions=True)
-        raise
-
-
-async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)

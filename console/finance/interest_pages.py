@@ -62,18 +62,18 @@ class InterestCheck:
 
 
 def _calculated(index: SearchIndex, terms: Terms) -> Shares:
-    if index.as_of_ns < terms.currency.clock.end_ns(terms.last_day):
-        as_of = time_text(index.as_of_ns, terms.currency.letters)
-        raise RefusedError(
-            N_("The search index has only reached {time}. Try again when it covers this period."), time=as_of
-        )
     with index.reading(_CALCULATE_S_MAX) as db:
+        if index.as_of_ns < terms.currency.clock.end_ns(terms.last_day):
+            as_of = time_text(index.as_of_ns, terms.currency.letters)
+            raise RefusedError(
+                N_("The search index has only reached {time}. Try again when it covers this period."), time=as_of
+            )
         return shares_of(db, terms)
 
 
 def _check(ctx: RequestContext, terms: Terms, claimed: str = "") -> InterestCheck:
     index = ctx.parts.index
-    job = ctx.start_job(f"shares {terms}", lambda caller, job: _calculated(index, terms), fresh_s=_KEPT_S)
+    job = ctx.start_job(f"shares {terms}", lambda caller, job: _calculated(index, terms), fresh_s=_KEPT_S).snapshot()
     largest = job.result.largest(ROWS_SHOWN_MAX) if job.result is not None else []
     with index.reading() as db:
         accounts = queries.accounts_numbered(db, [number for number, _ in largest])
@@ -185,7 +185,7 @@ def _key_in_path(ctx: RequestContext) -> str:
 @pages.get("/interest/{currency}/{day}", _ROLES)
 def _period(ctx: RequestContext) -> Response:
     agreed = _agreed(ctx, _key_in_path(ctx))
-    paying = ctx.parts.jobs.find(f"interest {agreed.key}")
+    paying = ctx.parts.jobs.snapshot(f"interest {agreed.key}")
     refused = paging.by_offset(ctx, sorted(paying.result.refused) if paying is not None and paying.result else [])
     with ctx.parts.index.reading() as db:
         names = queries.accounts_numbered(db, refused.rows)

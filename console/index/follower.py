@@ -26,6 +26,7 @@ from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
+from kibubu_process.tasks import in_thread
 
 RETRY_S = 5.0
 LOOK_EVERY_S = 1.0  # how often to look for new accounts
@@ -70,24 +71,24 @@ class Follower:
                     await asyncio.sleep(RETRY_S)
         finally:
             with suppress(SQLAlchemyError):
-                await asyncio.to_thread(self._index.release_lease)
+                await in_thread(self._index.release_lease)
 
     async def _follow_or_stand_by(self, turn: int) -> None:
         if self._index.is_damaged:
-            await asyncio.to_thread(self._index.rebuild)
-        if not await asyncio.to_thread(self._index.take_lease):
+            await in_thread(self._index.rebuild)
+        if not await in_thread(self._index.take_lease):
             await asyncio.sleep(LOOK_EVERY_S)
             return
         try:
             await self._follow(turn)
         except AheadOfLogError as error:
             _log.warning("rebuilding the search index: %s", error)
-            await asyncio.to_thread(self._index.rebuild)
+            await in_thread(self._index.rebuild)
             await asyncio.sleep(LOOK_EVERY_S)
 
     async def _follow(self, turn: int) -> None:
         """Write pages until the index must be rebuilt. Reading, preparing and writing overlap."""
-        start = await asyncio.to_thread(self._resume)
+        start = await in_thread(self._resume)
         self._marks = LeaderMarks()
         self._looked_s = 0.0
         channels = self._leader.channels
@@ -101,7 +102,7 @@ class Follower:
                     if writing is not None and await writing:
                         return
                     as_of_ns = max(self._as_of_ns, *map(self._marks.complete_until_ns, pages))
-                    writing = asyncio.create_task(asyncio.to_thread(self._write, batch, start, as_of_ns))
+                    writing = asyncio.create_task(in_thread(self._write, batch, start, as_of_ns))
                     start = batch.end
                     await ahead.rest(pages, began_s + WRITE_EVERY_S)
         finally:
@@ -124,10 +125,10 @@ class Follower:
             with self._index.reading(_PREPARE_S_MAX) as db:
                 return writer.prepare(db, pages, numbers)
 
-        numbers = await asyncio.to_thread(writer.accounts_in, (event for page in pages for event in page.events))
+        numbers = await in_thread(writer.accounts_in, (event for page in pages for event in page.events))
         if max(numbers, default=0) > self._accounts or time.monotonic() >= self._looked_s + LOOK_EVERY_S:
             await self._look_at_accounts()
-        return await asyncio.to_thread(prepare)
+        return await in_thread(prepare)
 
     def _write(self, batch: writer.Batch, start: tuple[int, int], as_of_ns: int) -> bool:
         """Write a batch that begins at `start`, and return whether somebody has asked for a rebuild."""
@@ -168,7 +169,7 @@ class Follower:
             began_s, last = time.monotonic(), self._accounts + count
             accounts = await self._look_up([*older, *range(self._accounts + 1, last + 1)])
             took_s, found = time.monotonic() - began_s, [one for one in accounts if one.account_number]
-            await asyncio.to_thread(self._write_accounts, found)
+            await in_thread(self._write_accounts, found)
             self._accounts = max([self._accounts, *(one.account_number for one in found)])
             if self._accounts < last:
                 break
@@ -184,10 +185,10 @@ class Follower:
         """
         while self._accounts:
             (newest,) = await self._look_up([self._accounts])
-            if await asyncio.to_thread(self._has_account, newest):
+            if await in_thread(self._has_account, newest):
                 return
             kept = max(self._accounts - _NEW_MAX, 0)
-            await asyncio.to_thread(self._forget_accounts_after, kept)
+            await in_thread(self._forget_accounts_after, kept)
             self._accounts = kept
 
     async def _look_up(self, numbers: list[int]) -> list[ledger_pb2.Account]:

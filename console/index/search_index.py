@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
@@ -103,9 +104,16 @@ class SearchIndex:
     @property
     def as_of_ns(self) -> int:
         """The time up to which the index is complete, or 0 if it cannot be read. Inside `reading`, the snapshot's."""
+        return self._read_cursor(cursor.c.as_of_ns)
+
+    @property
+    def awaits_rebuild(self) -> bool:
+        return bool(self._read_cursor(cursor.c.needs_rebuild))
+
+    def _read_cursor(self, column: sa.ColumnElement[Any]) -> int:
         try:
             with self.reading() as db:
-                return int(db.scalar(sa.select(cursor.c.as_of_ns)) or 0)
+                return int(db.scalar(sa.select(column)) or 0)
         except (RefusedError, SQLAlchemyError):
             return 0
 

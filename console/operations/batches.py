@@ -80,11 +80,11 @@ def _look_through(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> BatchOverv
 @pages.get("/bulk/{batch}", _ROLES)
 def _review(ctx: RequestContext) -> Response:
     batch = _batch(ctx)
-    paying, currency = ctx.parts.jobs.find(f"pay {batch.batch_id}"), currency_of(batch.currency)
+    paying, currency = ctx.parts.jobs.snapshot(f"pay {batch.batch_id}"), currency_of(batch.currency)
     job = paying
     if paying is None or not paying.is_running:  # review again after each payment run and after the decision
         key = f"review {batch.batch_id} {batch.state} {paying.began_s if paying else 0}"
-        job = ctx.start_job(key, partial(_look_through, batch), fresh_s=_REVIEW_KEPT_S + batch.rows / 100)
+        job = ctx.start_job(key, partial(_look_through, batch), fresh_s=_REVIEW_KEPT_S + batch.rows / 100).snapshot()
     seen = job.result if job is not None and isinstance(job.result, BatchOverview) else None
     if seen is not None and ctx.text("as"):
         return _download(ctx, seen)

@@ -81,7 +81,7 @@ def _nodes(ctx: RequestContext) -> Response:
         leader=max((one for one in answered.values() if one.role == "leader"), key=lambda one: one.term, default=None),
         committed=max((one.commit_position for one in answered.values()), default=0),
         differences=setting_lines(answered),
-        reading=ctx.parts.meters.read(), job=ctx.parts.jobs.find(_JOB),
+        reading=ctx.parts.meters.read(), job=ctx.parts.jobs.snapshot(_JOB),
         may_restart=bool(restart.home or restart.command),
     )  # fmt: skip
 

@@ -126,14 +126,14 @@ def _job(ctx: RequestContext) -> Job:
 
 @pages.get("/bulk/uploads/{batch}", _ROLES)
 def _draft(ctx: RequestContext) -> Response:
-    job, batch_id = _job(ctx), ctx.in_path("batch")
+    job, batch_id = _job(ctx).snapshot(), ctx.in_path("batch")
     if job.result is not None and ctx.text("as"):
         table, text = job.result.submission.salaries.table, io.StringIO()
         table.write_errors(
             text, {CORRECTS: lambda line: table.text(line, CORRECTS)} if CORRECTS in table.places else {}
         )
         return attachment(text.getvalue().encode("utf-8-sig"), "text/csv", f"errors-{batch_id}.csv")
-    signing = ctx.parts.jobs.find(f"submit {batch_id}")
+    signing = ctx.parts.jobs.snapshot(f"submit {batch_id}")
     if signing is not None and signing.result is not None:
         return ctx.done(f"/bulk/{batch_id}", N_("The request is pending approval."))
     return ctx.page("operations/upload.html", job=job, draft=job.result, signing=signing, by_offset=by_offset)

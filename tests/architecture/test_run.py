@@ -1,6 +1,7 @@
 """tests/run leaves no test out, and a failure in any of its lanes is its own."""
 
 import itertools
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -15,7 +16,9 @@ def run(folder, lane="nothing", status=1):
     python = folder / "python"
     python.write_text(f'#!/bin/sh\necho "$*" >> lanes\ncase "$*" in *{lane}) exit {status};; esac\n')
     python.chmod(0o700)
-    return subprocess.run([RUN, python, "long"], cwd=folder, check=False).returncode
+    return subprocess.run(
+        [RUN, python, "long"], cwd=folder, env=os.environ | {"TMPDIR": str(folder)}, check=False
+    ).returncode
 
 
 def test_each_test_is_in_one_lane(tmp_path):

@@ -20,7 +20,7 @@ from kibubu_admin.layout import FRAUD, Layout, free_port_base
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.country_clock import HOME
 from tests.cluster import command
-from tests.cluster.phone import pay, wait_for
+from tests.cluster.phone import avoid_midnight, pay, wait_for
 
 _numbers = itertools.count(1)
 _scored_by: dict[Path, str] = {}  # by cluster: the sidecar's process that has scored a payment
@@ -93,10 +93,9 @@ def kibubu(cluster: Layout) -> Callable[..., str]:
 
 
 @pytest.fixture
-def today() -> str:
+def today(operator: Caller) -> str:
     """The local day, which a test must not outlive: in its last seconds, the next one is awaited."""
-    if f"{datetime.now(HOME.zone):%H:%M}" == "23:59":
-        wait_for(lambda: f"{datetime.now(HOME.zone):%H}" == "00", timeout_s=70)
+    avoid_midnight()
     return f"{datetime.now(HOME.zone):%Y-%m-%d}"
 
 

@@ -17,6 +17,7 @@ from cluster.setup.demo import DEMO_PIN
 from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.ids import new_id
 from kibubu_admin.layout import Layout
+from kibubu_client.country_clock import HOME
 
 Customer = Callable[..., str]
 _TLS = httpx.create_ssl_context()  # else each request reads all authorities anew, which takes far longer than a screen
@@ -46,6 +47,13 @@ def dial_now(layout: Layout, msisdn: str, text: str, session: str = "s1", code: 
 
 def balance_minor(operator: Caller, msisdn: str) -> int:
     return find_account(operator, msisdn).balance_minor
+
+
+def avoid_midnight() -> None:
+    """Wait for the next local day if this one has less than 90 seconds left."""
+    left_s = (HOME.midnight_ns(now_ns := time.time_ns(), days_later=1) - now_ns) / 1e9
+    if left_s < 90:
+        time.sleep(left_s + 1)
 
 
 def wait_for(what: Callable[[], object], timeout_s: float = 30) -> None:

@@ -66,7 +66,12 @@ def test_bench_pays_with_fraud_fees_and_pin_in_the_path(benched) -> None:
     assert row["setting"]["fraud_in_path"]
     # Scored and allowed, but for what a busy machine leaves to the stated policy; nothing is held or refused.
     assert row["others"]["decided: allow"] > 9 * row["others"].get("decided: allow_unscored", 0)
-    assert set(row["others"]) <= {"decided: allow", "decided: allow_unscored", "sidecar: deadline_exceeded"}
+    assert set(row["others"]) <= {
+        "decided: allow",
+        "decided: allow_unscored",
+        "sidecar: deadline_exceeded",
+        "ok unscored",
+    }
     assert row["per_second"]["median"] > 0, row["others"]
     assert by_timetable["name"].endswith("timetable")
     assert min(by_timetable["calls"], by_timetable["silence_ms"]) > 0

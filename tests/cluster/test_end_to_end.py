@@ -35,6 +35,7 @@ pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
 
 def test_up_a_second_time_changes_nothing(cluster: Layout, operator: Caller) -> None:
     before = {name: processes.find_process(cluster.pid_file(name)) for name in cluster.services}
+    inspection.wait_for_followers(cluster, operator)
     position = node_status(operator, cluster.api_address("n1"))
     lifecycle.up(cluster, lambda _: None)
     assert {name: processes.find_process(cluster.pid_file(name)) for name in cluster.services} == before

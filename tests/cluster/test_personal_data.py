@@ -48,7 +48,7 @@ BY_API = Person("254722900001", "Nyokabi Gathogo", "91827301", "1971-03-14")  # 
 ALONE = Person("254722900002", "Wafula Simiyu", "91827302", "1972-04-15")
 AT_AGENT = Person("254722900003", "Chebet Kiprono", "91827303", "1973-05-16")
 BY_COMMAND = Person("254722900004", "Mwanaisha Khamisi", "91827304", "1974-06-17")
-IMPORTED = Person("254722900005", "Odhiambo Okelo", "91827305", "1975-07-18")
+IMPORTED = Person("254722900005", "Odhiambo Nyamwanga", "91827305", "1975-07-18")
 PEOPLE = (BY_API, ALONE, AT_AGENT, BY_COMMAND, IMPORTED)
 EVERYTHING = {AT_THE_BANK}.union(*(person.details for person in PEOPLE))
 AGENT_PHONE, FRIEND, OWN_PIN = "254712000101", "254712000001", "7391"
@@ -198,7 +198,7 @@ def found_in(folders: Iterable[Path], wanted: set[str] = EVERYTHING) -> set[str]
     found = set()
     for file in (file for folder in folders for file in folder.rglob("*") if file.is_file()):
         with suppress(FileNotFoundError):
-            content = file.read_bytes().lower()
+            content = file.read_bytes().rstrip(b"\0").lower()  # Journal files are mostly unused.
             found |= {text for text in wanted if text.lower().encode() in content}
     return found
 

@@ -128,7 +128,8 @@ def test_leader_and_edge_die_and_each_send_is_posted_once_or_stopped(
         if one == at[3]:
             stop_for(120)  # This send is stopped after an election and a restart, however long they take.
         assert send(cluster, payer, payee, 100 * number, one).startswith("CON KES"), "it waits"
-    assert balance_minor(operator, payee) == 1_000_000
+        if number == 1:
+            assert balance_minor(operator, payee) == 1_000_000
     leader = find_leader(operator, cluster)
     processes.kill(cluster.pid_file(leader))
     processes.kill(cluster.pid_file(EDGE))
@@ -157,6 +158,7 @@ async def question(wire: Wire, client: httpx.AsyncClient, payee: str) -> int:
         shown = await wire.journey(client, "1", payee, str(amount), DEMO_PIN)
         if "0 Do not pay" in shown.text:
             return amount
+        await wire.type(client, "1")  # Stop the send, or it would be posted during a later test.
         wire.session = session()
     raise AssertionError(f"nobody was asked: {shown.text}")
 
@@ -217,6 +219,7 @@ def test_a_wrong_answer_leaves_nothing_to_stop(
     payer, payee, at = customer(name="Njeri"), customer(name="Kamau"), session()
     shown = send(cluster, payer, payee, 150, at)
     if "0 Do not pay" not in shown:
+        dial(cluster, payer, f"1*{payee}*150*{DEMO_PIN}*1", at)  # stops the send
         pytest.skip("the sidecar did not answer in time: nobody was asked")
     wrong = "000" if "3 digits" in shown else "9"
     held = dial(cluster, payer, f"1*{payee}*150*{DEMO_PIN}*{wrong}", at)

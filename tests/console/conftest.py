@@ -1,20 +1,23 @@
 """The console's certificates and configuration, and the console itself without a cluster behind it."""
 
 import asyncio
+import shutil
 import socket
 from contextlib import closing
+from pathlib import Path
 
 import httpx
 import pytest
 from argon2.profiles import CHEAPEST
 from prometheus_client import CollectorRegistry
+from psycopg.conninfo import conninfo_to_dict
 
 from console.access import factors
 from console.app import application
 from console.config import load_config
 from console.database.engine import Postgres
 from console.index.search_index import SearchIndex
-from console.records import Records
+from console.records import FILE_NAME, Records, secret
 from console.state import AppState
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_admin.calls import Caller
@@ -39,23 +42,56 @@ def postgres_server():
         yield server
 
 
+def _migrate(place):
+    """Make the tables once, because copying them is much quicker. Each copy gets a secret of its own."""
+    with closing(Records(place)) as made, made.transaction("secret") as db:
+        db.execute(secret.delete())
+
+
+@pytest.fixture(scope="session")
+def postgres_template(postgres_server):
+    with postgres_server.database() as database:
+        _migrate(database)
+        yield conninfo_to_dict(database.url)["dbname"]
+
+
+@pytest.fixture(scope="session")
+def copy_tables(tmp_path_factory):
+    _migrate(template := tmp_path_factory.mktemp("records"))
+
+    def copy(folder):
+        if isinstance(folder, Path) and not (folder / FILE_NAME).exists():
+            folder.mkdir(mode=0o700, exist_ok=True)
+            shutil.copy(template / FILE_NAME, folder)
+
+    return copy
+
+
 @pytest.fixture
 def postgres_place(postgres_server):
     with postgres_server.database() as database:
         yield database
 
 
+@pytest.fixture
+def migrated_postgres(postgres_server, postgres_template):
+    with postgres_server.database(postgres_template) as database:
+        yield database
+
+
 @pytest.fixture(params=["sqlite", "postgresql"])
 def place(request, tmp_path):
-    """An empty place for the records and the search index. The test runs once on each database."""
+    """A new place for the records and the search index. The test runs once on each database."""
     if request.param == "postgresql":
-        return request.getfixturevalue("postgres_place")
+        needs_tables = {"records", "served"} & {*request.fixturenames}
+        return request.getfixturevalue("migrated_postgres" if needs_tables else "postgres_place")
     (tmp_path / "data").mkdir(exist_ok=True)
     return tmp_path / "data"
 
 
 @pytest.fixture
-def records(place):
+def records(place, copy_tables):
+    copy_tables(place)
     with closing(Records(place)) as opened:
         yield opened
 
@@ -128,7 +164,9 @@ def serve(config_file, database_settings):
 
 
 @pytest.fixture
-def served(serve):
+def served(serve, tmp_path, database_settings, copy_tables):
+    if not database_settings:
+        copy_tables(tmp_path / "data")
     return serve()
 
 

@@ -24,10 +24,10 @@ class Server:
             connection.execute(statement)
 
     @contextmanager
-    def database(self):
-        """Yield a new, empty database."""
+    def database(self, template="template1"):
+        """Yield a new database, which is empty unless it copies another."""
         name = f"test{next(self._numbers)}"
-        self.run(f"CREATE DATABASE {name}")
+        self.run(f"CREATE DATABASE {name} TEMPLATE {template}")
         try:
             yield Postgres(socket_url(self._folder, name))
         finally:

@@ -41,6 +41,14 @@ def test_a_job_has_its_own_caller_which_is_closed_at_its_end(jobs):
     assert (job.result, job.problem, job.is_running, lock.locked()) == (True, "", False, False)
 
 
+def test_a_page_sees_a_job_either_running_or_with_its_result(jobs, gate):
+    job = jobs.start("a", nullcontext, lambda *_: gate.wait())
+    before = jobs.snapshot("a")
+    gate.set()
+    job.ended.wait()
+    assert [(one.is_running, one.result) for one in (before, jobs.snapshot("a"))] == [(True, None), (False, True)]
+
+
 def test_what_runs_is_not_begun_again_even_if_it_is_to_be_forgotten(jobs, gate):
     job = jobs.start("a", nullcontext, lambda *_: gate.wait())
     jobs.forget("a")

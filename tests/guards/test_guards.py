@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.cluster.phone import avoid_midnight
 from tests.guards.entry_points import ENTRY_POINTS, REFERENCE, Attempt
 from tests.guards.scene import OPENING_SHILLINGS, Scene
 from tests.guards.table import entry_points_tested_by
@@ -99,6 +100,7 @@ def test_fraud_check(scene: Scene, route: Route) -> None:
 
 
 def test_idempotency(route: Route) -> None:
+    avoid_midnight()  # The console's batch IDs contain the date.
     route.pays(attempt := Attempt(200))
     route.moves_nothing(attempt)
 

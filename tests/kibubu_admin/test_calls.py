@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -35,6 +36,13 @@ async def nodes(tls: TlsPaths) -> AsyncIterator[list[ScriptedNode]]:
     await asyncio.gather(*(server.stop(None) for server in servers))
 
 
+@pytest.fixture
+def only_pauses_take_time(monkeypatch):
+    pauses = []
+    monkeypatch.setattr("kibubu_admin.calls.time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append))
+    monkeypatch.setattr("kibubu_client.attempts.Attempts.timeout_s", lambda *_: 60)
+
+
 async def ask(nodes: list[ScriptedNode], tls: TlsPaths) -> ledger_pb2.CreateTransfersPackedResponse:
     def call() -> ledger_pb2.CreateTransfersPackedResponse:
         with Caller([node.address for node in nodes], tls, deadline_s=0.6) as caller:
@@ -44,6 +52,7 @@ async def ask(nodes: list[ScriptedNode], tls: TlsPaths) -> ledger_pb2.CreateTran
 
 
 @pytest.mark.parametrize("word", [BREAKS, LATE, NOT_LEADER, FULL])
+@pytest.mark.usefixtures("only_pauses_take_time")
 async def test_what_may_be_asked_again_is_asked_again(nodes: list[ScriptedNode], tls: TlsPaths, word: str) -> None:
     for node in nodes:
         node.script = deque([word, OK])
@@ -51,6 +60,7 @@ async def test_what_may_be_asked_again_is_asked_again(nodes: list[ScriptedNode],
     assert sum(len(node.batches) for node in nodes) > 1
 
 
+@pytest.mark.usefixtures("only_pauses_take_time")
 async def test_a_named_leader_is_asked_at_once(nodes: list[ScriptedNode], tls: TlsPaths) -> None:
     nodes[0].script, nodes[0].leader = deque([NOT_LEADER]), nodes[2].address
     await ask(nodes, tls)
@@ -65,6 +75,7 @@ async def test_a_named_leader_is_asked_at_once(nodes: list[ScriptedNode], tls: T
         ([BREAKS, OLDER], UnknownOutcomeError),
     ],
 )  # fmt: skip
+@pytest.mark.usefixtures("only_pauses_take_time")
 async def test_at_the_deadline_the_ending_is_honest(
     nodes: list[ScriptedNode], tls: TlsPaths, words: list[str], ending: type[KibubuError]
 ) -> None:
@@ -75,6 +86,7 @@ async def test_at_the_deadline_the_ending_is_honest(
 
 
 @pytest.mark.parametrize(("word", "complaint"), [(INVALID, "invalid argument"), (FORBIDDEN, "permission denied")])
+@pytest.mark.usefixtures("only_pauses_take_time")
 async def test_a_refusal_is_told_at_once(nodes: list[ScriptedNode], tls: TlsPaths, word: str, complaint: str) -> None:
     nodes[0].script = deque([word])
     with pytest.raises(KibubuError, match=complaint) as caught:

@@ -67,6 +67,7 @@ def test_who_asks_for_metrics_and_is_silent_is_not_waited_for(unused_tcp_port: i
     with serve_metrics(("127.0.0.1", unused_tcp_port), CollectorRegistry(), call_s=0.05) as server:
         with socket.create_connection(("127.0.0.1", unused_tcp_port), timeout=60) as silent:
             assert silent.recv(1) == b""
+        server.RequestHandlerClass.timeout = None  # The next client is not under test.
         assert httpx.get(f"http://127.0.0.1:{unused_tcp_port}/metrics", timeout=10).status_code == 200
         server.shutdown()
 

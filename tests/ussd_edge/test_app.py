@@ -29,7 +29,7 @@ async def edge(
     node: Node, tmp_path: Path, registry: CollectorRegistry
 ) -> AsyncIterator[tuple[UssdApp, httpx.AsyncClient]]:
     gateways = {"africastalking": GatewaySettings(Access(secret=SECRET.encode()))}
-    async with running_edge(tmp_path, node, gateways=gateways, registry=registry, deadline_s=0.5) as (app, client):
+    async with running_edge(tmp_path, node, gateways=gateways, registry=registry) as (app, client):
         client.headers["x-kibubu-gateway-secret"] = SECRET
         yield app, client
 
@@ -37,6 +37,13 @@ async def edge(
 @pytest.fixture
 def app(edge: tuple[UssdApp, httpx.AsyncClient]) -> UssdApp:
     return edge[0]
+
+
+@pytest.fixture
+def gives_up_soon(app, monkeypatch):
+    """The edge stops retrying early, but the scripted node's answer ends each attempt."""
+    app._client._deadline_s = 0.5
+    monkeypatch.setattr("kibubu_client.attempts.Attempts.timeout_s", lambda *_: 60)
 
 
 @pytest.fixture
@@ -69,6 +76,7 @@ async def test_the_last_step_again_is_the_same_payment_and_not_a_second(gateway:
         (LATE, "Do NOT pay again now", "unknown"),
     ],
 )
+@pytest.mark.usefixtures("gives_up_soon")
 async def test_an_answer_that_does_not_come_is_an_honest_screen(
     gateway: httpx.AsyncClient, node: Node, registry: CollectorRegistry, word: str, words: str, outcome: str
 ) -> None:
@@ -80,6 +88,7 @@ async def test_an_answer_that_does_not_come_is_an_honest_screen(
     assert counted(registry) == {outcome: 1.0}
 
 
+@pytest.mark.usefixtures("gives_up_soon")
 async def test_before_the_pin_nothing_can_have_happened(gateway: httpx.AsyncClient, node: Node) -> None:
     node.script = deque([BREAKS])
     assert "Nothing was paid" in (await gateway.post(URL, data=form("1*0712000002*500"))).text

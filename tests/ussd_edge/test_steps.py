@@ -7,6 +7,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import httpx
 import pytest
@@ -323,11 +324,12 @@ async def test_an_unknown_outcome_is_looked_up_before_anything_is_offered(
     unsure = STILL_NOT_KNOWN.format(amount="KES 500.00", name="Otieno") + "\n99 Check again\nKibubu\n"
     clock.step_ms = 200
     unpaid = "KES 500.00 for Otieno was not paid."
-    async with running_edge(tmp_path, node, deadline_s=0.3, clock_ms=clock) as (_, client):
+    async with running_edge(tmp_path, node, clock_ms=clock) as (app, client):
         phone = wire(session="s1")
         await phone.journey(client, *SEND)
         node.script = deque([word])
-        assert "Do NOT pay again now" in (await phone.type(client, PIN)).text
+        with patch.object(app._client, "_deadline_s", 0.3):
+            assert "Do NOT pay again now" in (await phone.type(client, PIN)).text
         node.script = deque([OK])
         lost = node.batches[-1][0]
         again = wire(session="s2")

@@ -21,7 +21,7 @@ from kibubu.feed.v1 import feed_pb2
 from console.compliance.cases.alerts import open_case
 from console.compliance.sanctions import freezes, lists, subjects
 from console.compliance.sanctions.matching import Match, Matcher, Subject
-from console.compliance.worker import Check, Worker, in_thread
+from console.compliance.worker import Check, Worker
 from console.database.columns import insert_new
 from console.database.engine import take_lock
 from console.database.tables.sanctions import sanctions_progress as progress
@@ -29,6 +29,7 @@ from console.feed_reading import reading_ahead
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
+from kibubu_process.tasks import in_thread
 from node.ledger.columns import AccountFlag
 
 LOOK_EVERY_S = 1.0  # for a new list and for officers' decisions; also the shortest time between idle commits

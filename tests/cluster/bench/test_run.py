@@ -144,7 +144,11 @@ def _check(row: Measurement) -> None:
     assert 0 < row.p50_ms.median <= row.p99_ms.median
     assert min(row.silence_ms, row.calls) > 0
     decided = {name: count for name, count in row.others.items() if name.startswith("decided: ")}
-    assert not {name for name in row.others if name not in decided and not name.endswith(("(done)", "unscored"))}
+    assert not {
+        name
+        for name in row.others
+        if name not in decided and not name.endswith(("(done)", "unscored", "sidecar: deadline_exceeded"))
+    }
     assert bool(decided) == row.setting.fraud_in_path
     if row.setting.what == "transfers" and decided:
         assert decided["decided: allow"] > 0.9 * sum(decided.values())

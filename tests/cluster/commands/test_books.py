@@ -11,12 +11,13 @@ import pytest
 from pypdf import PdfReader
 
 from cluster.operations.accounts import find_account
+from cluster.operations.inspection import wait_for_followers
 from kibubu_admin.calls import Caller
 from kibubu_admin.layout import Layout
 from kibubu_admin.reports import books
 from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
 from tests.cluster.command import kibubu
-from tests.cluster.phone import Customer, pay, wait_for
+from tests.cluster.phone import Customer, pay
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
@@ -94,7 +95,7 @@ def test_a_receipt_leads_to_its_payment(cluster: Layout, operator: Caller, custo
 
 def test_the_feed_as_lines_of_json(cluster: Layout, operator: Caller, customer: Customer) -> None:
     outcome = pay(operator, customer(name="Baraka"), customer(name="Zawadi"), 50_000)
-    wait_for(lambda: outcome.receipt in kibubu(cluster, "feed", "--from", outcome.position))
+    wait_for_followers(cluster, operator)
     lines = [json.loads(line) for line in kibubu(cluster, "feed", "--from", outcome.position).splitlines()]
     told = lines[0]["payment"]
     assert (told["payer_name"], told["outcome"]["receipt"]) == ("Baraka", outcome.receipt)

@@ -25,7 +25,7 @@ from kibubu_admin.nodes.services import start_service
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.country_clock import HOME
 from tests.cluster.command import kibubu
-from tests.cluster.phone import wait_for
+from tests.cluster.phone import avoid_midnight, wait_for
 from tests.console.client import Client
 from tests.console.conftest import database_table
 from tests.console.days.desk import AXE, Desk
@@ -103,6 +103,12 @@ def town(request, tmp_path_factory):
     finally:
         lifecycle.down(layout, lambda _: None)
         opened.close()
+
+
+@pytest.fixture(autouse=True)
+def _within_one_day(town):
+    """The pages show "today" by the real clock, so a test that midnight would interrupt starts after it."""
+    avoid_midnight()
 
 
 @pytest.fixture(scope="package")

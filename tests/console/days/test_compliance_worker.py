@@ -21,7 +21,7 @@ from kibubu_client.currencies import CURRENCIES
 from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(600)]
-_WRITING = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
+_WRITING = "SELECT count(*) FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid))"
 PAYMENTS = 9
 
 

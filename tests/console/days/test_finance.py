@@ -327,9 +327,10 @@ def test_interest_is_paid_by_rule(desk, town, at_desk, tomorrow):
     desk.press("#pay button")
     desk.shows("Paid so far: UGX 901")
     assert [town.account(phone).balance_minor for phone in holders] == [100_129, 200_257, 400_515]
-    again = at_desk("finance").post(
-        "/interest/shares", currency="UGX", **{"from": str(today), "to": str(today)}, earned="500", percent="90"
-    )
+    finance = at_desk("finance")
+    terms = {"currency": "UGX", "from": str(today), "to": str(today), "earned": "500", "percent": "90"}
+    wait_for(lambda: "Okello B." in finance.get("/interest/shares", **terms))  # the shares are calculated
+    again = finance.post("/interest/shares", **terms)
     assert "already pays interest for some of these days" in again
 
 

@@ -44,6 +44,7 @@ def test_nodes_live_restart_and_hand_over(desk, town):
 
     desk.press("#index button")
     desk.press("#confirm button")
+    desk.until(lambda: "search index" not in desk.text("#now"))  # the page updates itself
     desk.search("achieng")
     desk.shows("Customer 0712000003", reloads=True)
 
@@ -138,6 +139,7 @@ def test_overview_float_and_payments(desk, town):
     assert len(desk.all("svg.bars rect")) >= 5
     desk.follow("30 days")
     desk.follow("pin wrong")
+    desk.shows("Nafula Wekesa", reloads=True)  # Other tests also type wrong PINs.
     assert ("Nafula Wekesa" in desk.text(), "insufficient funds" in desk.text()) == (True, False)
     desk.follow("Payments")
     desk.send("#filters", account=payer)

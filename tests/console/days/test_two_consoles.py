@@ -27,7 +27,7 @@ from tests.cluster.phone import wait_for
 from tests.console.days.test_finance import camt
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
-_WAITING = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
+_WAITING = "SELECT count(*) FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid))"
 
 
 class Pair:

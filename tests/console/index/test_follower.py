@@ -154,6 +154,16 @@ async def test_a_rebuild_that_another_console_asks_for_is_carried_out(books, ind
     assert rows(index, "SELECT count(*) FROM payments") == [(1,)]
 
 
+async def test_an_index_that_waits_for_its_rebuild_says_so_and_keeps_its_age_for_the_alert(books, index):
+    await books.pay(1)
+    async with following(books, index):
+        await caught_up(books, index)
+    assert not index.awaits_rebuild
+    index.request_rebuild()
+    assert index.awaits_rebuild
+    assert index.as_of_ns
+
+
 async def test_consoles_that_keep_taking_the_lease_from_each_other_count_nothing_twice(
     books, postgres_place, monkeypatch
 ):
