@@ -46,6 +46,7 @@ _Pending = tuple[int, int]  # a payment's ID, and its log reference or 0
 class OutgoingEngine:
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
+        self._barrier = parts.barrier
         self.routes = routes_of(self._view)
         self.schedule = OutgoingSchedule()
         self._follower = LogFollower(
@@ -204,6 +205,9 @@ class OutgoingEngine:
         """Record the reports and book their results. None stands for an ignored report. Raises a ServiceError."""
         await self.catch_up()
         found = [self._reported_payment(report) for report in reports]
+        if None in found:  # A replaced leader does not know what its successor has sent.
+            await self._barrier()
+            found = [self._reported_payment(report) for report in reports]
         payments = {one.payment_id: one for one in found if one is not None}
         of_payment = defaultdict[int, list[pb.Report]](list)
         for payment, report in zip(found, reports, strict=True):
@@ -262,6 +266,7 @@ class OutgoingEngine:
 
     async def request_queries(self, requests: Sequence[pb.QueryRequest]) -> int:
         """Make the payments due for a query, and return how many were found."""
+        await self._barrier()
         await self.catch_up()
         count = 0
         for one in requests:

@@ -212,6 +212,15 @@ async def test_payment_from_a_restored_backup_is_not_sent(exchange: Exchange) ->
     assert (await exchange.report(1, pb.OUTCOME_SETTLED), exchange.money()) == (pb.STATE_SETTLED, CHARGED)
 
 
+async def test_replaced_leader_does_not_ignore_what_its_successor_may_have_sent(exchange: Exchange) -> None:
+    await exchange.buy(1)
+    with patch.object(exchange.node, "read_index", lambda answer: answer(None)):
+        with pytest.raises(AbortedError, match="not the leader"):
+            await exchange.report(1, pb.OUTCOME_SETTLED)
+        with pytest.raises(AbortedError, match="not the leader"):
+            await exchange.call("RequestQueries", queries=[{"partner": "alpha", "payment_id": raw(1)}])
+
+
 async def test_callback_makes_a_query_due_also_after_settlement(sent: Exchange) -> None:
     await sent.report(1, pb.OUTCOME_ACCEPTED, provider_reference="AT-1")
     others = [{"partner": "beta", "provider_reference": "AT-1"}, {"partner": "alpha"}]
