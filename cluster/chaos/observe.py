@@ -15,6 +15,7 @@ import numpy as np
 from blake3 import blake3
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
 
 from cluster.chaos.checker import EXPIRED, LOGGED
 from cluster.chaos.checker.model import FRAUD_HOLDS, HELD_FOR_REVIEW, PENDING
@@ -142,6 +143,9 @@ def _rows(entry: admin_pb2.ExportedEntry, aside: Records) -> tuple[Records, Reco
         rows[name] = outcomes[name]
     rows["position"], rows["timestamp_ns"] = entry.position, entry.timestamp_ns
     rows["offset"] = np.arange(count)
+    section = raft_pb2.Commands.FromString(entry.entry[_HEADER.size : _HEADER.size + command_bytes])
+    for number, group in enumerate(section.groups, 1):
+        rows["group"][group.first_transfer : group.first_transfer + group.transfers] = number
     rows["status"][outcomes["flags"] & HELD != 0] = HELD_FOR_REVIEW  # The status that replies report.
     if header_flags & _SCORED:
         _take_out_decisions(rows, sent["scoring"] & _DECISION_MASK)

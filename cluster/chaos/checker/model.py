@@ -1,6 +1,7 @@
 """Models a double-entry ledger in plain Python, to compute the expected outcome of every transfer in the log.
 
 It covers what a chaos run sends: transfers, linked chains, pending, post, void and time-out, and the overdraft rule.
+An atomic group is one chain. The model has no records, so it accepts that an outdated write refuses a whole group.
 """
 
 from __future__ import annotations
@@ -205,7 +206,8 @@ def replay(books: Books, log: Records, expired: Records) -> Replayed:
     time_outs = _TimeOuts(books, expired, replayed)
     flags, timeouts_s = _as_decided(log)
     rows, expected = _rows(log, flags), replayed.expected
-    flags_of, positions, times = flags.tolist(), log["position"].tolist(), log["timestamp_ns"].tolist()
+    is_grouped, is_linked = _chains(log)
+    positions, times = log["position"].tolist(), log["timestamp_ns"].tolist()
     for account in {*log["debit_account"].tolist(), *log["credit_account"].tolist()}:
         books.open(account)
     is_timed = ((flags & PENDING != 0) & (timeouts_s != 0)).tolist()
@@ -216,10 +218,10 @@ def replay(books: Books, log: Records, expired: Records) -> Replayed:
         if time_outs.next_position <= positions[at] or time_outs.next_ns <= times[at]:
             time_outs.upto(positions[at], times[at])
         end = at
-        if flags_of[at] & LINKED:
-            while end + 1 < count and flags_of[end] & LINKED:
+        if is_linked[at] or is_grouped[at]:
+            while end + 1 < count and is_linked[end]:
                 end += 1
-            expected += _chain(books, rows[at : end + 1], statuses[at : end + 1])
+            expected += _chain(books, rows[at : end + 1], statuses[at : end + 1], is_group=is_grouped[at])
         elif rows[at][0] in first:
             expected += books.used_ids([rows[at]], [statuses[at]]) or []
         else:
@@ -233,6 +235,15 @@ def replay(books: Books, log: Records, expired: Records) -> Replayed:
         at = end + 1
     time_outs.upto(_NEVER, 0)
     return replayed
+
+
+def _chains(log: Records) -> tuple[list[bool], list[bool]]:
+    """Return whether each transfer belongs to an atomic group, and whether it shares the fate of the next one."""
+    # The runs that earlier releases saved have no groups.
+    groups = log["group"] if "group" in (log.dtype.names or ()) else np.zeros(len(log), np.uint32)
+    is_grouped, is_linked, positions = groups != 0, log["flags"] & LINKED != 0, log["position"]
+    is_linked[:-1] |= is_grouped[:-1] & (groups[:-1] == groups[1:]) & (positions[:-1] == positions[1:])
+    return is_grouped.tolist(), is_linked.tolist()
 
 
 def _as_decided(log: Records) -> tuple[Records, Records]:
@@ -262,13 +273,15 @@ def _sent(row: Row) -> Row:
     return (*row[:4], row[4] & 0xFFFF, row[5])
 
 
-def _chain(books: Books, rows: list[Row], statuses: list[int]) -> list[Expected]:
+def _chain(books: Books, rows: list[Row], statuses: list[int], *, is_group: bool) -> list[Expected]:
     """Apply a linked chain atomically, and return each member's expected result."""
-    used = books.used_ids(rows, statuses)
-    if used is not None:
-        for row, answer in zip(rows, used, strict=True):
+    refused = books.used_ids(rows, statuses)
+    if refused is None and is_group and set(statuses) == {CHAIN_FAILED}:
+        refused = [(CHAIN_FAILED, 0, 0, 0, 0)] * len(rows)
+    if refused is not None:
+        for row, answer in zip(rows, refused, strict=True):
             books.remember(row, answer[0])
-        return used
+        return refused
     answers: list[Expected] = []
     for row in rows:
         answer = books.apply(*row)

@@ -58,8 +58,8 @@ OPERATION = np.dtype(
 )
 
 # One transfer in a node's log. The flags and time-out are the client's. `decision` is the leader's FraudDecision, which
-# may hold or refuse the transfer; 0 means not scored.
-LOGGED = np.dtype([*_TRANSFER, *_RESULT, ("decision", "u1")])
+# may hold or refuse the transfer; 0 means not scored. `group` numbers the atomic groups of an entry; 0 means none.
+LOGGED = np.dtype([*_TRANSFER, *_RESULT, ("decision", "u1"), ("group", "<u4")])
 
 # A pending transfer that timed out: the position and time of the expiry, and the place of the transfer.
 EXPIRED = np.dtype(
