@@ -325,6 +325,7 @@ def test_full_disk_is_seen_before_a_group_fails(tmp_path: Path) -> None:
     while log.room_bytes() > SEGMENT // 2:
         log.append(1, b"x" * 3_000)
         log.sync()
+        log._files()._spares._making.join()  # A thread finds the shortage, and these tiny segments could outrun it.
     folder.is_full = False
     while log.room_bytes() <= 1 << 40:  # tries again, once the try before is over
         log._files()._spares._making.join()
