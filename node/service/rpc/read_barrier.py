@@ -42,6 +42,12 @@ class ReadBarrier:
         finally:
             limit.cancel()
 
+    async def since(self, term: int) -> None:
+        """Confirm the reads that began in this term. Raise NotAppliedError if another leader may have written since."""
+        await self()
+        if self.term != term:
+            raise NotAppliedError("the leader has changed; nothing was applied", self._leader_address())
+
     def _give_up(self, future: asyncio.Future[int]) -> None:
         if not future.done():
             future.set_exception(

@@ -186,6 +186,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self, request: config_pb2.DecideProposalRequest, context: Any
     ) -> config_pb2.DecideProposalResponse:
         async with self._guard.call("DecideProposal", context, leader_only=True):
+            await self._barrier()
             stored = self._proposals.find(request.proposal_id)
             if stored is None:
                 raise InvalidRequestError("proposal_id: there is no such proposal")

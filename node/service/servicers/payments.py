@@ -30,7 +30,7 @@ from node.service.products.vouchers import orders
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import check_count, id_from_bytes
-from node.service.rpc.errors import InvalidRequestError, ServiceError
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.servicers.payment_lookups import HabitsServicer
@@ -96,10 +96,16 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
 
     async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Reply]:
         asked = [(request, request.payment) for request in requests]
-        if any([request.answer for request, _ in asked]):  # noqa: C419 (every payment asks, and a generator costs more)
-            await self._barrier()  # Only a confirmed leader may report that no challenge is pending.
+        term = self._barrier.term
         await self._find_originals([payment for _, payment in asked])
         answers = await self._pipeline.answer_all(asked)
+        # A refusal that is not in the log may come from a replaced leader, whose successor has made the payment.
+        if unlogged := [at for at, one in enumerate(answers) if type(one) is payments_pb2.Outcome and not one.position]:
+            try:
+                await self._barrier.since(term)
+            except NotAppliedError as error:
+                for at in unlogged:
+                    answers[at] = error
         self._guard.count_answers(answers)
         return answers
 
@@ -181,6 +187,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         async with self._guard.call("StopPayment", context, leader_only=True):
             if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
                 raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
+            await self._barrier()
             if request.payment_id:
                 id_from_bytes(request.payment_id, "payment_id")
             elif request.receipt:

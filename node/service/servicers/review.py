@@ -142,6 +142,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             maker = _person(request.maker, "maker", context)
             if not payment_id:
                 raise InvalidRequestError("payment_id: must not be zero")
+            await self._barrier()
             order = propose_reversal(
                 self._view, payment_id, original_id, request.amount_minor, maker, return_fee=request.return_fee
             )

@@ -112,6 +112,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
 
     async def DecideBatch(self, request: bulk_pb2.DecideBatchRequest, context: Any) -> bulk_pb2.DecideBatchResponse:
         async with self._guard.call("DecideBatch", context, leader_only=True):
+            await self._barrier()
             decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
             async with self._deciding:
                 stored = self._bulk.find(request.batch_id)  # The lock's previous holder may have decided the batch.
@@ -140,7 +141,6 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
     async def _repeats(self, stored: BatchHeader) -> list[bulk_pb2.Repeat]:
         if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
             return []
-        await self._barrier()
         found = await asyncio.to_thread(repeats_of, self._view, self._bulk, stored)
         return [
             bulk_pb2.Repeat(row=self._bulk.message(stored, one.row), batch_id=one.batch_id, its_row=one.its_row)
@@ -149,6 +149,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
 
     async def PayRows(self, request: bulk_pb2.PayRowsRequest, context: Any) -> bulk_pb2.PayRowsResponse:
         async with self._guard.call("PayRows", context, leader_only=True):
+            await self._barrier()
             stored = self._bulk.find(request.batch_id)
             if stored is None:
                 return bulk_pb2.PayRowsResponse(status=_NOT_FOUND)
