@@ -63,8 +63,8 @@ match fault:
         log._write = fail
     case "apply":
         store._apply_one = fail
-    case "checkpoint":
-        store._db.write = fail
+    case "checkpoint":  # It has its own thread. Raft's must not acknowledge between the report and the error.
+        store._db.write = lambda *_: (engine._stepping.acquire(), fail())
     case "tick":
         store.tick = fail
     case "none":
@@ -72,7 +72,7 @@ match fault:
 for _ in range(100):
     propose()
     time.sleep(0.01)
-while fault == "none" and len(applied) < 120:
+while fault != "none" or len(applied) < 120:
     time.sleep(0.01)
 say(still_here=True)
 """
@@ -80,13 +80,11 @@ say(still_here=True)
 
 def run(folder: Path, fault: str) -> tuple[int, str, list[dict[str, float]], float]:
     environment = dict(os.environ, PYTHONPATH=f"{ROOT}:{ROOT / 'proto/gen'}")
-    process = subprocess.Popen(
+    done = subprocess.run(
         [sys.executable, "-c", SCRIPT, str(folder), fault],
-        cwd=ROOT, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60,
     )  # fmt: skip
-    out, err = process.communicate(timeout=60)
-    ended_at = time.monotonic()
-    return process.returncode, err, [json.loads(line) for line in out.splitlines()], ended_at
+    return done.returncode, done.stderr, [json.loads(line) for line in done.stdout.splitlines()], time.monotonic()
 
 
 @pytest.mark.parametrize("fault", ["sync", "apply", "checkpoint", "tick"])

@@ -19,6 +19,8 @@ import pytest
 from kibubu_admin.layout import free_port_base
 from tests.consensus.certs import Authority
 
+pytestmark = pytest.mark.cluster
+
 ROOT = Path(__file__).parents[2]
 IDS = ("n1", "n2", "n3")
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -22,6 +21,7 @@ from fraud import reading_apart
 from fraud.model import SHIPPED, ModelError, load_model, sha256_of
 from fraud.reading_apart import load_checked_in_subprocess
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_admin.layout import free_port_base
 from node.ledger import features
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(180)]
@@ -32,16 +32,11 @@ QUESTION = fraud_pb2.ScoreRequest(
 DAMAGES = ("noise", "empty", "half", "end", "foreign", "other card")
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
 class Sidecar:
     def __init__(self, folder: Path) -> None:
         ensure_certificates(folder, [("fraud", "fraud"), ("operator", "operator")])
-        self.models, self.metrics_port, port = folder / "model", free_port(), free_port()
+        port = free_port_base()
+        self.models, self.metrics_port = folder / "model", port + 1
         shutil.copytree(SHIPPED, self.models)
         own = tls_paths(folder, "fraud", "fraud")
         config = folder / "fraud.toml"

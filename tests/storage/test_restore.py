@@ -170,7 +170,9 @@ def test_a_restored_ledger_bears_what_it_has_left_out(
     take(tmp_path / "new", tmp_path / "again", config())
     later = parse_generation(f"20270101T000000Z-{store.chain_hash.hex()[:8] * 2}-2")
     restore(tmp_path / "again", tmp_path / "later", config(), later)
-    store = open_data_folder(tmp_path / "later", config(), alone=False).store
+    data = open_data_folder(tmp_path / "later", config(), alone=False)
+    data.log.close()
+    store = data.store
     assert store.verify().ok
     assert [one.behind for one in store._generations] == [position, behind]
     assert isinstance(store, LedgerStore)

@@ -7,6 +7,7 @@ import hashlib
 import os
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -67,8 +68,9 @@ def leader(tmp_path: Path) -> OneNode:
 
 
 @pytest.fixture
-def files(leader: OneNode, tmp_path: Path) -> SnapshotFiles:
-    return SnapshotFiles(tmp_path / "leader-snapshots", leader.store.database.image)
+def files(leader: OneNode, tmp_path: Path):
+    with closing(SnapshotFiles(tmp_path / "leader-snapshots", leader.store.database.image)) as made:
+        yield made
 
 
 @pytest.mark.parametrize("table", ["batches", "rows", "ids", "handles"])

@@ -137,10 +137,12 @@ async def test_each_question_has_its_own_answer_though_one_before_was_given_up(
 
     sidecar.answer = numbered
     assert await client.score(ROWS) is not None
-    client._deadline_s = 0.1
+    client._deadline_s, sent = 10.0, asyncio.Event()
     async with sidecar.turn:
-        assert await client.score(rows(50)) is None
-    client._deadline_s = 10.0
+        given_up = asyncio.create_task(client.score(rows(50), sent.set))
+        await sent.wait()
+        given_up.cancel()
+        await asyncio.wait([given_up])
     scores = await asyncio.gather(*(client.score(rows(count)) for count in range(1, 40)))
     assert [found.model_version if found else 0 for found in scores] == list(range(1, 40))
     assert sidecar.calls == 41
@@ -151,11 +153,8 @@ async def test_answers_that_nobody_asked_for_end_the_stream_and_not_the_scoring(
 ) -> None:
     sidecar.answers_each = 2
     await client.score(ROWS)
-    await client.score(ROWS)
+    await asyncio.gather(*client._connection.stream._readers)
     sidecar.answers_each = 1
-    async with asyncio.timeout(30):
-        while await client.score(ROWS) is None:
-            await asyncio.sleep(0.01)
     scores = await asyncio.gather(*(client.score(ROWS) for _ in range(5)))
     assert None not in scores
 
@@ -202,9 +201,9 @@ async def test_an_answer_that_came_while_the_node_itself_was_busy_counts(
     server.start()
     client = FraudClient(f"127.0.0.1:{port}", mine.ca, mine.cert, mine.key, 10_000, NodeMetrics(CollectorRegistry()))
     assert await client.score(ROWS) is not None
-    client._deadline_s = 1.0
-    asked = asyncio.create_task(client.score(ROWS))
-    await asyncio.sleep(0.05)  # the question is on its way
+    client._deadline_s, sent = 1.0, asyncio.Event()
+    asked = asyncio.create_task(client.score(ROWS, sent.set))
+    await sent.wait()
     time.sleep(1.5)
     assert await asked is not None
     await client.close()

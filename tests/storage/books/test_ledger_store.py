@@ -328,6 +328,8 @@ def test_readers_never_see_money_move_that_does_not_move(tmp_path: Path) -> None
     reader = threading.Thread(target=read)
     try:
         reader.start()
+        while reader.is_alive() and not seen:
+            done.wait(0.001)
         chain = np.repeat(transfer(0, 1, 2, 1, flags=LINKED), 8_000)
         chain["credit_account"][-1], chain["flags"][-1] = 9, 0
         for n in range(50):

@@ -146,6 +146,8 @@ def test_another_thread_reads_whole_moments_while_rows_come_and_go(tmp_path: Pat
             sides = (chance.permutation(ACCOUNTS)[:20].reshape(10, 2) + 1).tolist()
             write(store, transfers_entry([transfer(number + at, *two, 1) for at, two in enumerate(sides)]))
             store.tick(START_NS)
+            while number in (1, 501) and reader.is_alive() and (number + 9, number + 9) not in seen:
+                done.wait(0.001)
     finally:
         done.set()
         reader.join()

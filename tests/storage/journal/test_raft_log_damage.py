@@ -3,6 +3,7 @@ found, and nothing that was synced is ever lost in silence."""
 
 from __future__ import annotations
 
+import itertools
 import os
 import random
 import shutil
@@ -297,7 +298,7 @@ def test_check_runs_beside_a_log_whose_segments_are_recycled(tmp_path: Path) -> 
 
     thread = threading.Thread(target=scrub)
     thread.start()
-    for number in range(1_500):
+    for number in itertools.takewhile(lambda at: not failures and (at < 1_500 or steps[0] <= 20), itertools.count()):
         log.append(1, b"%d" % number * 200)
         log.sync()
         if number % 10 == 9:
