@@ -17,6 +17,7 @@ from node.backups.restic import Restic, StoreLockedError
 from node.service.rpc.metrics import StorageCollector
 from node.storage.disk.free_space import FreeBytes, SpaceLevel
 from node.storage.manifest import BackupError
+from tests.backups.repository import use_new_repository
 from tests.backups.sites import empty_site, go_on, running, site_with_people, stored
 
 needs_restic = pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed")
@@ -24,10 +25,7 @@ needs_restic = pytest.mark.skipif(not shutil.which("restic"), reason="restic is 
 
 @pytest.fixture
 def repository(tmp_path, monkeypatch):
-    monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "store"))
-    monkeypatch.setenv("RESTIC_PASSWORD", "for this test")
-    Restic().create()
-    return tmp_path / "store"
+    return use_new_repository(tmp_path / "store", monkeypatch)
 
 
 def files_in(folder):

@@ -11,6 +11,7 @@ from node.backups.restoring import plan_restore, restore_copy
 from node.service.jobs.personal_data import PersonalDataJob, keep_erasure_lists
 from node.storage.data_folder import open_data_folder
 from node.storage.erasure_list import ERASURES
+from tests.backups.repository import use_new_repository
 from tests.backups.sites import empty_site, stored
 from tests.service.encryption.steps import NAME, erase, problems, reopen
 from tests.service.one_node import MASTER_KEY
@@ -21,10 +22,8 @@ from tests.service.town import Town
 @pytest.mark.long
 @pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed")
 async def test_a_new_host_erases_again_whom_a_newer_copy_has_erased(tmp_path, monkeypatch, clock):
-    monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "store"))
-    monkeypatch.setenv("RESTIC_PASSWORD", "for this test")
+    use_new_repository(tmp_path / "store", monkeypatch)
     lost, new = empty_site(tmp_path / "lost", Restic()), empty_site(tmp_path / "new", Restic())
-    lost.store.create()
     counter = Counter(Town(lost.data_folder / "ledger"))
 
     def store_copy():

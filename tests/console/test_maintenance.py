@@ -16,6 +16,7 @@ from console.database import transfer
 from console.database.columns import Text
 from console.database.tables import bank, cases, metadata, sanctions
 from console.records import Records
+from tests.backups.repository import use_new_repository
 from tests.console.access.invited import is_inside
 from tests.console.conftest import database_table
 from tests.console.database.released import released_file
@@ -131,7 +132,7 @@ def test_the_timed_backup_is_restored_from_restic(run, released, place, tmp_path
     monkeypatch.setenv("RESTIC_PASSWORD", "password")
     run("import", released)
     assert "restic backup" in run("store")
-    subprocess.run(["restic", "--no-cache", "init"], check=True, capture_output=True)
+    use_new_repository(tmp_path / "repository", monkeypatch)
     assert run("store")["rows"]["factors"] == 1
     dump = ["restic", "--no-cache", "dump", "latest", "/console.sqlite"]
     (restored := tmp_path / "restored").mkdir()
@@ -145,10 +146,8 @@ def test_the_timed_backup_expires_the_backups_of_earlier_containers(run, release
     def restic(*words):
         return subprocess.run(["restic", "--no-cache", *words], input=b"old", check=True, capture_output=True).stdout
 
-    monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "repository"))
-    monkeypatch.setenv("RESTIC_PASSWORD", "password")
+    use_new_repository(tmp_path / "repository", monkeypatch)
     run("import", released)
-    restic("init")
     options = ("--stdin", "--stdin-filename=console.sqlite", "--tag=kibubu-console")
     for minute, host in enumerate(("oldest", "replaced", "last-of-its-hour")):
         restic("backup", *options, f"--host={host}", f"--time=2020-01-01 00:0{minute}:00")

@@ -1,0 +1,44 @@
+"""Creates an empty restic repository whose key is cheap to open.
+
+`restic init` tunes scrypt to half a second, which every later command then spends. The format is in restic's manual,
+under "References".
+"""
+
+import hashlib
+import json
+import os
+from base64 import b64encode
+
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.poly1305 import Poly1305
+
+PASSWORD = "for this test"
+_POLYNOMIAL = "3da3358b4dc173"  # irreducible and of degree 53, as the chunker requires
+
+
+def use_new_repository(folder, monkeypatch):
+    master, salt = os.urandom(64), os.urandom(64)
+    parts = {"encrypt": master[:32], "mac": {"k": master[32:48], "r": master[48:]}}
+    derived = hashlib.scrypt(PASSWORD.encode(), salt=salt, n=2, r=1, p=1)
+    key = _json({"kdf": "scrypt", "N": 2, "r": 1, "p": 1, "salt": salt, "data": _encrypted(derived, parts)})
+    for name in ("data", "index", "keys", "locks", "snapshots"):
+        (folder / name).mkdir(parents=True)
+    (folder / "keys" / hashlib.sha256(key).hexdigest()).write_bytes(key)
+    config = {"version": 2, "id": os.urandom(32).hex(), "chunker_polynomial": _POLYNOMIAL}
+    (folder / "config").write_bytes(_encrypted(master, config))
+    monkeypatch.setenv("RESTIC_REPOSITORY", str(folder))
+    monkeypatch.setenv("RESTIC_PASSWORD", PASSWORD)
+    return folder
+
+
+def _json(value):
+    return json.dumps(value, default=lambda raw: b64encode(raw).decode()).encode()
+
+
+def _encrypted(key, value):
+    def aes(part, data):
+        return Cipher(algorithms.AES(part), modes.CTR(nonce)).encryptor().update(data)
+
+    nonce = os.urandom(16)
+    text = aes(key[:32], _json(value))
+    return nonce + text + Poly1305.generate_tag(key[48:] + aes(key[32:48], bytes(16)), text)
