@@ -81,7 +81,8 @@ async def test_every_fee_and_debt_matches_a_plain_calculation(tmp_path: Path, co
         commands.append(CONSENT.put(party.account, Consent(lender=lender.account, has_opted_in=True)))
         commands.append(LIMIT.put(party.account, Limit(lender=lender.account, limit_minor=LIMIT_MINOR)))
     town.commands(commands)
-    debts = [SubAccounts(store).of(party.account, AccountKind.DEBT) for party in people]
+    index = SubAccounts(store)
+    debts = [index.of(party.account, AccountKind.DEBT) for party in people]
     down_until, active = 0, max(count // 30, 4)
 
     for day in range(days):
