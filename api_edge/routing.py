@@ -11,6 +11,8 @@ import falcon.asgi
 from api_edge.dialect_interface import Dialect, Response, Route
 from api_edge.pipeline import RequestPipeline
 
+_RESPONDERS = [f"on_{method.lower()}" for method in falcon.COMBINED_METHODS]
+
 
 def prefixes_of(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> list[str]:
     return list(dict.fromkeys((*configured.get(dialect.name, ()), *dialect.prefixes)))
@@ -29,8 +31,7 @@ class _Path:
     def __init__(self, pipeline: RequestPipeline, dialect: Dialect) -> None:
         self._pipeline, self.dialect = pipeline, dialect
         self.routes: dict[str, tuple[Route, dict[str, str]]] = {}  # by method, with the names of its parameters
-        for method in falcon.COMBINED_METHODS:
-            setattr(self, f"on_{method.lower()}", self._respond)
+        vars(self).update(dict.fromkeys(_RESPONDERS, self._respond))
 
     async def _respond(self, request: falcon.asgi.Request, response: falcon.asgi.Response, **values: str) -> None:
         if request.method not in self.routes:

@@ -25,8 +25,12 @@ _INSTALLING = (
     "tests/install/deploy/test_images.py",
 )
 _UNHURRIED = [HealthCheck.too_slow, HealthCheck.function_scoped_fixture]
-settings.register_profile("default", max_examples=150, deadline=None, suppress_health_check=_UNHURRIED)
-settings.register_profile("thorough", max_examples=5_000, deadline=None, suppress_health_check=_UNHURRIED)
+settings.register_profile(
+    "default", max_examples=150, derandomize=True, deadline=None, suppress_health_check=_UNHURRIED
+)
+settings.register_profile(
+    "thorough", max_examples=5_000, derandomize=False, deadline=None, suppress_health_check=_UNHURRIED
+)
 settings.load_profile("default")
 gc.set_threshold(10_000)
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin for a while after each start of a process

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from functools import cache
 from pathlib import Path
 
 import sqlalchemy as sa
@@ -28,11 +29,17 @@ def _config() -> Config:
     return config
 
 
+@cache
+def _revisions() -> tuple[str, ...]:
+    """Return this release's revisions, newest first."""
+    return tuple(script.revision for script in ScriptDirectory.from_config(_config()).walk_revisions())
+
+
 def require_newest(database: Database) -> None:
     """Raise UnusableDatabaseError unless the database has exactly this release's tables."""
     with database.reading() as db:
         found = MigrationContext.configure(db).get_current_revision()
-    if found != ScriptDirectory.from_config(_config()).get_current_head():
+    if found != _revisions()[0]:
         raise UnusableDatabaseError(
             "the console's database is empty or belongs to another release; start the console of this release first"
         )
@@ -40,8 +47,7 @@ def require_newest(database: Database) -> None:
 
 def migrate(database: Database) -> None:
     """Apply the missing revisions. Raises UnusableDatabaseError for the database of a later release."""
-    config = _config()
-    known = [script.revision for script in ScriptDirectory.from_config(config).walk_revisions()]
+    config, known = _config(), _revisions()
     with _ONE_AT_A_TIME, database.transaction("schema") as db:
         config.attributes["connection"] = db
         file_format = db.exec_driver_sql("PRAGMA user_version").scalar_one() if isinstance(database.place, Path) else 0

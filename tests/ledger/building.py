@@ -30,7 +30,7 @@ def transfer(number: int, debit: int = 0, credit: int = 0, amount: int = 0, **fi
 
 
 def joined(records: list[Records]) -> Records:
-    return np.concatenate(records) if records else np.zeros(0, dtype=TRANSFER)
+    return np.frombuffer(bytearray().join(one.tobytes() for one in records), TRANSFER)  # np.concatenate is slow here
 
 
 def transfers_entry(records: list[Records], timestamp_ns: int = START_NS, *, scored: bool = False) -> bytes:

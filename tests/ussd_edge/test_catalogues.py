@@ -91,8 +91,9 @@ def test_a_journey_in_each_language_has_no_english_in_it(language: str) -> None:
     assert shown[0].text == HOME
     assert shown[-1].outcome == "ok"
     assert {one.language for one in shown[2:]} == {language}
+    english = {ENGLISH(str(message.id)) for message in extracted(language)}
     for one in shown[2:]:
-        assert one.text not in {ENGLISH(str(message.id)) for message in extracted(language)}
+        assert one.text not in english
         assert not any(word in one.text for word in ("Enter", "Send", "Sent", "Back", "Wrong", "Fee", "Balance"))
 
 

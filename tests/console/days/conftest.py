@@ -86,6 +86,15 @@ def move_to(layout, database):
     wait_for(lambda: answers_http(f"http://{layout.review_address}/healthz"), 120)
 
 
+def restart_console(layout):
+    """Restart the console so that it starts its worker at once."""
+    processes.stop(layout.pid_file(REVIEW))
+    if "[compliance]" not in (settings := layout.config_file(REVIEW).read_text(encoding="utf-8")):
+        layout.config_file(REVIEW).write_text(f"{settings}\n[compliance]\nstart_delay_s = 0\n", encoding="utf-8")
+    start_service(layout, REVIEW)
+    wait_for(lambda: answers_http(f"http://{layout.review_address}/healthz"), 120)
+
+
 @pytest.fixture(scope="package", params=["sqlite", "postgresql"])
 def town(request, tmp_path_factory):
     """Every day runs on both databases (`-k sqlite` selects one). Each has its own ledger, because a day uses up names

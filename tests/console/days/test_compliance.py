@@ -7,6 +7,7 @@ import pytest
 from console.compliance.goaml.profile import SAMPLE
 from tests.cluster.phone import wait_for
 from tests.console.compliance.officer import DRAFT, SCHEMA_FILE
+from tests.console.days.conftest import restart_console
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(600)]
 
@@ -15,6 +16,7 @@ OWNER = {"birthdate": "1984-06-09", "id_kind": "national_id", "id_number": "2811
 
 
 def test_an_officer_takes_an_alert_to_a_filed_report(desk, town, at_desk, tmp_path):
+    restart_console(town.layout)
     subject = town.customer("Mumbua Kilonzo")
     paid = [town.pay(town.customer(name, 150_000_00), subject, minor) for name, minor in SENDERS.items()]
     onward = [town.pay(subject, town.customer("Otieno Ouma"), 90_000_00)]
@@ -29,7 +31,7 @@ def test_an_officer_takes_an_alert_to_a_filed_report(desk, town, at_desk, tmp_pa
     assert desk.see("compliance-settings").count("Uploaded by compliance") == 2
 
     officer = at_desk("compliance")
-    wait_for(lambda: "Mumbua Kilonzo" in officer.get("/compliance/cases"), 240)  # The worker starts after a minute.
+    wait_for(lambda: "Mumbua Kilonzo" in officer.get("/compliance/cases"), 240)
     desk.follow("Cases")
     assert "Hours left" in desk.see("compliance-queue")
     row = next(one for one in desk.all("#queue tbody tr") if "Mumbua Kilonzo" in one.text)

@@ -15,10 +15,9 @@ from console.database.tables.cases import cases
 from console.records import Records
 from kibubu_admin.layout import REVIEW
 from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import answers_http
-from kibubu_admin.nodes.services import start_service
 from kibubu_client.currencies import CURRENCIES
 from tests.cluster.phone import wait_for
+from tests.console.days.conftest import restart_console
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(600)]
 _WRITING = "SELECT count(*) FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid))"
@@ -38,15 +37,6 @@ def checked_until_ns(layout):
     with urllib.request.urlopen(f"http://{layout.metrics_address(REVIEW)}/metrics", timeout=30) as answer:
         lines = answer.read().decode().splitlines()
     return 1e9 * next(float(one.split()[1]) for one in lines if one.startswith("kibubu_review_compliance_timestamp"))
-
-
-def restart_console(layout):
-    """Restart the console so that it starts its worker at once."""
-    processes.stop(layout.pid_file(REVIEW))
-    if "[compliance]" not in (settings := layout.config_file(REVIEW).read_text(encoding="utf-8")):
-        layout.config_file(REVIEW).write_text(f"{settings}\n[compliance]\nstart_delay_s = 0\n", encoding="utf-8")
-    start_service(layout, REVIEW)
-    wait_for(lambda: answers_http(f"http://{layout.review_address}/healthz"), 120)
 
 
 def has_ended(process):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import product
 from typing import Any
 
 import numpy as np
@@ -97,12 +98,12 @@ def sent_by(town: Town, index: int, count: int, style: Style) -> list[Sms]:  # n
     return texts
 
 
-@pytest.mark.parametrize("language", sorted(WORDS_OF))
-async def test_texts_from_columns_are_those_from_events(town: Town, language: str) -> None:  # noqa: F811
+async def test_texts_from_columns_are_those_from_events(town: Town) -> None:  # noqa: F811
     await pay_in_every_way(town)
     events = events_of(town)
     assert any(event.payment.HasField("payer_can_send_today_minor") for event in events)
-    for brand in ("K", "So long a brand that the full ending makes a second part of most texts"):
+    brands = "K", "So long a brand that the full ending makes a second part of most texts"
+    for brand, language in product(brands, WORDS_OF):
         style = Style(brand=brand, default_language=language)
         assert sent_by(town, 0, 1, style) == [
             sms for one in events for sms in messages_of(one, SmsFormatters(WORDS_OF, style))
