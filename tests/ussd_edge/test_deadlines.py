@@ -5,8 +5,9 @@ The node's and the store's own patience is endless here: an answer that comes at
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import httpx
 import pytest
@@ -14,14 +15,14 @@ from prometheus_client import CollectorRegistry
 
 from tests.ussd_edge.edge import PIN, Node, counted, running_edge
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Arkesel, Wire
-from ussd_edge.app import GatewaySettings
+from ussd_edge.app import PREFIX, GatewaySettings, _route_of
 from ussd_edge.gateways import GATEWAYS
-from ussd_edge.limits import ANSWER_MS_LEAST, ANSWER_MS_MAX, KEEPING_S_MAX, LEDGER_DEADLINE_S
+from ussd_edge.limits import ANSWER_MS_LEAST, ANSWER_MS_MAX, ANSWER_MS_MOST, KEEPING_S_MAX, LEDGER_DEADLINE_S
 from ussd_edge.menu import texts
 from ussd_edge.store import EmbeddedStore
 
 SEND = ("1", "0712000002", "500")
-HURRIED = {name: GatewaySettings(answer_ms_max=ANSWER_MS_LEAST) for name in GATEWAYS}
+PATIENT = {name: GatewaySettings(answer_ms_max=ANSWER_MS_MOST) for name in GATEWAYS}
 NEVER_S = 600.0
 each_wire = pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.__name__)
 NewWire = Callable[..., Wire]
@@ -54,20 +55,43 @@ class StuckStore(EmbeddedStore):
 
 
 @pytest.fixture
-async def edge(node: Node, tmp_path: Path, registry: CollectorRegistry) -> AsyncIterator[httpx.AsyncClient]:
-    async with running_edge(tmp_path, node, gateways=HURRIED, registry=registry, deadline_s=NEVER_S) as (_, client):
-        yield client
+def store():
+    return StuckStore()
+
+
+@pytest.fixture
+async def running(node: Node, tmp_path: Path, registry: CollectorRegistry, store):
+    settings = {"gateways": PATIENT, "registry": registry, "deadline_s": NEVER_S, "store": lambda: store}
+    async with running_edge(tmp_path, node, **settings) as app_and_client:
+        yield app_and_client
         node.gate.set()
+
+
+@pytest.fixture
+def edge(running) -> httpx.AsyncClient:
+    return running[1]
+
+
+@pytest.fixture
+def hurried(running):
+    """Only the step that must miss its deadline gets a short one, so a busy machine cannot fail the other steps."""
+    short = {PREFIX + name: _route_of(name, GatewaySettings(answer_ms_max=ANSWER_MS_LEAST)) for name in GATEWAYS}
+
+    async def take(step):
+        with patch.dict(running[0]._routes, short):
+            return await step
+
+    return take
 
 
 @each_wire
 async def test_a_ledger_that_stops_answering_at_the_pin(
-    wire: NewWire, edge: httpx.AsyncClient, node: Node, registry: CollectorRegistry
+    wire: NewWire, edge: httpx.AsyncClient, node: Node, registry: CollectorRegistry, hurried
 ) -> None:
     phone = wire()
     await phone.journey(edge, *SEND)
     node.gate.clear()
-    shown = await phone.type(edge, PIN)
+    shown = await hurried(phone.type(edge, PIN))
     assert shown.ends
     assert shown.text.endswith("Do NOT pay again now: an SMS will tell you when it has.")
     assert counted(registry)["unknown"] == 1
@@ -80,22 +104,26 @@ async def test_a_ledger_that_stops_answering_at_the_pin(
 
 
 @each_wire
-async def test_a_ledger_that_stops_answering_before_the_pin(wire: NewWire, edge: httpx.AsyncClient, node: Node) -> None:
+async def test_a_ledger_that_stops_answering_before_the_pin(
+    wire: NewWire, edge: httpx.AsyncClient, node: Node, hurried
+) -> None:
     phone = wire()
     await phone.journey(edge, *SEND[:2])
     node.gate.clear()
-    shown = await phone.type(edge, SEND[2])
+    shown = await hurried(phone.type(edge, SEND[2]))
     assert (shown.text, shown.ends) == (texts.ENGLISH(texts.BUSY), True)
     assert node.paid == []
 
 
-async def test_a_path_with_wrong_pins_in_it_is_one_step_with_one_deadline(edge: httpx.AsyncClient, node: Node) -> None:
+async def test_a_path_with_wrong_pins_in_it_is_one_step_with_one_deadline(
+    edge: httpx.AsyncClient, node: Node, hurried
+) -> None:
     """Each wrong PIN is asked again, under its own id: three questions, and the time of one."""
     phone = AfricasTalking()
     await phone.journey(edge, *SEND, "1111", "2222")
     assert node.wrong_tries == 2
     node.gate.clear()
-    assert "Do NOT pay again now" in (await phone.type(edge, PIN)).text
+    assert "Do NOT pay again now" in (await hurried(phone.type(edge, PIN))).text
 
 
 @pytest.mark.parametrize(
@@ -109,7 +137,7 @@ async def test_a_path_with_wrong_pins_in_it_is_one_step_with_one_deadline(edge: 
     ids=["new PIN", "block", "ask for payment", "refuse"],
 )
 async def test_what_is_no_payment_is_not_known_yet_either(
-    edge: httpx.AsyncClient, inputs: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+    edge: httpx.AsyncClient, inputs: tuple[str, ...], monkeypatch: pytest.MonkeyPatch, hurried
 ) -> None:
     """No SMS tells of these; the customer goes on under the same id, and hears."""
 
@@ -121,7 +149,7 @@ async def test_what_is_no_payment_is_not_known_yet_either(
         monkeypatch.setattr(f"kibubu_client.Client.{name}", never)
     phone = AfricasTalking()
     phone.inputs = [*inputs[:-1]]
-    shown = await phone.type(edge, inputs[-1])
+    shown = await hurried(phone.type(edge, inputs[-1]))
     assert (shown.text, shown.ends) == (texts.ENGLISH(texts.NOT_KNOWN_YET), True)
 
 
@@ -133,35 +161,31 @@ async def test_a_language_that_the_ledger_does_not_take_costs_no_deadline(edge: 
     assert "1 Tuma pesa" in (await phone.type(edge, "2")).text  # this edge remembers it
 
 
-async def test_a_store_that_is_stuck(node: Node, tmp_path: Path) -> None:
-    store = StuckStore()
-    async with running_edge(tmp_path, node, gateways=HURRIED, store=lambda: store) as (_, client):
-        phone = Arkesel()
-        await phone.journey(client, *SEND)
-        store.moves.clear()
-        shown = await phone.type(client, PIN)
-        assert (shown.text, shown.ends) == (texts.ENGLISH(texts.BROKEN), True)
-        assert node.paid == []
-        store.moves.set()
-        assert "Sent KES 500.00" in (await phone.type(client, PIN)).text
+async def test_a_store_that_is_stuck(node: Node, edge, store, hurried) -> None:
+    phone = Arkesel()
+    await phone.journey(edge, *SEND)
+    store.moves.clear()
+    shown = await hurried(phone.type(edge, PIN))
+    assert (shown.text, shown.ends) == (texts.ENGLISH(texts.BROKEN), True)
+    assert node.paid == []
+    store.moves.set()
+    assert "Sent KES 500.00" in (await phone.type(edge, PIN)).text
 
 
-async def test_a_store_that_is_stuck_once_it_is_paid(node: Node, tmp_path: Path) -> None:
+async def test_a_store_that_is_stuck_once_it_is_paid(node: Node, edge, store, hurried) -> None:
     """What is done is done, and is told, although the session cannot be kept."""
-    store = StuckStore()
-    async with running_edge(tmp_path, node, gateways=HURRIED, store=lambda: store) as (_, client):
-        phone = Arkesel()
-        await phone.journey(client, *SEND)
-        node.gate.clear()
-        paying = asyncio.ensure_future(phone.type(client, PIN))
-        while not node.batches:
-            await asyncio.sleep(0)
-        store.moves.clear()
-        node.gate.set()
-        shown = await paying
-        assert shown.ends
-        assert shown.text.startswith("Sent KES 500.00")
-        assert len(node.paid) == 1
+    phone = Arkesel()
+    await phone.journey(edge, *SEND)
+    node.gate.clear()
+    paying = asyncio.ensure_future(hurried(phone.type(edge, PIN)))
+    while not node.batches:
+        await asyncio.sleep(0)
+    store.moves.clear()
+    node.gate.set()
+    shown = await paying
+    assert shown.ends
+    assert shown.text.startswith("Sent KES 500.00")
+    assert len(node.paid) == 1
 
 
 def test_the_ledger_says_for_itself_that_nothing_was_done_before_the_edge_must_call_it_unknown() -> None:
