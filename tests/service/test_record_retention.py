@@ -10,15 +10,18 @@ from node.service.outputs.callbacks import dispatch
 from node.service.records.record_type import RETENTIONS
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.documents import ArchivedDocument
+from tests.service.products.rails.exchange import FUNDS_MINOR
+from tests.service.products.rails.hub import AMOUNT_MINOR, Hub
+from tests.service.products.rails.test_incoming import allocate
 from tests.service.street import Context
 from tests.service.test_budgets import COUNT, Platform
 from tests.storage.archive.moved import assert_proven, move
 
 
-def archive(platform):
-    store = platform.bank.store
+def archive(node):
+    store = node.store
     before = [store.documents(kind) for kind in RETENTIONS]
-    platform.town.node.write(b"")
+    node.write(b"")
     move(store)
     assert [store.documents(kind) for kind in RETENTIONS] == before
 
@@ -32,7 +35,7 @@ def archived(store, kind):
 async def test_archived_purchase_is_not_sent_again_and_can_still_be_reversed(tmp_path):
     platform = Platform(tmp_path)
     await platform.pay("airtime", payments := [await platform.prepare("airtime")])
-    archive(platform)
+    archive(platform.town.node)
     assert archived(platform.bank.store, "outgoing-payment") == 1
     platform.town.node.term += 1
     assert await platform.engine.claim([rails_pb2.Capacity(partner="alpha", sends_max=9)]) == ([], [])
@@ -46,10 +49,10 @@ async def test_archived_operations_are_listed_and_recognised_and_their_callbacks
     platform = Platform(tmp_path)
     store, writing = platform.bank.store, asyncio.create_task(platform.callbacks.writer.run())
     await platform.request(payments := [await platform.prepare("request") for _ in range(COUNT)])
-    archive(platform)
+    archive(platform.town.node)
     assert archived(store, "operation") == 0
     await platform.pay("request", payments)
-    archive(platform)
+    archive(platform.town.node)
     assert (archived(store, "operation"), archived(store, "callback")) == (COUNT, COUNT)
     position = store.applied_position
     await platform.request(payments)
@@ -65,3 +68,18 @@ async def test_archived_operations_are_listed_and_recognised_and_their_callbacks
     assert_proven(store)
     writing.cancel()
     platform.bank.close()
+
+
+async def test_archived_incoming_payment_is_not_credited_again_and_can_leave_suspense(node):
+    hub = Hub(node)
+    node.put_rules()
+    first = await hub.receive()
+    await hub.receive(reference="REF-2", payee="0799000000", may_refuse=False)
+    archive(node)
+    assert archived(node.store, "incoming-payment") == 2
+    hub.new_leader()
+    again = await hub.receive()
+    assert (again.is_repeat, again.receipt) == (True, first.receipt)
+    (waiting,) = await hub.in_suspense()
+    await hub.approve(await allocate(hub, waiting, "otieno"))
+    assert hub.available("otieno") == FUNDS_MINOR + 2 * AMOUNT_MINOR

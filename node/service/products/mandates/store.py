@@ -27,10 +27,10 @@ from node.service.operations.stored import id_in
 from node.service.payments.view import LedgerView
 from node.service.products.mandates.terms import first_due_date
 from node.service.records.codecs import NUMBER_KEY, TEXT, TEXT_KEY, versioned_proto
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, never
 from node.service.settings.key_ring import keyed_hash
 
-CONSENT = RecordType("consent", TEXT_KEY, versioned_proto(StoredConsent))  # by consent ID
+CONSENT = RecordType("consent", TEXT_KEY, versioned_proto(StoredConsent), is_finished=never)  # by consent ID
 _OF_PHONE = RecordType("consents-of-phone", NUMBER_KEY, versioned_proto(StoredPhoneConsents))
 # These indexes hold consent IDs.
 OF_BUSINESS = RecordType("consents-of-business", TEXT_KEY, TEXT)  # by business_key, with a version for each consent

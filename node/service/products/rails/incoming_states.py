@@ -21,7 +21,7 @@ from node.service.payments.outside import OutsideParty
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import ID_KEY, TEXT, TEXT_KEY, JsonRecord, versioned_json
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, always
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.personal_data import Fields
 
@@ -71,7 +71,7 @@ def _personal(fields: Fields, key: str, facts: Facts) -> Facts:
     return replace(facts, payer_name=fields.of_registration(own_id, facts.payer_name))
 
 
-INCOMING = RecordType("incoming-payment", ID_KEY, versioned_json(Facts), personal=_personal)
+INCOMING = RecordType("incoming-payment", ID_KEY, versioned_json(Facts), personal=_personal, is_finished=always)
 # Lists the IDs in hexadecimal by time, under a partner's account number, and under a currency for its suspense account.
 INDEX = RecordType("incoming-index", TEXT_KEY, TEXT)
 

@@ -15,6 +15,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from node.service import limits
 from node.service.operations import stored
+from node.storage.books.documents import ArchivedDocument
 from tests.service.operations.instruments import (
     CODE,
     DAY_S,
@@ -30,6 +31,7 @@ from tests.service.operations.instruments import (
     recycle,
 )
 from tests.service.operations.shop import Shop, ending, named, pay
+from tests.service.test_record_retention import archive
 from tests.service.town import KES, UGX
 from tests.storage.stores import forged_row
 
@@ -50,6 +52,17 @@ async def test_a_mandate_pays_within_its_amount_frequency_and_number(shop: Shop)
         await shop.later(operation, days * DAY_S)
         assert await draw(shop, mandate) == expected
     assert (shop.gained(shop.customer), await numbers(shop)) == (-2_000, [])
+
+
+async def test_only_the_replaced_versions_of_a_mandate_are_archived(shop: Shop) -> None:
+    shop.town.node.put_rules()
+    mandate = await granted(shop, payments_max=2)
+    assert await draw(shop, mandate) == "completed"
+    archive(shop.town.node)
+    with shop.store.database.snapshot() as snapshot:
+        newest, *replaced = snapshot.document_versions("consent", shop.store.documents("consent")[0].key)
+    assert {type(one) for one in replaced} == {ArchivedDocument} != {type(newest)}
+    assert [await draw(shop, mandate) for _ in range(2)] == ["completed", "no_consent"]
 
 
 @pytest.mark.parametrize("cause", ["the model", "a proof that was not given"])
