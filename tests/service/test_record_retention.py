@@ -1,4 +1,4 @@
-"""Partner payments, operations and callbacks work as before once their records are archived."""
+"""Outgoing and incoming payments, operations and callbacks work as before once their records are archived."""
 
 import asyncio
 from unittest.mock import patch

@@ -8,11 +8,18 @@ from tests.service.outputs.audit.bank import AMINA, Bank
 from tests.service.street import AbortedError
 
 STRANGER = "254799999999"
+OF_STRANGER = {"request_id": raw(77), "currency": "KES", "msisdn": STRANGER}
 UNKNOWN = {
     "StopPayment": {"payment_id": raw(77)},
     "ProposeReversal": {"payment_id": raw(78), "original_payment_id": raw(77)},
     "DecideProposal": {"proposal_id": "unknown"},
     "DecideBatch": {"batch_id": "unknown"},
+    "SubmitBatch": {"batch_id": "new"},
+    "MakePayment": {"payment": {"payment_id": raw(77)}, "answer": "1"},
+    "ProposeResolution": {"payment_id": raw(77)},
+    "ProposeAllocation": {},
+    **dict.fromkeys(("BlockAccount", "CheckBalance", "SetLanguage"), OF_STRANGER),
+    "SetRepeatRule": {"request_id": raw(77), "currency": "KES"},
     "PayRows": {"batch_id": "unknown"},
 }
 
@@ -26,13 +33,13 @@ async def bank(tmp_path):
 
 
 @pytest.mark.parametrize("method", UNKNOWN)
-async def test_it_does_not_say_that_something_is_unknown(bank, method):
+async def test_replaced_leader_does_not_say_that_something_is_unknown(bank, method):
     with pytest.raises(AbortedError, match="not the leader"):
         await bank.call(method, AMINA, **UNKNOWN[method])
 
 
 @pytest.mark.parametrize("leads_again", [False, True])
-async def test_it_answers_only_the_payments_that_are_in_the_log(bank, leads_again):
+async def test_replaced_leader_answers_only_the_payments_that_are_in_the_log(bank, leads_again):
     def confirm_in_a_later_term(answer):
         bank.node.term += 2
         answer(bank.store.applied_position)

@@ -146,6 +146,7 @@ class HabitsServicer:
                 raise InvalidRequestError("request_id: must not be zero")
             if request.window_s > REPEAT_WINDOW_S_MAX:
                 raise InvalidRequestError(f"window_s: must be at most {REPEAT_WINDOW_S_MAX}, not {request.window_s}")
+            await self._barrier()
             ledger, shown = self._view.tariffs.ledger_of(request.currency), context.auth_context()
             account = self._business(ledger, request)
             if not account:

@@ -225,6 +225,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             request_id = id_from_bytes(request.request_id, "request_id")
             order = pin_orders.check_balance(self._view, request_id, request.msisdn, request.currency)
             if isinstance(order, PaymentStatus):
+                await self._barrier()
                 return payments_pb2.CheckBalanceResponse(status=order, status_name=order.name.lower())
             outcome = await self._pipeline.decide(order, request.pin)
             response = payments_pb2.CheckBalanceResponse(
@@ -282,6 +283,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         command.request_id = request.request_id
         order = pin_orders.change(self._view, request_id, request.msisdn, request.currency, command, problem)
         if isinstance(order, PaymentStatus):
+            await self._barrier()
             return payments_pb2.OwnAccountResponse(status=order, status_name=order.name.lower())
         caller = _other_phone(request) if isinstance(request, payments_pb2.BlockAccountRequest) else ""
         if caller:
@@ -304,6 +306,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             id_from_bytes(request.request_id, "request_id")
             account = self._view.parties.customer(request.currency, request.msisdn)
             if not account:
+                await self._barrier()
                 status = PaymentStatus.PAYER_NOT_FOUND
                 return payments_pb2.SetLanguageResponse(status=status, status_name=status.name.lower())
             change = raft_pb2.SetLanguage(account_number=account, language=request.language)

@@ -94,6 +94,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
 
     async def SubmitBatch(self, request: bulk_pb2.SubmitBatchRequest, context: Any) -> bulk_pb2.SubmitBatchResponse:
         async with self._guard.call("SubmitBatch", context, leader_only=True):
+            await self._barrier()
             page = bulk_pb2.SubmitBatchPageRequest(page=request, is_last=True)
             answer = await self._submissions.take(page, person_of(context.auth_context()))
             batch, problems = answer.batch if answer.HasField("batch") else None, answer.problems[:BULK_PROBLEMS_MAX]
@@ -112,9 +113,9 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
 
     async def DecideBatch(self, request: bulk_pb2.DecideBatchRequest, context: Any) -> bulk_pb2.DecideBatchResponse:
         async with self._guard.call("DecideBatch", context, leader_only=True):
-            await self._barrier()
             decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
             async with self._deciding:
+                await self._barrier()
                 stored = self._bulk.find(request.batch_id)  # The lock's previous holder may have decided the batch.
                 if stored is None:
                     return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)

@@ -90,6 +90,7 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
         self, request: pb.ProposeResolutionRequest, context: Any
     ) -> pb.ProposeResolutionResponse:
         async with self._guard.call("ProposeResolution", context, leader_only=True):
+            await self._barrier()
             payment = self._find("payment_id", id_from_bytes(request.payment_id, "payment_id"))
             maker = person_of(context.auth_context())
             command = review.resolving(self._store, payment, request, maker)
@@ -146,6 +147,7 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
     ) -> pb.ProposeAllocationResponse:
         async with self._guard.call("ProposeAllocation", context, leader_only=True):
             maker = person_of(context.auth_context())
+            await self._barrier()
             command, transfer = suspense.allocating(self._view, request, maker)
             proposal = await self._proposals.propose(suspense.ALLOCATION, maker, [command], transfer)
             return pb.ProposeAllocationResponse(proposal_id=proposal.request_id)

@@ -61,7 +61,8 @@ async def test_only_the_replaced_versions_of_a_mandate_are_archived(shop: Shop) 
     archive(shop.town.node)
     with shop.store.database.snapshot() as snapshot:
         newest, *replaced = snapshot.document_versions("consent", shop.store.documents("consent")[0].key)
-    assert {type(one) for one in replaced} == {ArchivedDocument} != {type(newest)}
+    assert {type(one) for one in replaced} == {ArchivedDocument}
+    assert not isinstance(newest, ArchivedDocument)
     assert [await draw(shop, mandate) for _ in range(2)] == ["completed", "no_consent"]
 
 
