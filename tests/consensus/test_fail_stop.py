@@ -63,7 +63,7 @@ match fault:
         log._write = fail
     case "apply":
         store._apply_one = fail
-    case "checkpoint":  # It has its own thread. Raft's must not acknowledge between the report and the error.
+    case "checkpoint":  # Raft's thread is held, so the checkpoint's own thread must end the process.
         store._db.write = lambda *_: (engine._stepping.acquire(), fail())
     case "tick":
         store.tick = fail

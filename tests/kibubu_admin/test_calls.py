@@ -161,6 +161,7 @@ async def test_a_report_is_made_by_a_node_that_knows_it(nodes: list[ScriptedNode
     assert await asyncio.to_thread(balance, nodes, tls) == 5
 
 
+@pytest.mark.usefixtures("only_pauses_take_time")
 async def test_request_finds_the_rpc_that_it_is_named_after(nodes: list[ScriptedNode], tls: TlsPaths) -> None:
     with Caller([nodes[0].address], tls) as caller:
         response = await asyncio.to_thread(ask_leader, caller, REQUEST)

@@ -26,18 +26,18 @@ from tests.kibubu_client.scripted import (
 
 @pytest.mark.usefixtures("answered")
 async def test_a_follower_names_the_leader_and_the_client_stays_with_it(
-    client: Client, nodes: list[ScriptedNode]
+    patient: Client, nodes: list[ScriptedNode]
 ) -> None:
     nodes[0].script, nodes[0].leader = deque([NOT_LEADER]), nodes[2].address
     for number in (1, 2, 3):
-        assert (await client.create_transfers(packed(number)))["position"].tolist() == [number]
+        assert (await patient.create_transfers(packed(number)))["position"].tolist() == [number]
     assert [len(node.batches) for node in nodes] == [1, 0, 3]
 
 
 @pytest.mark.usefixtures("answered")
-async def test_without_a_hint_the_others_are_asked_in_turn(client: Client, nodes: list[ScriptedNode]) -> None:
+async def test_without_a_hint_the_others_are_asked_in_turn(patient: Client, nodes: list[ScriptedNode]) -> None:
     nodes[0].script = nodes[1].script = deque([NOT_LEADER])
-    await client.create_transfers(packed(1))
+    await patient.create_transfers(packed(1))
     assert [len(node.batches) for node in nodes] == [1, 1, 1]
 
 
@@ -59,12 +59,13 @@ async def test_two_that_name_each_other_are_not_asked_without_pause(client: Clie
 
 
 @pytest.mark.parametrize("word", [BREAKS, LATE, NOT_LEADER, FULL])
+@pytest.mark.usefixtures("answered")
 async def test_what_may_be_asked_again_is_asked_again_with_the_same_id(
-    client: Client, nodes: list[ScriptedNode], word: str
+    patient: Client, nodes: list[ScriptedNode], word: str
 ) -> None:
     for node in nodes:
         node.script = deque([word, OK])
-    replies = await client.create_transfers(packed(77))
+    replies = await patient.create_transfers(packed(77))
     assert replies["position"].tolist() == [77]
     sent = [batch for node in nodes for batch in node.batches]
     assert len(sent) > 1
@@ -103,12 +104,12 @@ async def test_one_unknown_attempt_makes_the_whole_unknown(client: Client, nodes
 @pytest.mark.parametrize(("first", "error"), [(BREAKS, UnknownOutcomeError), (NOT_LEADER, InvalidRequestError)])
 @pytest.mark.usefixtures("answered")
 async def test_an_older_node_does_not_hide_an_unknown_attempt(
-    client: Client, nodes: list[ScriptedNode], first: str, error: type[Exception]
+    patient: Client, nodes: list[ScriptedNode], first: str, error: type[Exception]
 ) -> None:
     """During a rolling upgrade, a new leader may have applied a call that the next node does not implement."""
     nodes[0].script, nodes[1].script = deque([first]), deque([OLDER])
     with pytest.raises(error, match="scripted: older"):
-        await client.create_transfers(packed(1))
+        await patient.create_transfers(packed(1))
 
 
 async def test_nobody_listens(tls: TlsFiles) -> None:
@@ -123,11 +124,11 @@ async def test_nobody_listens(tls: TlsFiles) -> None:
 @pytest.mark.parametrize(("word", "complaint"), [(INVALID, "invalid_argument: "), (FORBIDDEN, "permission_denied: ")])
 @pytest.mark.usefixtures("answered")
 async def test_a_refusal_of_the_form_is_told_at_once(
-    client: Client, nodes: list[ScriptedNode], word: str, complaint: str
+    patient: Client, nodes: list[ScriptedNode], word: str, complaint: str
 ) -> None:
     nodes[0].script = deque([word])
     with pytest.raises(InvalidRequestError, match=complaint):
-        await client.create_transfers(packed(1))
+        await patient.create_transfers(packed(1))
     assert [len(node.batches) for node in nodes] == [1, 0, 0]
 
 

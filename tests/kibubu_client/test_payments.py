@@ -20,19 +20,21 @@ from tests.kibubu_client.scripted import (
 UNAVAILABLE, DEADLINE, INVALID_CODE, EXHAUSTED = 14, 4, 3, 8
 
 
-async def test_payments_that_come_together_share_a_call(client: Client, nodes: list[ScriptedNode]) -> None:
-    outcomes = await asyncio.gather(*(client.pay(payment(amount_minor=number)) for number in range(1, 101)))
+@pytest.mark.usefixtures("answered")
+async def test_payments_that_come_together_share_a_call(patient: Client, nodes: list[ScriptedNode]) -> None:
+    outcomes = await asyncio.gather(*(patient.pay(payment(amount_minor=number)) for number in range(1, 101)))
     assert [outcome.amount_minor for outcome in outcomes] == list(range(1, 101))
     assert len(nodes[0].batches) == 1
 
 
 @pytest.mark.parametrize("code", [DEADLINE, UNAVAILABLE, EXHAUSTED])
+@pytest.mark.usefixtures("answered")
 async def test_a_payment_without_an_outcome_is_asked_again_with_its_id(
-    client: Client, nodes: list[ScriptedNode], code: int
+    patient: Client, nodes: list[ScriptedNode], code: int
 ) -> None:
     nodes[0].item_codes = deque([code, code])
     wanted = payment()
-    assert (await client.pay(wanted)).status_name == "ok"
+    assert (await patient.pay(wanted)).status_name == "ok"
     assert nodes[0].batches == [[wanted.payment.payment_id]] * 3
 
 
@@ -46,6 +48,7 @@ async def test_a_payment_without_an_outcome_is_asked_again_with_its_id(
         ([INVALID_CODE], InvalidRequestError),
     ],
 )
+@pytest.mark.usefixtures("answered")
 async def test_a_payments_ending_is_honest(
     client: Client, nodes: list[ScriptedNode], codes: list[int], ending: type[Exception]
 ) -> None:
@@ -64,9 +67,10 @@ async def test_unknown_stays_unknown_when_the_leader_is_gone_afterwards(
         await client.pay(payment())
 
 
-async def test_one_bad_payment_does_not_harm_those_beside_it(client: Client, nodes: list[ScriptedNode]) -> None:
+@pytest.mark.usefixtures("answered")
+async def test_one_bad_payment_does_not_harm_those_beside_it(patient: Client, nodes: list[ScriptedNode]) -> None:
     nodes[0].item_codes = deque([0, INVALID_CODE, 0])
-    ends = await asyncio.gather(*(client.pay(payment()) for _ in range(3)), return_exceptions=True)
+    ends = await asyncio.gather(*(patient.pay(payment()) for _ in range(3)), return_exceptions=True)
     assert [type(end) for end in ends] == [payments_pb2.Outcome, InvalidRequestError, payments_pb2.Outcome]
 
 
@@ -89,13 +93,14 @@ async def test_who_waited_too_long_behind_others_surely_did_not_pay(client: Clie
             await task
 
 
+@pytest.mark.usefixtures("answered")
 async def test_quotes_and_languages_share_calls_and_each_gets_its_own(
-    client: Client, nodes: list[ScriptedNode]
+    patient: Client, nodes: list[ScriptedNode]
 ) -> None:
     payees = [str(number) for number in range(100)]
-    quotes = await asyncio.gather(*(client.quote(payments_pb2.Payment(payee=payee)) for payee in payees))
+    quotes = await asyncio.gather(*(patient.quote(payments_pb2.Payment(payee=payee)) for payee in payees))
     assert [quote.payee_name for quote in quotes] == payees
-    asked = (client.language(f"2547000000{number}", "KES", deadline_s=5) for number in range(10, 99))
+    asked = (patient.language(f"2547000000{number}", "KES", deadline_s=5) for number in range(10, 99))
     assert await asyncio.gather(*asked) == [str(number) for number in range(10, 99)]
     assert [len(batch) for batch in nodes[0].batches] == [100, 89]
 

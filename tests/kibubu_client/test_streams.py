@@ -131,6 +131,7 @@ async def test_concurrent_calls_get_their_own_answers(streaming: Client, checked
     assert checked[0].begun.count("StreamsService") < streams.STREAMS_MAX
 
 
+@pytest.mark.usefixtures("answered")
 async def test_a_node_without_streams_is_asked_for_one_only_once(patient: Client, nodes: list[ScriptedNode]) -> None:
     await until_streaming(patient, lambda: patient.transfer(packed(1)))
     for number in range(2, 6):
@@ -145,6 +146,7 @@ async def test_a_call_with_a_reason_is_a_call_of_its_own(streaming: Client, chec
     assert checked[0].begun == ["LedgerService"]
 
 
+@pytest.mark.usefixtures("answered")
 async def test_a_former_leader_sends_the_caller_on(streaming: Client, checked: list[CheckedNode]) -> None:
     checked[0].script, checked[0].leader = deque([NOT_LEADER]), checked[1].address
     assert await position_of(streaming, 5) == 5
@@ -164,6 +166,7 @@ async def test_an_error_keeps_its_meaning(
     assert await position_of(streaming, 3) == 3
 
 
+@pytest.mark.usefixtures("answered")
 async def test_a_revoked_certificate_sends_nothing_more(streaming: Client, checked: list[CheckedNode]) -> None:
     checked[0].refuses_certificates = True
     with pytest.raises(NotAppliedError, match="certificate"):

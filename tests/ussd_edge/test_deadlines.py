@@ -153,7 +153,7 @@ async def test_what_is_no_payment_is_not_known_yet_either(
     assert (shown.text, shown.ends) == (texts.ENGLISH(texts.NOT_KNOWN_YET), True)
 
 
-async def test_a_language_that_the_ledger_does_not_take_costs_no_deadline(edge: httpx.AsyncClient, node: Node) -> None:
+async def test_a_language_that_the_ledger_does_not_take_is_used_anyway(edge: httpx.AsyncClient, node: Node) -> None:
     phone = AfricasTalking()
     await phone.dial(edge)
     await phone.type(edge, "6")

@@ -116,7 +116,7 @@ def test_a_number_that_went_to_another_process_is_left_alone(pid_file: Path) -> 
 def test_a_process_is_stopped_after_a_step_of_the_clock(
     pid_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step_s: int, is_of_older_release: bool
 ) -> None:
-    processes.start("p", SLEEP, pid_file=pid_file, log_file=tmp_path / "log", cwd=tmp_path)
+    start(pid_file, SLEEP, tmp_path / "log")
     fields = json.loads(pid_file.read_bytes())
     process, boot_time = psutil.Process(fields["pid"]), psutil.boot_time()
     if is_of_older_release:

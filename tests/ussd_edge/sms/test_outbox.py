@@ -325,8 +325,11 @@ async def test_no_more_is_read_than_can_wait(books: Books, tmp_path: Path, monke
         await books.pay(number)
     gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     gateway.failures = [SmsFailedError("down")] * 40
-    most = 0
+    most, gateway.is_down = 0, True
     async with running(books, book, gateway):
+        while book.waiting < 4:
+            await asyncio.sleep(0.001)
+        gateway.is_down = False
         while gateway.failures:
             most = max(most, book.waiting)
             await asyncio.sleep(0.001)
