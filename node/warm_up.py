@@ -19,6 +19,7 @@ from node.ledger import fraud_stops, relations, scoring_context, tables, tiers
 from node.ledger.columns import AccountKind, Column
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
+from node.ledger.frozen_owners import mark_sides
 from node.ledger.history import Int64s
 from node.ledger.overlay import FIELDS
 from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag
@@ -159,6 +160,7 @@ def _grow() -> None:
     tables.copy_pending(ids, ids, ids, ids, 1)
     tables.find_pending(ids, ids, 0, 0)
     tables.insert_pending(ids, ids, 0, 0)
+    mark_sides(ids, np.zeros(0, np.int32), stored[:0], references)
     id_kernels.count_up_to(ids, 0, 0)
     id_kernels.merge_two(ids, references, ids + 1, references)
     id_kernels.fill_filter(np.zeros(64, np.uint64), stored)

@@ -79,7 +79,14 @@ from node.ledger.prefetch import FETCHED_AHEAD, prefetch_item, prefetch_row
 from node.ledger.records import OFFSET_BITS
 from node.ledger.retries import check_ids, copy_first_outcomes
 from node.ledger.row_kernels import place_of
-from node.ledger.rules import FRAUD_REFUSED, check_absent_pending, check_accounts, check_form, check_pending
+from node.ledger.rules import (
+    FRAUD_REFUSED,
+    check_absent_pending,
+    check_accounts,
+    check_form,
+    check_pending,
+    is_court_hold,
+)
 from node.ledger.ruleset import RELATIONS
 from node.ledger.tables import find_id, find_pending, insert_pending
 from node.ledger.usage import B_ACCOUNT, TIER, TIER_MASK, count, give_back, has_rules, is_counted, restore, returned_day
@@ -122,7 +129,7 @@ def _move(columns: Any, debit: int, credit: int, amount: int, pending: bool) -> 
 @inlined
 def _apply_one(
     columns: Any, places: Any, words: Any, scored: int, outcomes: Any, i: int, position: int, timestamp_ns: int,
-    ids: Any, pending_keys: Any, pending_rows: Any, pending_at: Any, tiers: Any, usage: Any,
+    ids: Any, pending_keys: Any, pending_rows: Any, pending_at: Any, tiers: Any, usage: Any, frozen: int,
 ) -> int:  # fmt: skip
     """Validate and apply one transfer, and return its status. `pending_at[i]` and `usage[i]` record how to undo it."""
     status = check_form(words, i, scored)
@@ -148,7 +155,7 @@ def _apply_one(
         _write_balances(columns, outcomes, i, debit, credit)
         return OK
     debit, credit = place_of(places, words[i, DEBIT]), place_of(places, words[i, CREDIT])
-    status = check_accounts(columns, debit, credit, words, i, timestamp_ns, tiers)
+    status = check_accounts(columns, debit, credit, words, i, timestamp_ns, tiers, frozen)
     if status != OK:
         return status
     decision = decision_of(words, i, scored)
@@ -231,6 +238,8 @@ def _finish_one(
     dirty[debit] = CHANGED
     dirty[credit] = CHANGED
     code, has_relations = words[i, W_CODE_FLAGS] & 0xFFFF, has_rules(tiers, RELATIONS)
+    if is_court_hold(code, tiers):
+        return
     if not ends:
         note_transfer(
             columns[debit], columns[credit], payer, payee, words[i, AMOUNT], code, timestamp_ns, has_relations,
@@ -271,7 +280,7 @@ def accounts_named(words: Any, pending_keys: Any, pending_rows: Any, out: Any) -
 @njit
 def apply_batch(
     columns: Any, places: Any, words: Any, scored: int, outcomes: Any, position: int, timestamp_ns: int,
-    ids: Any, known_refs: Any, known_same: Any,
+    ids: Any, known_refs: Any, known_same: Any, frozen: Any,
     pending_keys: Any, pending_rows: Any, pending_at: Any, dirty: Any, seen: Any, counts: Any, tiers: Any, usage: Any,
 ) -> None:  # fmt: skip
     """Apply a whole batch of transfers and fill in `outcomes`, which must be zero on entry.
@@ -279,7 +288,8 @@ def apply_batch(
     `ids` is the ID table (slots, ids, refs, top), which already contains the batch's IDs. `pending_at` must be -1 on
     entry, and receives the pending table row that each successful pending, post or void transfer changed. The three
     `counts` are increased by the successful transfers, the duplicates and the inserted pending rows. `tiers` comes from
-    `Tiers.rows_at` for the entry's time. `usage` is scratch space for `usage.keep`.
+    `Tiers.rows_at` for the entry's time. `usage` is scratch space for `usage.keep`. `frozen` comes from
+    frozen_owners.py.
     """
     n = words.shape[0]
     start = fetched = 0
@@ -298,7 +308,7 @@ def apply_batch(
             else:
                 _apply_chain(
                     columns, places, words, scored, outcomes, start, end, position, timestamp_ns, ids,
-                    pending_keys, pending_rows, pending_at, dirty, counts, tiers, usage,
+                    pending_keys, pending_rows, pending_at, dirty, counts, tiers, usage, frozen,
                 )  # fmt: skip
         elif outcomes[start, O_STATUS] == DUPLICATE:
             counts[1] += end - start
@@ -310,7 +320,7 @@ def apply_batch(
 def _apply_chain(
     columns: Any, places: Any, words: Any, scored: int, outcomes: Any, start: int, end: int, position: int,
     timestamp_ns: int, ids: Any, pending_keys: Any, pending_rows: Any, pending_at: Any, dirty: Any, counts: Any,
-    tiers: Any, usage: Any,
+    tiers: Any, usage: Any, frozen: Any,
 ) -> None:  # fmt: skip
     if end - start > 1:  # a single transfer is never rolled back
         for i in range(start, end):
@@ -318,7 +328,7 @@ def _apply_chain(
     for i in range(start, end):
         status = _apply_one(
             columns, places, words, scored, outcomes, i, position, timestamp_ns, ids, pending_keys, pending_rows,
-            pending_at, tiers, usage,
+            pending_at, tiers, usage, frozen[i],
         )  # fmt: skip
         if pending_at[i] >= 0 and flags_of(words, i) & PENDING:
             counts[2] += 1

@@ -27,6 +27,7 @@ from node.ledger.history import AppliedBatch, BrokenHistoryError, Erasure, Int64
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
 from node.ledger.records import OFFSET_BITS
 from node.ledger.rows import Rows
+from node.ledger.rules import is_court_hold
 from node.ledger.ruleset import RELATIONS
 from node.ledger.state import ApplyVerdicts, verdicts_of, words_of
 from node.ledger.statuses import CommandStatus
@@ -106,6 +107,7 @@ def _transfers_again(
         )  # fmt: skip
         debit, credit, payer, payee = sides[i, 0], sides[i, 1], words[i, _DEBIT], words[i, _CREDIT]
         is_end, may_expire = flags & (_POST | _VOID) != 0, layout.may_expire(words, i)
+        is_activity = not is_bookkeeping(code) and not is_court_hold(code, tiers)
         if is_end:
             posted = np.int64(0)
             if flags & _POST:
@@ -116,7 +118,7 @@ def _transfers_again(
                 columns[debit, _D_PENDING if flags & _PENDING else _D_POSTED] += amount
                 if columns[debit, TIER] & TIER_MASK and is_counted(code, tiers):
                     count(columns, tiers, debit, amount, before)
-                if not is_bookkeeping(code):
+                if is_activity:
                     if has_relations:
                         relate_payer(columns[debit], payee, amount, code, timestamp_ns, may_expire)
                     note_payer(columns[debit], payee, amount, code, timestamp_ns)
@@ -130,7 +132,7 @@ def _transfers_again(
                 day_before = returned_day(code, words[i, _REFERENCE], tiers)
                 if day_before >= 0 and not flags & _PENDING:
                     give_back(columns, credit, amount, day_before, before)
-                if not is_bookkeeping(code):
+                if is_activity:
                     if has_relations:
                         relate_payee(columns[credit], payer, amount, code, timestamp_ns, may_expire)
                     note_payee(columns[credit], payer, amount, timestamp_ns)

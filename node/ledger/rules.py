@@ -50,7 +50,7 @@ from node.ledger.layout import (
     flags_of,
 )
 from node.ledger.records import OFFSET_BITS
-from node.ledger.ruleset import RETURNS_AND_NUMBERS
+from node.ledger.ruleset import ATOMIC_GROUPS, RETURNS_AND_NUMBERS
 from node.ledger.statuses import Status, TransferCode
 from node.ledger.usage import TIER, TIER_MASK, check_limits, has_rules, is_counted
 
@@ -88,6 +88,7 @@ OVER_D_POSTED, OVER_C_POSTED = int(Status.DEBITS_POSTED_OVERFLOW), int(Status.CR
 OVER_D, OVER_C, OVER_EXPIRY = int(Status.DEBITS_OVERFLOW), int(Status.CREDITS_OVERFLOW), int(Status.EXPIRY_OVERFLOW)
 NO_FUNDS = int(Status.DEBITS_EXCEED_CREDITS)
 FRAUD_REFUSED = int(Status.REFUSED_BY_FRAUD_CHECK)
+COURT_HOLD = int(TransferCode.COURT_HOLD)
 GIVEN_BACK = (
     int(TransferCode.REVERSAL), int(TransferCode.FEE_RETURNED), int(TransferCode.EXCISE_RETURNED),
     int(TransferCode.COMMISSION),
@@ -136,17 +137,27 @@ def check_form(words: Any, i: int, scored: int) -> int:
 
 
 @inlined
+def is_court_hold(code: int, tiers: Any) -> bool:
+    return code == COURT_HOLD and has_rules(tiers, ATOMIC_GROUPS)
+
+
+@inlined
 def _passes_frozen(code: int, tiers: Any) -> bool:
     """Return whether a transfer with this code may involve a frozen account.
 
     Reversals may, because a freeze keeps money from the account's holder, not from the person who lost it.
     """
-    return code in GIVEN_BACK and has_rules(tiers, RETURNS_AND_NUMBERS)
+    return (code in GIVEN_BACK and has_rules(tiers, RETURNS_AND_NUMBERS)) or is_court_hold(code, tiers)
 
 
 @inlined
-def check_accounts(columns: Any, debit: int, credit: int, words: Any, i: int, timestamp_ns: int, tiers: Any) -> int:
-    """Check a transfer that moves or reserves money, and return the status. `debit` and `credit` are pool indexes."""
+def check_accounts(
+    columns: Any, debit: int, credit: int, words: Any, i: int, timestamp_ns: int, tiers: Any, frozen: int
+) -> int:
+    """Check a transfer that moves or reserves money, and return the status.
+
+    `debit` and `credit` are pool indexes. `frozen` is the status that a frozen owner of savings causes, or OK.
+    """
     amount = words[i, AMOUNT]
     if columns[debit, LEDGER] == 0:
         return NO_DEBIT
@@ -161,8 +172,8 @@ def check_accounts(columns: Any, debit: int, credit: int, words: Any, i: int, ti
     if columns[credit, FLAGS] & CLOSED:
         return CREDIT_CLOSED
     code = words[i, W_CODE_FLAGS] & 0xFFFF
-    if (columns[debit, FLAGS] | columns[credit, FLAGS]) & FROZEN and not _passes_frozen(code, tiers):
-        return DEBIT_FROZEN if columns[debit, FLAGS] & FROZEN else CREDIT_FROZEN
+    if ((columns[debit, FLAGS] | columns[credit, FLAGS]) & FROZEN) | frozen and not _passes_frozen(code, tiers):
+        return DEBIT_FROZEN if columns[debit, FLAGS] & FROZEN or frozen == DEBIT_FROZEN else CREDIT_FROZEN
     if (columns[debit, TIER] | columns[credit, TIER]) & TIER_MASK and is_counted(code, tiers):
         status = check_limits(columns, tiers, debit, credit, amount, code, timestamp_ns)
         if status != OK:

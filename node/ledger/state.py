@@ -17,6 +17,7 @@ from node.ledger import fraud_stops, groups, kernel, layout, retries, ruleset
 from node.ledger.counting import count_transfers, new_counts
 from node.ledger.entry import Entry, decode_entry, timestamp_of
 from node.ledger.entry_commands import EntryCommands
+from node.ledger.frozen_owners import mark_frozen
 from node.ledger.generation import may_follow
 from node.ledger.history import (
     AppliedBatch,
@@ -287,9 +288,12 @@ class LedgerState:
         rows.hold(named)
         passed, refused = (commands.passed, commands.refused) if commands is not None else ([], [])
         grouped = groups.for_kernel(words, passed, refused) if passed or refused else words
+        frozen = np.zeros(n, dtype=np.int64)
+        if self.tiers.rules >= ruleset.ATOMIC_GROUPS:
+            mark_frozen(rows, history, grouped, frozen)
         kernel.apply_batch(
             rows.pool, rows.places, grouped, scored, outcomes, batch.position, batch.timestamp_ns, ids, refs, same,
-            self.pending_keys, self.pending_rows, pending_at, rows.marks, seen, counts,
+            frozen, self.pending_keys, self.pending_rows, pending_at, rows.marks, seen, counts,
             self.tiers.rows_at(batch.timestamp_ns), self._usage,
         )  # fmt: skip
         groups.name_refusals(outcomes, refused)

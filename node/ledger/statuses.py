@@ -272,6 +272,8 @@ class TransferCode(IntEnum):
     OVERDRAFT_REPAYMENT = 44  # from the wallet to the lender
     DEBT = 45  # records a draw or a repayment in the debt account
     DEBT_FEE = 46  # records a fee there
+    OVERDRAFT_WRITE_OFF = 47  # clears a debt that was not repaid
+    COURT_HOLD = 48  # reserves an amount for a court order, or ends that reservation
     STOP_END = 50  # posts a send whose cancellation period has ended, or voids a cancelled one
 
 

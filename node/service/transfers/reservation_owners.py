@@ -26,7 +26,7 @@ READ_AT_ONCE_MAX = 64  # more reservations are read in a thread, because each ma
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _CODES = frozenset(
     map(int, (TransferCode.VERDICT, TransferCode.VOUCHER_END, TransferCode.REVERSAL_END, TransferCode.PROVIDER_END,
-              TransferCode.STOP_END))
+              TransferCode.STOP_END, TransferCode.COURT_HOLD))
 )  # fmt: skip
 _IS_THE_PLATFORMS = np.isin(np.arange(1 << 16), list(_CODES))  # by code
 _CLIENTS_CODES_MIN = 1_000

@@ -6,7 +6,7 @@ import numpy as np
 
 from node.ledger.history import Int64s
 from node.ledger.records import OutcomeFlag, TransferFlag
-from node.ledger.statuses import PaymentStatus
+from node.ledger.statuses import PaymentStatus, TransferCode
 from node.storage.batch_codec import OpenBatch
 
 NOBODY = -1  # not reserved by the platform: a client's own reservation, or none
@@ -16,9 +16,10 @@ _HELD_FOR_REVIEW = int(PaymentStatus.HELD_FOR_REVIEW)
 def reserved_for_in(opened: OpenBatch, offsets: Int64s) -> Int64s:
     """Return, for each transfer, the `PaymentStatus` of the payment for which it reserves funds.
 
-    A raw transfer that the fraud check held gives HELD_FOR_REVIEW. Any other transfer gives NOBODY.
+    A raw transfer that the fraud check or a court holds gives HELD_FOR_REVIEW. Any other transfer gives NOBODY.
     """
     entry, found = opened.entry, np.full(len(offsets), NOBODY, dtype=np.int64)
+    found[entry.transfers["code"][offsets] == TransferCode.COURT_HOLD] = _HELD_FOR_REVIEW
     if entry.scored:
         found[opened.outcome_records()["flags"][offsets] & OutcomeFlag.HELD != 0] = _HELD_FOR_REVIEW
     payments = entry.payments[entry.payments["legs"] > 0]
