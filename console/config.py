@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 from urllib.parse import urlsplit
@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 from msgspec import Meta
 
 from console.database.engine import Postgres
+from kibubu_admin.access.certificates import INDEX_KEY, INDEX_KEY_BYTES
 from kibubu_client import TlsFiles
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
@@ -125,6 +126,7 @@ class ConsoleConfig:
     host_names: tuple[str, ...]  # the accepted Host headers: the listen address and the proxy's names
     sso_secret: str
     place: Path | Postgres | None  # of the records and the search index
+    index_key: bytes = field(repr=False)  # empty if its file does not exist
 
 
 def load_config(path: Path) -> ConsoleConfig:
@@ -150,7 +152,16 @@ def load_config(path: Path) -> ConsoleConfig:
             host_names=(*own_names, *file.host_names),
             sso_secret=_sso_secret(file.sso),
             place=_postgres(file.database) or file.data_dir,
+            index_key=_index_key(file.analysts_file.parent / INDEX_KEY),
         )
+
+
+def _index_key(path: Path) -> bytes:
+    """Read the key of the index's names. No setting names it, so that release 0.3.0 accepts the same configuration."""
+    key = secret_in(path if path.exists() else None, INDEX_KEY)
+    if 0 < len(key) < INDEX_KEY_BYTES:
+        raise ConfigError(f"{INDEX_KEY}: {path}: must hold at least {INDEX_KEY_BYTES} bytes, holds {len(key)}")
+    return key
 
 
 def _postgres(database: DatabaseSettings) -> Postgres | None:

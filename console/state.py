@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -22,6 +23,8 @@ from console.monitoring.meters import Meters
 from console.pending_uploads import PendingUploads
 from console.records import Records
 
+_log = logging.getLogger("kibubu.console")
+
 
 class AppState:
     def __init__(
@@ -31,7 +34,13 @@ class AppState:
         if isinstance(config.place, Path):
             config.place.mkdir(parents=True, exist_ok=True, mode=0o700)
         self.config, self.time_ns = config, time_ns
-        self.records, self.index = Records(config.place), SearchIndex(config.place)
+        self.records = Records(config.place)
+        if config.place is not None and not config.index_key:
+            _log.warning(
+                "there is no index.key beside analysts_file, so anybody who has the console's database can decrypt "
+                "the names in the search index; see docs/operate/console-database.md"
+            )
+        self.index = SearchIndex(config.place, config.index_key or self.records.secret)
         self.roster = Roster(config)
         self.logins = Logins(self.records, self.roster, time_ns)
         self.factors, self.tries = Factors(self.records, time_ns), LoginThrottle(self.records, time_ns)

@@ -53,6 +53,7 @@ _POSTGRESQL_SETTINGS = (
 )  # fmt: skip
 _GENERATING_SETTINGS = ("fsync=off", "wal_level=minimal", "max_wal_senders=0", "autovacuum=off")
 FOLLOWED, PAYERS = 100_000, 2_000
+_INDEX_KEY = bytes(32)  # the same in every run, so that a generated index can be reused
 _SEARCHES = (
     "0712000001", "123456", "wanjiku", "wan", "wanjiku kakimu", "kakim", "nobody here", "500", "500 yesterday",
     "1,234.00 yesterday", "0712000001 500", "wanjiku 500 yesterday", "123456 777.77 yesterday", "123456 777.77",
@@ -76,7 +77,7 @@ async def pay_in_circle(client: Client, phones: list[str]) -> None:
 
 
 async def _measure_following(layout: Layout, place: Path | Postgres) -> None:
-    config, index = load_config(layout.config_file(REVIEW)), SearchIndex(place)
+    config, index = load_config(layout.config_file(REVIEW)), SearchIndex(place, _INDEX_KEY)
     leader, began_ns = LeaderCaller(config.file.nodes, config.tls), time.time_ns()
     following = asyncio.create_task(Follower(index, leader).run())
     while index.as_of_ns < began_ns:
@@ -94,7 +95,8 @@ async def _measure(layout: Layout, place: Path | Postgres) -> None:
     config = load_config(layout.config_file(REVIEW))
     watch = Watch(metrics=tuple(layout.metrics_address(node) for node in layout.node_ids))
     parts = AppState(
-        replace(config, file=msgspec.structs.replace(config.file, watch=watch), place=place), CollectorRegistry()
+        replace(config, file=msgspec.structs.replace(config.file, watch=watch), place=place, index_key=_INDEX_KEY),
+        CollectorRegistry(),
     )
     transport, password = httpx2.ASGITransport(application(parts, follows=False)), console_users.demo_logins(layout)[1]
     print(f"{'':40}{'first':>8}{'median':>8}{'slowest':>8}  ms")
@@ -177,7 +179,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     with (
         database_in(folder, given.postgresql, _GENERATING_SETTINGS) as (place, _),
-        closing(SearchIndex(place)) as index,
+        closing(SearchIndex(place, _INDEX_KEY)) as index,
     ):
         _take_over(index)
         if not index.as_of_ns:
@@ -186,7 +188,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     size_gb = sum(path.stat().st_size for path in folder.rglob("*") if "pg_wal" not in path.parts) / 1e9
     print(f"{given.accounts:,} accounts, {given.payments:,} payments: {size_gb:.1f} GB")
     with database_in(folder, given.postgresql) as (place, server_cpu_s):
-        with closing(SearchIndex(place)) as index:
+        with closing(SearchIndex(place, _INDEX_KEY)) as index:
             _take_over(index)
             for line in measure_queries(index, given.accounts):
                 print(line, flush=True)

@@ -14,14 +14,16 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
+from itertools import islice, product
 
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.payments.v1 import payments_pb2
 
 from console.database.engine import is_postgres
-from console.index import name_search, partitions, queries, tables, writer
+from console.index import bulk, name_search, partitions, queries, tables, writer
 from console.index.follower import PAGES_AT_ONCE_MAX
+from console.index.name_key import KEYS
 from console.index.queries import PaymentFilter, Span
 from console.index.search_index import SearchIndex
 from console.index.tables import HOUR_NS, OFFSET_BITS
@@ -38,6 +40,10 @@ _FIRST = (
     "Wanjiku Otieno Achieng Kamau Njeri Mwangi Akinyi Kipchoge Amina Juma Wambui Odhiambo Chebet Mutua Baraka Zawadi"
 )
 _SYLLABLES = "ka ki ku ma mi mu na nyo wa we ri ro to che mbo nge"
+_SAMPLES = sa.Table(
+    "samples", sa.MetaData(), sa.Column("id", sa.Integer, primary_key=True), sa.Column("name", sa.LargeBinary),
+    sa.Column("tokens", sa.Text),
+)  # fmt: skip
 
 
 def _series(db: sa.Connection, first: int, last: int) -> str:
@@ -45,11 +51,6 @@ def _series(db: sa.Connection, first: int, last: int) -> str:
     if is_postgres(db):
         return f"(SELECT generate_series({first}::bigint, {last}) AS n) counted"
     return f"(WITH RECURSIVE c(n) AS (SELECT {first} UNION ALL SELECT n + 1 FROM c WHERE n < {last}) SELECT n FROM c)"
-
-
-def _pick(words: str, number: str) -> str:
-    padded = "".join(f"{word:10}" for word in words.split())
-    return f"rtrim(substr('{padded}', CAST(1 + 10 * (({number}) % 16) AS INTEGER), 10))"
 
 
 def fill(index: SearchIndex, accounts: int, payments: int, say: Say) -> None:
@@ -74,21 +75,26 @@ def fill(index: SearchIndex, accounts: int, payments: int, say: Say) -> None:
 
 
 def _fill_accounts(db: sa.Connection, accounts: int) -> None:
-    family = " || ".join(_pick(_SYLLABLES, f"n / {16**place}") for place in (1, 2, 3))
+    key, parts = KEYS[db.dialect], product(*[_SYLLABLES.split()] * 3, _FIRST.split())
+    names = [f"{first} {start}{middle}{end}" for end, middle, start, first in islice(parts, accounts + 1)]
+    _SAMPLES.create(db)
+    bulk.insert(db, _SAMPLES, [(at, key.encrypt(one), name_search.tokens_of(key, one)) for at, one in enumerate(names)])
+    named = f"{_series(db, 1, accounts)} LEFT JOIN samples ON id = n % {len(names)}"
     special = {_FEES: AccountKind.FEE_REVENUE, _DUTY: AccountKind.EXCISE_DUTY, BUSY: AccountKind.TILL}
     kinds = " ".join(f"WHEN n = {number} THEN {kind:d}" for number, kind in special.items())
     db.execute(sa.text(f"INSERT INTO ledgers VALUES ({LEDGER_KES})"))
     db.execute(sa.text(f"""
-        INSERT INTO accounts SELECT n, {LEDGER_KES},
+        INSERT INTO account_details SELECT n, {LEDGER_KES},
             CASE {kinds} WHEN n % {_AGENT_EVERY} = 0 THEN {AccountKind.AGENT:d} ELSE {AccountKind.CUSTOMER:d} END,
-            {_pick(_FIRST, "n")} || ' ' || {family}, CAST(254700000000 + n AS TEXT) FROM {_series(db, 1, accounts)}
+            name, CAST(254700000000 + n AS TEXT) FROM {named}
     """))  # fmt: skip
     if is_postgres(db):
-        words = "array_to_tsvector(string_to_array(lower(name), ' '))"
-        db.exec_driver_sql(f"DROP INDEX names_by_word; INSERT INTO names SELECT number, {words} FROM accounts")
+        db.exec_driver_sql("DROP INDEX names_by_word")
+        db.execute(sa.text(f"INSERT INTO names SELECT n, array_to_tsvector(string_to_array(tokens, ' ')) FROM {named}"))
         db.exec_driver_sql(name_search.POSTGRES_INDEX)
     else:
-        db.exec_driver_sql("INSERT INTO names (rowid, name) SELECT number, lower(name) FROM accounts")
+        db.execute(sa.text(f"INSERT INTO names (rowid, name) SELECT n, tokens FROM {named}"))
+    _SAMPLES.drop(db)
 
 
 def _payments(db: sa.Connection, accounts: int, time_ns: str, numbers: str) -> str:

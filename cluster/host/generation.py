@@ -25,6 +25,7 @@ from cluster.host.units import PRIVILEGED_PORT_MAX, system_files
 from kibubu_admin.access.certificate_authority import folder_lock
 from kibubu_admin.access.certificates import (
     ensure_certificates,
+    ensure_index_key,
     ensure_master_key,
     ensure_pin_key,
     ensure_session_key,
@@ -98,6 +99,7 @@ def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
     if any(keys.label(kind) for kind in keys.kinds):
         require_hsm_settings(plan)
     ensure_session_key(plan.session_key_file)
+    ensure_index_key(plan.pin_key_file.parent)
     if plan.file.authority == OWN:
         ensure_certificates(plan.certificates, [])
     record = replace(record, origin=record.origin or secrets.token_hex(8), cluster_id=plan.file.cluster_id, nodes=nodes)

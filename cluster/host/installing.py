@@ -15,6 +15,7 @@ from cluster.host.service_files import CA, MASTER_KEY, PIN_KEY
 from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, Service, under
 from cluster.host.units import SYSUSERS, TMPFILES
 from kibubu_admin.access.certificate_authority import trusted, write_atomically
+from kibubu_admin.access.certificates import INDEX_KEY
 from kibubu_process.master_key_file import master_fingerprint_in
 from kibubu_process.pin_key_file import fingerprints_in
 
@@ -51,7 +52,8 @@ def next_steps(changed: Sequence[Path], manifest: Manifest) -> list[str]:
     """Return the commands that put the changes into effect. Certificates and the PIN key are reloaded automatically."""
     steps = ["systemctl daemon-reload"] if any(path.parent == UNITS for path in changed) else []
     for service in SERVICES.values():
-        read_at_start = (service.config_file, UNITS / f"{service.user}.service", service.etc / "session.key")
+        keys = (service.etc / name for name in ("session.key", INDEX_KEY, MASTER_KEY))
+        read_at_start = (service.config_file, UNITS / f"{service.user}.service", *keys)
         if any(path in read_at_start or path.parent == service.etc / "files" for path in changed):
             steps.append(f"systemctl {'restart' if service.name in manifest.services else 'stop'} {service.user}")
     return steps

@@ -9,7 +9,7 @@ from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record
 from cluster.host.services import HostError, Service
 from cluster.host.settings import Values, explained, is_within, setting_for
-from kibubu_admin.access.certificates import tls_paths
+from kibubu_admin.access.certificates import INDEX_KEY, tls_paths
 from kibubu_admin.layout import LOOPBACK
 
 PIN_KEY, MASTER_KEY, CA, CERT, KEY = "pin.key", "master.key", "ca.crt", "tls.crt", "tls.key"
@@ -130,6 +130,7 @@ def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
             sources |= models.for_bundles(plan.folder)
         case "review":
             keys = plan.pin_key_file.parent
+            sources[INDEX_KEY] = keys / INDEX_KEY
             logins = [
                 path for form in ("analysts/[!.]*", _ANALYSTS, "people/[!.]*", _PEOPLE) for path in keys.glob(form)
             ]

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 from cluster.setup.keys import ensure_local_master_key, ensure_local_pin_key
-from kibubu_admin.access.certificates import ensure_certificates, ensure_session_key, tls_paths
+from kibubu_admin.access.certificates import ensure_certificates, ensure_index_key, ensure_session_key, tls_paths
 from kibubu_admin.access.key_wrapping import HSM_FILE, read_hsm_settings
 from kibubu_admin.layout import (
     API,
@@ -51,6 +51,7 @@ def prepare(layout: Layout) -> None:
     ensure_local_pin_key(layout)
     ensure_local_master_key(layout)
     ensure_session_key(layout.session_key_file)
+    ensure_index_key(layout.analysts_file.parent)
     _mark_new_cluster(layout)
     for node_id in NODE_IDS:
         _write(layout.config_file(node_id), node_config(layout, node_id) + watching_tables(layout))

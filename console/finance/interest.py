@@ -26,7 +26,7 @@ _BALANCE_DAYS = sa.text("""
 SELECT account, CAST(sum(balance_minor * (until - CASE WHEN day > :first THEN day ELSE :first END)) AS BIGINT) FROM (
     SELECT account, day, balance_minor, coalesce(lead(day) OVER (PARTITION BY account ORDER BY day), :end) AS until
     FROM balances WHERE day < :end
-) spans JOIN accounts ON number = account
+) spans JOIN account_details ON number = account
 WHERE ledger = :ledger AND balance_minor > 0 AND until > :first GROUP BY account ORDER BY account
 """).execution_options(yield_per=10_000)
 

@@ -10,13 +10,20 @@ from typing import Any
 import sqlalchemy as sa
 
 from console.database.engine import is_postgres
+from console.index.name_key import EncryptedName
 
 # Any other column holds text.
-_COPY_TYPES = {sa.BigInteger: "int8", sa.Integer: "int4", sa.LargeBinary: "bytea", sa.Boolean: "bool"}
+_COPY_TYPES = {
+    sa.BigInteger: "int8",
+    sa.Integer: "int4",
+    sa.LargeBinary: "bytea",
+    EncryptedName: "bytea",
+    sa.Boolean: "bool",
+}
 
 
 def insert(db: sa.Connection, table: sa.Table, rows: Sequence[Sequence[Any]]) -> None:
-    """Insert rows that have a value for each column. PostgreSQL receives them by COPY."""
+    """Insert rows that have a value for each column, with names already encrypted. PostgreSQL receives them by COPY."""
     if not rows:
         return
     if not is_postgres(db):

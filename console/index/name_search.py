@@ -1,4 +1,7 @@
-"""This module finds accounts by the words of their names, with SQLite's FTS5 or PostgreSQL's text search."""
+"""This module finds accounts by the words of their names, with SQLite's FTS5 or PostgreSQL's text search.
+
+The databases receive only the words' tokens (see name_key.py).
+"""
 
 from __future__ import annotations
 
@@ -7,9 +10,9 @@ from collections.abc import Mapping, Sequence
 import sqlalchemy as sa
 
 from console.database.engine import is_postgres
+from console.index.name_key import FIRST_DIGITS, KEYS, LETTER_DIGITS, PREFIX_LETTERS_MIN, NameKey
 from console.index.names import words_of
 
-_PREFIX_LETTERS_MIN = 3
 _BEYOND_ALL = (1 << 63) - 1
 _NEWEST = 50_000  # how many names PostgreSQL reads in order before it uses its inverted index
 _IN_NEWEST = sa.text(f"""
@@ -32,7 +35,8 @@ def create(db: sa.Connection) -> None:
         db.exec_driver_sql("CREATE TABLE names (number bigint PRIMARY KEY, words tsvector)")
         db.exec_driver_sql(POSTGRES_INDEX)
     else:
-        options = "content='', detail=none, columnsize=0, prefix='3 4', tokenize=ascii"
+        prefixes = f"{FIRST_DIGITS} {FIRST_DIGITS + LETTER_DIGITS}"
+        options = f"content='', detail=none, columnsize=0, prefix='{prefixes}', tokenize=ascii"
         db.exec_driver_sql(f"CREATE VIRTUAL TABLE names USING fts5(name, {options})")
 
 
@@ -57,16 +61,20 @@ def drop_removed_words(db: sa.Connection) -> None:
         db.exec_driver_sql("INSERT INTO names (names) VALUES ('optimize')")
 
 
+def tokens_of(key: NameKey, name: str) -> str:
+    return " ".join(map(key.token, words_of(name)))
+
+
 def _for_each(db: sa.Connection, statement: str, names: Mapping[int, str]) -> None:
-    if rows := [{"number": number, "words": " ".join(words_of(name))} for number, name in names.items()]:
+    key = KEYS[db.dialect]
+    if rows := [{"number": number, "words": tokens_of(key, name)} for number, name in names.items()]:
         db.execute(sa.text(statement), rows)
 
 
 def find(db: sa.Connection, words: Sequence[str], count: int, before: int) -> Sequence[int]:
     """Return the newest accounts whose names have all these words or, failing that, words that begin so.
 
-    The words come from `words_of`, so they contain only letters and digits. Unless `before` is 0, only lower account
-    numbers are returned.
+    The words come from `words_of`. Unless `before` is 0, only lower account numbers are returned.
     """
     found = _find(db, words, count, before or _BEYOND_ALL, as_prefixes=False)
     if found or (before and _find(db, words, 1, _BEYOND_ALL, as_prefixes=False)):
@@ -75,7 +83,7 @@ def find(db: sa.Connection, words: Sequence[str], count: int, before: int) -> Se
 
 
 def _find(db: sa.Connection, words: Sequence[str], count: int, before: int, *, as_prefixes: bool) -> Sequence[int]:
-    marked = [(word, as_prefixes and len(word) >= _PREFIX_LETTERS_MIN) for word in words]
+    marked = [(KEYS[db.dialect].token(word), as_prefixes and len(word) >= PREFIX_LETTERS_MIN) for word in words]
     if not is_postgres(db):
         query = " ".join(f'"{word}"' + "*" * is_prefix for word, is_prefix in marked)
         return db.scalars(_IN_SQLITE, {"query": query, "count": count, "before": before}).all()

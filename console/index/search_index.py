@@ -10,18 +10,19 @@ import sqlite3
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
-from console.database.engine import Database, Postgres, UnusableDatabaseError, is_postgres, now_ms
+from console.database.engine import Database, Postgres, UnusableDatabaseError, is_postgres, now_ms, take_lock
 from console.database.lease import Lease
 from console.errors import RefusedError
 from console.index import name_search
-from console.index.tables import FORMAT, accounts, cursor, erasures, metadata
+from console.index.name_key import KEYS, NameKey
+from console.index.tables import FORMAT, FORMAT_WITH_PLAIN_NAMES, accounts, cursor, erasures, metadata
 from console.languages import N_
 from console.limits import INDEX_LEASE_S, INDEX_READ_S_MAX
 
@@ -37,6 +38,7 @@ _ROWS_PER_VALUE = {
 # A rebuild takes hours, so these errors do not trigger one: another console has the file, or the disk is full.
 _NOT_THE_FILES_FAULT = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_FULL, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY)
 _QUERY_CANCELED = "57014"  # PostgreSQL's SQLSTATE for a statement that timed out
+_KEY_FINGERPRINT = sa.select(cursor.c.key_fingerprint)
 _log = logging.getLogger("kibubu.console")
 
 
@@ -52,12 +54,13 @@ def _code_of(error: Exception) -> int:
 class SearchIndex:
     """The search index, in PostgreSQL or in the given folder. For None, there is no index."""
 
-    def __init__(self, place: Path | Postgres | None) -> None:
-        """Open the index, and create it if necessary. Raises SQLAlchemyError."""
+    def __init__(self, place: Path | Postgres | None, secret: bytes) -> None:
+        """Open the index, and create it if necessary. `secret` protects its names. Raises SQLAlchemyError."""
         self.path = place / FILE_NAME if isinstance(place, Path) else None
         self.exists = place is not None
         self.is_damaged = False
         self._database = Database(self.path or place, pragmas=_PRAGMAS, schema=SCHEMA)
+        self._key = KEYS[self._database.engine.dialect] = NameKey(secret)
         self._lease = Lease(self._database, cursor, _LOCK)
         self._replacing = threading.RLock()
         try:
@@ -80,12 +83,38 @@ class SearchIndex:
                 found = db.exec_driver_sql("PRAGMA user_version").scalar_one()
             if not found:
                 self._create(db, "")
+            elif found == FORMAT_WITH_PLAIN_NAMES:
+                take_lock(db, _LOCK)
+                db.exec_driver_sql("ALTER TABLE cursor ADD COLUMN key_fingerprint TEXT")
+                self._replace_accounts(db, "accounts")
             elif found != FORMAT:
                 remedy = f"; stop all consoles, and run DROP SCHEMA {SCHEMA} CASCADE" if is_postgres(db) else ""
                 raise UnusableDatabaseError(
                     f"the search index has the format {found}, and this release needs {FORMAT}{remedy}"
                 )
-            db.execute(sa.select(cursor.c.as_of_ns)).one()
+            if db.execute(_KEY_FINGERPRINT).scalar_one() != self._key.fingerprint:
+                take_lock(db, _LOCK)
+                self._replace_accounts(db, accounts.name)
+        self._database.scrub([])  # Dropped names stay in the file until a checkpoint, which a crash may have prevented.
+
+    def _replace_accounts(self, db: sa.Connection, table_name: str) -> None:
+        """Drop all accounts with their names. The index counts as incomplete until the follower has read them again."""
+        _log.warning("the search index reads all accounts again, to encrypt their names with this console's key")
+        start = {"format": FORMAT, "key_fingerprint": self._key.fingerprint, "as_of_ns": 0}
+        db.execute(cursor.update().values(**start, follower=self._lease.holder, renewed_ms=now_ms(db)))
+        for name in (table_name, "names"):
+            db.exec_driver_sql(f"DROP TABLE {name}")
+        accounts.create(db)
+        name_search.create(db)
+        if not is_postgres(db):
+            db.exec_driver_sql(f"PRAGMA user_version = {FORMAT}")
+
+    def _require_own_key(self, db: sa.Connection) -> None:
+        # A snapshot that began during a rebuild sees only empty tables.
+        if db.scalar(_KEY_FINGERPRINT) not in (None, self._key.fingerprint):
+            raise UnusableDatabaseError(
+                "a console with another index.key has taken over the search index; give all consoles the same file"
+            )
 
     def _create(self, db: sa.Connection, follower: str) -> None:
         if is_postgres(db):
@@ -93,7 +122,11 @@ class SearchIndex:
         metadata.create_all(db, checkfirst=False)
         name_search.create(db)
         start = {"format": FORMAT, "position": 1, "offset": 0, "as_of_ns": 0, "needs_rebuild": False}
-        db.execute(cursor.insert().values(**start, follower=follower, renewed_ms=now_ms(db)))
+        db.execute(
+            cursor.insert().values(
+                **start, key_fingerprint=self._key.fingerprint, follower=follower, renewed_ms=now_ms(db)
+            )
+        )
         if not is_postgres(db):
             db.exec_driver_sql("ANALYZE sqlite_master")
             statistics = [(name, f"10000000 {rows} 1") for name, rows in _ROWS_PER_VALUE.items()]
@@ -131,7 +164,7 @@ class SearchIndex:
                     db = opened.enter_context(self._database.reading())
                     if not is_nested:
                         opened.enter_context(_time_limit(db, seconds_max))
-                        db.execute(sa.select(cursor.c.format)).all()  # a rebuild cannot change the snapshot from here
+                        self._require_own_key(db)  # a rebuild cannot change the snapshot from here
                 yield db
         except DBAPIError as error:
             if _code_of(error) == sqlite3.SQLITE_INTERRUPT or getattr(error.orig, "sqlstate", "") == _QUERY_CANCELED:
@@ -146,14 +179,19 @@ class SearchIndex:
 
         A SQLite file belongs to one console, which does not wait for the lease of its previous run.
         """
+        with self._database.reading() as db:
+            self._require_own_key(db)
         return self._lease.take(INDEX_LEASE_S if self._database.is_postgres else None)
 
     def release_lease(self) -> None:
         self._lease.release()
 
-    def writing(self) -> AbstractContextManager[sa.Connection]:
+    @contextmanager
+    def writing(self) -> Iterator[sa.Connection]:
         """Open a write transaction, and renew the lease or take a released one. Raises LeaseLostError."""
-        return self._lease.writing()
+        with self._lease.writing() as db:
+            self._require_own_key(db)
+            yield db
 
     def scrub(self) -> bool:
         """Remove the remains of erased names from the file. Return False if a reader has prevented that."""

@@ -12,8 +12,10 @@ import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2
 
 from console.database.columns import Int64, Text
+from console.index.name_key import EncryptedName
 
-FORMAT = 3
+FORMAT = 4
+FORMAT_WITH_PLAIN_NAMES = 3  # of release 0.3.0; only its accounts are rebuilt
 OFFSET_BITS = 20  # a feed event's place is position << OFFSET_BITS | offset
 HOUR_NS = 3_600 * 10**9
 metadata = sa.MetaData()
@@ -46,13 +48,15 @@ cursor = sa.Table(
     *_numbers("format", "position", "offset", "as_of_ns", "renewed_ms"),
     sa.Column("follower", Text),
     sa.Column("needs_rebuild", sa.Boolean),
+    sa.Column("key_fingerprint", Text),
 )
 ledgers = _totals("ledgers", ["ledger"], [])
+# Release 0.3.0 used another table name, so a console of that release cannot write a plain name into this table.
 accounts = sa.Table(
-    "accounts",
+    "account_details",
     metadata,
     *_numbers("number", "ledger", "kind"),
-    sa.Column("name", Text),
+    sa.Column("name", EncryptedName),
     sa.Column("handle", Text),
     sa.PrimaryKeyConstraint("number"),
     sa.Index("accounts_by_kind", "ledger", "kind", "number"),

@@ -17,6 +17,7 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_OVERDRAFT_REPAYMENT
 
 from console.database.columns import among, storable, upsert
 from console.index import bulk, name_search, partitions, tables
+from console.index.name_key import KEYS
 from console.index.tables import HOUR_NS, accounts, payments, place_of
 from kibubu_admin.vocabulary import CODE_INTEREST, AccountKind
 from kibubu_client.country_clock import clock_of
@@ -85,7 +86,8 @@ def take_accounts(db: sa.Connection, found: Iterable[ledger_pb2.Account]) -> Non
             del rows[stored.number]
     if rows:
         _forget(db, among(db, accounts.c.number, rows))
-        bulk.insert(db, accounts, list(rows.values()))
+        encrypt = KEYS[db.dialect].encrypt
+        bulk.insert(db, accounts, [(*numbers, encrypt(name), handle) for *numbers, name, handle in rows.values()])
         bulk.merge(db, tables.openings, {(number,): _opening_of(by_number[number]) for number in rows}, adds=False)
         name_search.add(db, {number: name for number, _, _, name, _ in rows.values()})
         upsert(db, tables.ledgers, [{"ledger": ledger} for ledger in {row[1] for row in rows.values()}])

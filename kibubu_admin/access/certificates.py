@@ -40,6 +40,7 @@ ROLES = (
 )  # fmt: skip
 SERVER_ROLES = (NODE, FRAUD)  # Only these roles get server certificates.
 PIN_KEY_BYTES = 32
+INDEX_KEY, INDEX_KEY_BYTES = "index.key", 32
 SESSION_KEY_BYTES = 32
 _VALID_DAYS = 825
 _RENEW_BEFORE = datetime.timedelta(days=30)
@@ -125,6 +126,12 @@ def ensure_session_key(path: Path) -> None:
     """Create the key that encrypts USSD sessions, if it is missing. Edges that share sessions must share this key."""
     if not path.exists():
         write_secret(path, secrets.token_bytes(SESSION_KEY_BYTES))
+
+
+def ensure_index_key(folder: Path) -> None:
+    """Create the key that encrypts the names in the console's search index, if it is missing."""
+    if not (folder / INDEX_KEY).exists():
+        write_secret(folder / INDEX_KEY, secrets.token_hex(INDEX_KEY_BYTES).encode())
 
 
 def write_secret(path: Path, content: bytes) -> None:

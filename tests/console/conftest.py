@@ -98,7 +98,7 @@ def records(place, copy_tables):
 
 @pytest.fixture
 def index(place):
-    with closing(SearchIndex(place)) as opened:
+    with closing(SearchIndex(place, b"key")) as opened:
         yield opened
 
 

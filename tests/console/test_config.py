@@ -3,6 +3,7 @@
 import pytest
 
 from console.config import load_config
+from kibubu_admin.access.certificates import write_secret
 from kibubu_process.config import ConfigError
 from tests.console.conftest import HOST
 
@@ -64,3 +65,11 @@ def test_what_is_left_out(config_file):
 def test_folder_currency_and_secret_are_read(load, tmp_path):
     config = load(lambda text: sso()('currency = "UGX"\n' + text))
     assert (config.file.data_dir, config.file.currency, config.sso_secret) == (tmp_path / "data", "UGX", "siri")
+
+
+def test_the_index_key_is_read_from_beside_the_analysts_file(config_file, tmp_path):
+    write_secret(tmp_path / "index.key", b"k" * 32)
+    assert load_config(config_file).index_key == b"k" * 32
+    write_secret(tmp_path / "index.key", b"k" * 31)
+    with pytest.raises(ConfigError, match="must hold at least 32 bytes"):
+        load_config(config_file)

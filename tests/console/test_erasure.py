@@ -15,6 +15,7 @@ from console.database.tables.access import trail_details
 from console.database.tables.care import account_notes
 from console.erasure import Erasures
 from console.index import queries, writer
+from console.index.name_key import NameKey
 from console.index.search_index import SearchIndex
 from console.pending_uploads import PendingUpload, PendingUploads
 from console.records import Records
@@ -61,9 +62,14 @@ def follow_erasures(index):
         writer.prepare(db, [feed_pb2.FollowResponse(events=events, next_position=ACCOUNTS)], []).write(db, 1)
 
 
+def forms_of(account):
+    """Return the ends of the name and of its token. FTS5 leaves out what a token shares with the previous one."""
+    return name_of(account)[3:], NameKey(b"key").token(name_of(account))[10:]
+
+
 def named_in_files(folder):
     content = b"".join(file.read_bytes() for file in folder.iterdir() if file.is_file())
-    return {account for account in range(1, ACCOUNTS) if name_of(account)[3:].encode() in content}
+    return {account for account in range(1, ACCOUNTS) if any(form.encode() in content for form in forms_of(account))}
 
 
 def test_names_notes_and_details_are_removed_and_both_logs_still_verify(records, index):
@@ -103,7 +109,7 @@ def test_a_detail_that_is_changed_without_an_erasure_is_found(records, number, c
 
 def test_no_file_has_remains_even_after_a_reader_was_in_the_way_or_the_records_were_restored(tmp_path):
     kept = {*range(1, ACCOUNTS)} - {*ERASED}
-    with closing(SearchIndex(tmp_path)) as index:
+    with closing(SearchIndex(tmp_path, b"key")) as index:
         fill_index(index)
         for _ in range(2):  # The second time stands for a restored backup of the records.
             with closing(Records(tmp_path)) as records, closing(Records(tmp_path)) as other:

@@ -33,7 +33,7 @@ def reckoned(db):  # noqa: F811
         """`balances`: by account and day. Odd accounts are in KES, even ones in UGX."""
         with db.begin_nested() as savepoint:
             numbers = {account for account, _ in balances}
-            bulk.insert(db, tables.accounts, [(one, 404 if one % 2 else 800, 1, "", "") for one in numbers])
+            bulk.insert(db, tables.accounts, [(one, 404 if one % 2 else 800, 1, b"", "") for one in numbers])
             bulk.insert(db, tables.balances, [(one, DAY + day, minor) for (one, day), minor in balances.items()])
             shares = shares_of(db, terms)
             savepoint.rollback()

@@ -12,7 +12,7 @@ def shared_index(request, tmp_path_factory):
             place = tmp_path_factory.mktemp("index")
         else:
             place = opened.enter_context(request.getfixturevalue("postgres_server").database())
-        yield opened.enter_context(closing(SearchIndex(place)))
+        yield opened.enter_context(closing(SearchIndex(place, b"key")))
 
 
 @pytest.fixture

@@ -67,7 +67,7 @@ def paid(index):
     return rows(index, "SELECT payments, amount_minor, fee_minor + duty_minor FROM revenue")
 
 
-async def test_it_follows_payments_new_accounts_and_new_names_and_goes_on_after_a_stop(books, index):
+async def test_it_follows_payments_new_accounts_and_new_names_and_goes_on_after_a_stop(books, index, place):
     await books.pay(1)
     async with following(books, index):
         await caught_up(books, index)
@@ -79,6 +79,11 @@ async def test_it_follows_payments_new_accounts_and_new_names_and_goes_on_after_
     async with following(books, index):
         await caught_up(books, index)
     assert paid(index) == [(2, 100_000, 1_400)]
+    await books.pay(3)
+    with closing(SearchIndex(place, b"another key")) as rekeyed:
+        async with following(books, rekeyed):
+            await caught_up(books, rekeyed)
+        assert (paid(rekeyed), named(rekeyed, "zawadi")) == ([(3, 150_000, 2_100)], [new])
 
 
 async def test_a_failure_in_the_middle_of_a_page_counts_nothing_twice(books, index, monkeypatch, caplog):
@@ -148,7 +153,7 @@ async def test_a_rebuild_that_another_console_asks_for_is_carried_out(books, ind
         await caught_up(books, index)
         with index.writing() as db:
             db.exec_driver_sql("UPDATE revenue SET payments = 9")
-        with closing(SearchIndex(place)) as other:
+        with closing(SearchIndex(place, b"key")) as other:
             other.request_rebuild()
         await until(lambda: paid(index) == [(1, 50_000, 700)])
     assert rows(index, "SELECT count(*) FROM payments") == [(1,)]
@@ -169,7 +174,7 @@ async def test_consoles_that_keep_taking_the_lease_from_each_other_count_nothing
 ):
     monkeypatch.setattr(search_index, "INDEX_LEASE_S", 0.01)
     monkeypatch.setattr(follower, "LOOK_EVERY_S", 0.2)
-    with closing(SearchIndex(postgres_place)) as first, closing(SearchIndex(postgres_place)) as second:
+    with closing(SearchIndex(postgres_place, b"key")) as first, closing(SearchIndex(postgres_place, b"key")) as second:
         async with following(books, first), following(books, second):
             followers, number = set(), 0
             while len(followers) < 2 or number < 8:

@@ -26,7 +26,7 @@ def advance(index, as_of_ns):
 @pytest.fixture
 def path(tmp_path):
     """Of an index that is complete up to the time 7."""
-    with closing(SearchIndex(tmp_path)) as index:
+    with closing(SearchIndex(tmp_path, b"key")) as index:
         advance(index, 7)
     return index.path
 
@@ -34,12 +34,12 @@ def path(tmp_path):
 @pytest.fixture
 def two(postgres_place):
     """The indexes of two consoles on one PostgreSQL database."""
-    with closing(SearchIndex(postgres_place)) as first, closing(SearchIndex(postgres_place)) as second:
+    with closing(SearchIndex(postgres_place, b"key")) as first, closing(SearchIndex(postgres_place, b"key")) as second:
         yield first, second
 
 
 def as_of_ns(place):
-    with closing(SearchIndex(place)) as index, index.reading() as db:
+    with closing(SearchIndex(place, b"key")) as index, index.reading() as db:
         assert db.scalar(sa.select(cursor.c.as_of_ns)) == index.as_of_ns
         return index.as_of_ns
 
@@ -74,7 +74,7 @@ def test_a_shared_index_of_a_later_format_is_refused_and_kept(two, postgres_plac
     with two[0].writing() as db:
         db.execute(cursor.update().values(format=FORMAT + 1, as_of_ns=7))
     with pytest.raises(UnusableDatabaseError, match="format"):
-        SearchIndex(postgres_place)
+        SearchIndex(postgres_place, b"key")
     assert two[0].as_of_ns == 7
 
 
@@ -83,7 +83,7 @@ def test_a_file_that_another_program_has_locked_is_left_alone(path, monkeypatch)
     with closing(sqlite3.connect(path)) as db:
         db.executescript("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE")
         with pytest.raises(OperationalError, match="locked"):
-            SearchIndex(path.parent)
+            SearchIndex(path.parent, b"key")
     assert as_of_ns(path.parent) == 7
 
 
@@ -94,7 +94,7 @@ def test_damage_that_only_a_reader_meets_is_noted(path):
     with path.open("r+b") as file:
         file.seek(at)
         file.write(b"rubbish")
-    with closing(SearchIndex(path.parent)) as index:
+    with closing(SearchIndex(path.parent, b"key")) as index:
         with pytest.raises(DatabaseError), index.reading() as db:
             db.exec_driver_sql("SELECT * FROM takings")
         assert index.is_damaged
@@ -111,7 +111,7 @@ def test_a_reader_sees_one_moment_whatever_the_writer_does(index, place):
 
 
 def test_a_reader_of_a_file_keeps_its_snapshot_through_a_rebuild(path):
-    with closing(SearchIndex(path.parent)) as index:
+    with closing(SearchIndex(path.parent, b"key")) as index:
         with index.reading():
             rebuilder = threading.Thread(target=lambda: (index.rebuild(), advance(index, 3)))
             rebuilder.start()
@@ -128,7 +128,7 @@ def test_a_query_that_takes_too_long_is_refused(index):
 
 def test_without_a_place_there_is_no_index():
     with (
-        closing(SearchIndex(None)) as index,
+        closing(SearchIndex(None, b"key")) as index,
         pytest.raises(RefusedError, match="Search is not available"),
         index.reading(),
     ):

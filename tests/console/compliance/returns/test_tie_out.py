@@ -33,7 +33,7 @@ def test_every_kind_of_payment_ties_to_the_ledgers_accounts(tmp_path, circumstan
 
     (tmp_path / "node").mkdir()
     town, sums = Watched(tmp_path / "node"), defaultdict(lambda: [0, 0])
-    with closing(town.node.store), closing(SearchIndex(tmp_path)) as index:
+    with closing(town.node.store), closing(SearchIndex(tmp_path, b"key")) as index:
         for one in asyncio.run(play()):
             sums[one.ledger, one.kind][0] += one.debits_posted_minor
             sums[one.ledger, one.kind][1] += one.credits_posted_minor

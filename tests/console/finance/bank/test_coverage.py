@@ -100,7 +100,7 @@ def check_random_days(bank, seed):
 
 
 def check_in_memory(seed):
-    with closing(Records(None)) as records, closing(SearchIndex(None)) as index:
+    with closing(Records(None)) as records, closing(SearchIndex(None, b"key")) as index:
         return check_random_days(Desk(records, index), seed)
 
 

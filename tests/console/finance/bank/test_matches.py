@@ -137,7 +137,7 @@ def test_matches_of_release_0_2_0_survive_and_are_marked_for_review(tmp_path):
             INSERT INTO settlements VALUES (2, 'KES', 1, '', '', 0), (3, 'KES', 1, 'wanjiru', 'ok', -5);
             INSERT INTO settled_issues VALUES ('cd', 2, 5);
         """)
-    with closing(Records(tmp_path)) as records, closing(SearchIndex(tmp_path)) as index:
+    with closing(Records(tmp_path)) as records, closing(SearchIndex(tmp_path, b"key")) as index:
         bank = Desk(records, index)
         bank.issue("cd", 1, 5, "Cash deposit")
         found = bank.matches.newest(count=9, status="review")
