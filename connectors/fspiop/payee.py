@@ -62,6 +62,7 @@ _ERRORS = {  # by the ledger's status
 _REJECTED = Error.of(Code.REJECTED, "The payee's provider has rejected the transaction")
 _NOT_QUOTED = Error.of(Code.QUOTE_NOT_FOUND, "The packet, condition, amount and providers must be those of a quote")
 _EXPIRED = Error.of(Code.TRANSFER_EXPIRED, "The transfer or its quote has expired, or expires within 5 seconds")
+_BOOKED = (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE)  # A blocked sender's money is held.
 _MODIFIED = Error.of(Code.MODIFIED_REQUEST, "This transfer ID was used with other content")
 
 
@@ -150,7 +151,7 @@ class Payee:
         # The seal changes with the signing key, so only the hash of the request tells whether a repeat differs.
         if received.digest[ilp.SEAL_BYTES :] != incoming.digest[ilp.SEAL_BYTES :]:
             answer = _MODIFIED
-        elif received.result == pb.INCOMING_RESULT_CREDITED:
+        elif received.result in _BOOKED:
             answer = _committed(received)
         elif received.digest.startswith(_NO_SEAL):
             answer = _NOT_QUOTED
@@ -193,7 +194,7 @@ class Payee:
                 problem = received.detail or problem
                 if received.result in (pb.INCOMING_RESULT_DIFFERS, pb.INCOMING_RESULT_INVALID):
                     received = await self._books.get_received(incoming.reference)
-                if received.result in (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_REFUSED):
+                if received.result in (*_BOOKED, pb.INCOMING_RESULT_REFUSED):
                     return received
                 if received.result != pb.INCOMING_RESULT_TRY_AGAIN:
                     break
@@ -206,7 +207,7 @@ class Payee:
         answer: Message = TransferResult("RECEIVED")
         if received.result == pb.INCOMING_RESULT_UNSPECIFIED:
             answer = Error.of(Code.TRANSFER_NOT_FOUND, "There is no such transfer")
-        elif received.result == pb.INCOMING_RESULT_CREDITED:
+        elif received.result in _BOOKED:
             answer = _committed(received)
         elif received.result == pb.INCOMING_RESULT_REFUSED:
             answer = TransferResult("ABORTED", completed_timestamp=time_text(received.receive_time_ns))
@@ -215,7 +216,7 @@ class Payee:
     async def check_abort(self, transfer_id: str) -> None:
         """Alert staff if the switch has aborted a transfer that we credited, because our result came too late."""
         received = await self._books.get_received(transfer_id)
-        if received.result == pb.INCOMING_RESULT_CREDITED:
+        if received.result in _BOOKED:
             self._books.note_discrepancy(
                 f"the partner has aborted the transfer {transfer_id}, which was credited as {received.receipt}"
             )

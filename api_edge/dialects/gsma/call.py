@@ -13,10 +13,10 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.accounts_pb2 import Account, GetAccountRequest, Window
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Right
-from kibubu.business.v1.operations_pb2 import Operation, Order
+from kibubu.business.v1.operations_pb2 import Operation, Order, PersonalContext
 
 from api_edge.dialect_interface import Response, json_bytes, json_response
-from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of, without_persons
+from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of, named_parties, without_persons
 from api_edge.dialects.gsma.errors import malformed, unknown
 from api_edge.dialects.gsma.interface import NAME, GsmaEndpoint, Json
 from api_edge.dialects.gsma.readers import Reader
@@ -143,6 +143,10 @@ class Call:
             order = Order(refused=error.refusal)
         content = _canonical((self.endpoint.method, self.endpoint.path, self.request.params, self.body))
         stored, personal_context = without_persons(context)
+        if personal_context is not None and order.HasField("pay"):
+            personal_context.named.extend(named_parties([self.body]))
+        elif order.HasField("submit_batch") and (named := named_parties(self.body["transactions"])):
+            personal_context = PersonalContext(named=named)
         answer = await self.request.submit(
             order,
             self.parameters.get("X-CorrelationID", "").lower() or os.urandom(16).hex(),

@@ -7,7 +7,7 @@ from typing import Any, Literal
 
 import msgspec
 from kibubu.business.v1.accounts_pb2 import Consent
-from kibubu.business.v1.operations_pb2 import Operation, PersonalContext
+from kibubu.business.v1.operations_pb2 import NamedParty, Operation, PersonalContext
 
 from api_edge.dialects.gsma.interface import NAME, Json
 
@@ -52,6 +52,18 @@ def without_persons(context: GsmaContext) -> tuple[GsmaContext, PersonalContext 
     rest |= {"identity": [{}]} if "identity" in payee else {}  # marks a registration, also after an erasure
     persons = PersonalContext(payer=json.dumps(payer) if payer else "", payee=json.dumps(payee) if payee else "")
     return msgspec.structs.replace(context, echo=rest), persons
+
+
+def named_parties(transactions: list[Json]) -> list[NamedParty]:
+    """Return every form of the senders' and recipients' names, for sanctions screening."""
+    found = []
+    for row, transaction in enumerate(transactions):
+        for member in ("senderKyc", "recipientKyc"):
+            if member in transaction and (subject := transaction[member].get("subjectName")):
+                joined = " ".join(filter(None, map(subject.get, ("firstName", "middleName", "lastName"))))
+                names = dict.fromkeys((subject.get("fullName"), joined, subject.get("nativeName")))
+                found += [NamedParty(name=one, is_sender=member == "senderKyc", row=row) for one in names if one]
+    return found
 
 
 def echo_of(value: Any) -> Any:

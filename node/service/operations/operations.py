@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import hashlib
 import hmac
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
@@ -26,6 +27,7 @@ from node.service.operations.personal_context import add_details
 from node.service.operations.refusals import RefusedError
 from node.service.operations.stored import OPERATION
 from node.service.operations.writer import OperationWriter
+from node.service.payments.named_parties import NAMES_MAX
 from node.service.payments.scheduling import Claims
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
@@ -125,6 +127,10 @@ class Operations:
                 raise RefusedError(common.REASON_TOO_LARGE, "context", sentence)
             if not (personal.payer + personal.payee).isprintable():  # Escaping could exceed a record's size.
                 raise RefusedError(common.REASON_INVALID, "personal_context", "must have only printable characters")
+            rows = Counter(one.row if order.HasField("submit_batch") else 0 for one in personal.named)
+            if max(rows.values(), default=0) > NAMES_MAX:
+                sentence = f"must have at most {NAMES_MAX} names for one payment"
+                raise RefusedError(common.REASON_TOO_LARGE, "personal_context", sentence)
         if submission.expire_s and order.HasField("pay"):
             new.order.pay.expire_s = submission.expire_s
         return answer

@@ -16,6 +16,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS, KindTerms, terms_for_payee
 from node.payments.plan import content_hash
 from node.service.operations.party_names import current_name
+from node.service.payments import named_parties
 from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.long_references import beginning
 from node.service.payments.order import Order, Posting, Request
@@ -29,6 +30,12 @@ def content_hash_of(operation: Operation) -> int:
 
 
 def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
+    order = _order(view, operation, payment_id)
+    refusal = named_parties.refusal(view, int.from_bytes(operation.operation_id, "big"))
+    return order.refused(refusal) if refusal and isinstance(order, Order) else order
+
+
+def _order(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
     transaction = operation.transaction
     terms, payer_account = terms_of_transaction(transaction), transaction.payer.account_number
     first_id, content_hash = int.from_bytes(operation.operation_id, "big"), content_hash_of(operation)

@@ -64,6 +64,8 @@ def refused_registration_id(msisdn: str) -> bytes:
 
 def take_details(store: LedgerStore, operation: Operation) -> Details | None:
     """Remove a new operation's personal details and return them. During an upgrade, they stay for the older nodes."""
+    if operation.HasField("personal_context"):
+        operation.personal_context.ClearField("named")  # They have a record of their own.
     if not (operation.registration_id or operation.HasField("personal_context")) or store.rules < SAFEGUARDS:
         return None
     payer, payee = (

@@ -33,9 +33,11 @@ from connectors.provider_http import Request
 from connectors.simulator.wallets import ABROAD, HOME, KIBUBU, SWITCH
 from kibubu_client.errors import UnknownOutcomeError
 from node.ledger.columns import AccountFlag
+from node.service.payments.blocked_parties import number_marks
 from tests.connectors.fspiop.keys import key_of
 from tests.connectors.fspiop.rig import CUSTOMER, PLAN, Scheme
 from tests.service.products.rails.exchange import FUNDS_MINOR
+from tests.service.products.rails.test_blocks import block
 
 ID = "3f2b8c1e-5d47-4a96-8e0b-6c1d9a7f2e45"
 PATH = f"/transfers/{ID}"
@@ -75,6 +77,13 @@ async def test_the_simulator_pays_a_customer(scheme: Scheme) -> None:
     assert (json.loads(answer.body)["outcome"], gained(scheme)) == ("settled", 10_050)
     assert (await scheme.post(Request("POST", url, form, b"to=0712000002&amount=-1"))).status == 400
     assert await scheme.wallets.send("254712000999", 100) == ("failed", "3204 There is no such customer")
+
+
+async def test_a_blocked_senders_transfer_is_committed_and_held(scheme: Scheme) -> None:
+    await block(scheme.exchange.parts, number_marks("254733000001"))
+    for callback in (await transfer(scheme, await quoted(scheme)), await scheme.ask("GET", PATH)):
+        assert callback.result(TransferResult).transfer_state == "COMMITTED"
+    assert (scheme.exchange.available("suspense"), scheme.exchange.available("otieno")) == (10_050, FUNDS_MINOR)
 
 
 async def test_a_party_look_up_names_the_customer_and_our_fsp_id(scheme: Scheme) -> None:

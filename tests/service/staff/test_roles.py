@@ -32,7 +32,7 @@ OF_SECOND_PERSONS = (
 # Written out a second time, by role, so that a new right cannot come in unseen.
 RIGHTS = {
     "review": "LookupAccounts Follow ListHeldPayments GetHeldPayment ListLabels AnchorAuditLog ListAuditLogAnchors "
-    "ListAccountHolders ListAccountOwners GetOutsidePayment SetLegalFreeze",
+    "ListAccountHolders ListAccountOwners GetOutsidePayment SetLegalFreeze SetPartyBlock",
     "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain "
     + "LookupIdNumber RecordId "
     + OF_OUTGOING,

@@ -7,11 +7,11 @@ import asyncio
 import msgspec
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order
+from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order, PersonalContext
 
 from api_edge.dialect_interface import Response, json_bytes, json_response
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.context import GsmaContext, context_of
+from api_edge.dialects.gsma.context import GsmaContext, context_of, named_parties
 from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, error_object, malformed, refused
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import reader
@@ -68,8 +68,9 @@ def _order(body: Json) -> Order:
     batch = pb.SubmitBatch(
         rows=map(_row, body["transactions"]), start_time_ns=time_ns_of(body.get("scheduledStartDate"))
     )
-    if batch.ByteSize() > ORDER_BYTES_MAX:
-        rule = f"must take at most {ORDER_BYTES_MAX} bytes when stored, and take {batch.ByteSize()}: split the batch"
+    size_bytes = batch.ByteSize() + PersonalContext(named=named_parties(body["transactions"])).ByteSize()
+    if size_bytes > ORDER_BYTES_MAX:
+        rule = f"must take at most {ORDER_BYTES_MAX} bytes when stored, and take {size_bytes}: split the batch"
         raise malformed("transactions", rule, "lengthError")
     return Order(submit_batch=batch)
 

@@ -8,19 +8,22 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.service.accounts.blocks import account_of
 from node.service.accounts.customer_records import CUSTOMER
+from node.service.payments.named_parties import NAMED
 from node.service.payments.outside import PARTY_FINDERS
-from node.service.payments.outside_payments import outside_payment
+from node.service.payments.outside_payments import named_payments, outside_payment
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.replies import stored_payment
 
-_CHANGES = frozenset({"set_name", "set_flags", "change_flags"})
+_CHANGES = frozenset({"set_name", "set_flags", "change_flags", "add_handle"})
 
 
 def add_screening(screening: feed_pb2.Screening, store: LedgerStore, opened: OpenBatch) -> None:
     if opened.entry.commands:
         commands = raft_pb2.Commands.FromString(opened.entry.commands).commands[:]
-        commands = [one for one in commands if one.put_document.kind in ("", CUSTOMER.name)]
+        commands = [one for one in commands if one.put_document.kind in ("", CUSTOMER.name, NAMED.name)]
+        for put in (one.put_document for one in commands if one.put_document.kind == NAMED.name):
+            screening.outside_payments.extend(named_payments(store, int(put.key, 16)))
         screening.changed_accounts.extend(sorted({_changed_account(store, one) for one in commands} - {0}))
     if not PARTY_FINDERS.keys().isdisjoint((payments := opened.entry.payments)["kind"].tolist()):
         for offset in np.flatnonzero(np.isin(payments["kind"], list(PARTY_FINDERS))).tolist():

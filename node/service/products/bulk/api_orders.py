@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from functools import partial
 
 from kibubu.business.v1 import common_pb2 as common
@@ -18,9 +19,10 @@ from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.lifecycle import OperationBatch
 from node.service.operations.operations import Operations
 from node.service.operations.refusals import RefusedError
+from node.service.payments import named_parties
 from node.service.payments.view import LedgerView
 from node.service.products.bulk import api_rows
-from node.service.products.bulk.api_paying import PartPayer, keep_references, progress_of
+from node.service.products.bulk.api_paying import PartPayer, keep_references, progress_of, row_payment_id
 from node.service.products.bulk.api_reading import batch_operation, described
 from node.service.products.bulk.api_rows import API_BATCH, API_BATCH_PART
 from node.service.products.bulk.engine import Engine
@@ -33,12 +35,20 @@ class SubmitBatchKind(OrderKind):
         self.prepare = self._store_rows
 
     async def _store_rows(self, key: Key, operation: pb.Operation) -> None:
+        by_row = defaultdict[int, list[pb.NamedParty]](list)
+        for one in operation.personal_context.named:
+            by_row[one.row].append(one)
+        if by_row:
+            operation.ClearField("personal_context")  # So many names would not fit into an operation.
         parties.require(key, RIGHT_PAY_OUT)
         order, batch = operation.order.submit_batch, operation.batch
         _check(order, self._view.time_ns())
-        repeated = api_rows.RepeatedRows(key)
+        repeated, first = api_rows.RepeatedRows(key), 0
         for number, submitted in enumerate(api_rows.in_parts(order.rows)):
-            part = await self._operations.write(partial(self._store_part, key, operation, number, submitted, repeated))
+            names = [by_row.get(first + at, []) for at in range(len(submitted))]
+            first += len(submitted)
+            store = partial(self._store_part, key, operation, number, submitted, names, repeated)
+            part = await self._operations.write(store)
             repeated.add_part(part)
             for row in part.rows:
                 if not row.HasField("refusal"):
@@ -54,9 +64,8 @@ class SubmitBatchKind(OrderKind):
         order.ClearField("rows")
 
     def _store_part(
-        self, key: Key, operation: pb.Operation, number: int, submitted: list[BatchRow], repeated:
-        api_rows.RepeatedRows,
-        draft: Draft,
+        self, key: Key, operation: pb.Operation, number: int, submitted: list[BatchRow],
+        names: list[list[pb.NamedParty]], repeated: api_rows.RepeatedRows, draft: Draft,
     ) -> StoredBatchPart:  # fmt: skip
         """Validate and store one part.
 
@@ -65,7 +74,10 @@ class SubmitBatchKind(OrderKind):
         part = api_rows.read_part(draft, operation, number)
         if part is None:
             part = api_rows.validated_part(self._view, key, submitted, operation.account_number, repeated)
-            draft.append_unnamed(API_BATCH_PART, api_rows.part_key(operation, number), part)
+            draft.append_unnamed(API_BATCH_PART, part_key := api_rows.part_key(operation, number), part)
+            for at, row in enumerate(part.rows):
+                if names[at] and not row.HasField("refusal"):
+                    named_parties.keep(self._view, draft, row_payment_id(part_key, at), row, names[at])
         return part
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:

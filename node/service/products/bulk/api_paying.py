@@ -12,12 +12,13 @@ from functools import partial
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart
 from kibubu.business.v1.operations_pb2 import Operation
 
+from node.ledger.statuses import PaymentStatus
 from node.payments.plan import content_hash, derived_id
 from node.service.operations.draft import Draft
 from node.service.operations.operations import Operations
 from node.service.operations.party_names import current_name
 from node.service.operations.refusals import refused_by
-from node.service.payments import long_references
+from node.service.payments import long_references, named_parties
 from node.service.payments.long_references import LONG_REFERENCE
 from node.service.payments.order import Order
 from node.service.payments.view import LedgerView
@@ -49,18 +50,29 @@ class PartPayer:
     async def pay(self, operation: Operation, number: int, part: StoredBatchPart) -> None:
         """Pay a part and store its outcomes. A repeated call gets each row's original outcome from the pipeline."""
         key, currency = part_key(operation, number), operation.batch.currency
-        due = {at: _payout(self._view, f"{key}/{at}", row) for at, row in enumerate(part.rows) if not row.end_time_ns}
+        due = {
+            at: _payout(self._view, row_payment_id(key, at), row)
+            for at, row in enumerate(part.rows)
+            if not row.end_time_ns
+        }
         accepted, ledger = len(due), self._view.tariffs.ledger_of(currency)
 
+        def refusal(at: int) -> PaymentStatus:
+            return named_parties.refusal(self._view, due[at].payment_id)
+
         async def orders(numbers: Sequence[int]) -> dict[int, Order]:
-            return {at: due[at].order(ledger) for at in numbers}
+            return {at: due[at].order(ledger).refused(refusal(at)) for at in numbers}
 
         async with self._slots:
             while due:
                 # The pipeline queues only a few payments for one account, so each wave has a payee only once.
                 wave = sorted({one.payee_account: at for at, one in reversed(due.items())}.values())
                 results = await self._engine.pay(
-                    currency, wave, lambda some: [(at, due[at]) for at in some], orders, in_order=True
+                    currency,
+                    wave,
+                    lambda some: [(at, due[at]) for at in some if not refusal(at)],
+                    orders,
+                    in_order=True,
                 )
                 for at, result in results.items():
                     if isinstance(result, ServiceError):
@@ -73,13 +85,15 @@ class PartPayer:
         await self._operations.write(partial(_finish, operation, number, part, accepted))
 
 
-def _payout(view: LedgerView, place: str, row: BatchRow) -> Payout:
-    """Return a row's payout. Its ID is derived from a secret hash in `place`, so that no caller can use it up.
+def row_payment_id(key: str, at: int) -> int:
+    """Derive a row's ID from the secret hash in its part's key, so that no caller can use it up."""
+    return derived_id(0, f"batch row {key}/{at}")
 
-    The payee's account was fixed when the batch was submitted.
-    """
+
+def _payout(view: LedgerView, payment_id: int, row: BatchRow) -> Payout:
+    """Return a row's payout. The payee's account was fixed when the batch was submitted."""
     return Payout(
-        derived_id(0, f"batch row {place}"), row.payer.account_number, row.payee.account_number,
+        payment_id, row.payer.account_number, row.payee.account_number,
         current_name(view, row.payee), row.amount_minor, row.reference, _content_hash(row),
     )  # fmt: skip
 

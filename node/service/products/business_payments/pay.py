@@ -19,6 +19,7 @@ from node.service.operations.checks import check_possible
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Consents, Next, OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
+from node.service.payments import named_parties
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks, quotations
 from node.service.products.business_payments.outside import OutsidePayees
@@ -36,7 +37,11 @@ class PayKind(OrderKind):
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
         try:
-            return self._begin(draft, key, operation)
+            step = self._begin(draft, key, operation)
+            if operation.HasField("personal_context"):
+                number, names = stored.number_of(operation.operation_id), operation.personal_context.named
+                named_parties.keep(self._view, draft, number, operation.transaction, names)
+            return step
         finally:
             operation.order.pay.ClearField("code")
 

@@ -16,7 +16,7 @@ PRODUCT = Product(
         "kibubu.compliance.v1.ComplianceService": {
             ALL_METHODS: {"operator"},
             # The console calls in its own name, so that the ledger's audit log names no compliance officer.
-            "ListAccountHolders ListAccountOwners GetOutsidePayment SetLegalFreeze": {CONSOLE},
+            "ListAccountHolders ListAccountOwners GetOutsidePayment SetLegalFreeze SetPartyBlock": {CONSOLE},
             "ListAccountHolders GetOutsidePayment": {COMPLIANCE},
         }
     },

@@ -11,6 +11,7 @@ from kibubu.compliance.v1 import compliance_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, Column
+from node.ledger.documents import KEY_FORM
 from node.ledger.usage import TIER_MASK
 from node.service import sources
 from node.service.accounts.customer_records import CUSTOMER
@@ -18,7 +19,9 @@ from node.service.accounts.freezes import FREEZE, LEGAL_FREEZE, LegalFreeze, cha
 from node.service.accounts.suspensions import takeovers
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.limits import HOLDERS_PAGE_DEFAULT, HOLDERS_PAGE_MAX
-from node.service.payments.outside_payments import outside_payment
+from node.service.payments import blocked_parties
+from node.service.payments.blocked_parties import BLOCK, Block
+from node.service.payments.outside_payments import named_payments, outside_payment
 from node.service.product import NodeParts
 from node.service.products.compliance.owners import account_owners
 from node.service.products.customers.public import CustomerStates
@@ -75,8 +78,33 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
         async with self._guard.call("LookupPayment", context):
             payment_id = id_from_bytes(request.payment_id, "payment_id")
             await self._barrier()
-            stored = await asyncio.to_thread(self._store.lookup_payment, payment_id)
-            return pb.GetOutsidePaymentResponse(payment=outside_payment(self._store, stored) if stored else None)
+            return await asyncio.to_thread(self._outside_payment, payment_id, request.named_party)
+
+    def _outside_payment(self, payment_id: int, named_party: int) -> pb.GetOutsidePaymentResponse:
+        store, payment = self._store, None
+        if named_party:
+            payment = next((one for one in named_payments(store, payment_id) if one.named_party == named_party), None)
+        elif stored := store.lookup_payment(payment_id):
+            payment = outside_payment(store, stored)
+        if payment is None:
+            return pb.GetOutsidePaymentResponse()
+        numbers = blocked_parties.number_marks(payment.number, payment.currency if payment.is_incoming else "")
+        return pb.GetOutsidePaymentResponse(
+            payment=payment, number_marks=sorted(numbers), name_marks=blocked_parties.name_marks(payment.name)
+        )
+
+    async def SetPartyBlock(self, request: pb.SetPartyBlockRequest, context: Any) -> pb.SetPartyBlockResponse:
+        # It is counted as an ordinary call, like SetLegalFreeze.
+        async with self._guard.call("UpdateAccounts", context, leader_only=True), self._freezing:
+            if not KEY_FORM.fullmatch(request.block_id):
+                raise InvalidRequestError("block_id: must have 1 to 64 letters, digits and hyphens")
+            check_count("marks", len(request.marks), blocked_parties.MARKS_MAX)
+            if not all(map(blocked_parties.MARK.fullmatch, request.marks)):
+                raise InvalidRequestError("marks: each must be 32 hexadecimal digits, from GetOutsidePayment")
+            await self._barrier()
+            if (block := Block(tuple(sorted(request.marks)))) != BLOCK.read_or_empty(self._store, request.block_id):
+                await self._admission.submit(commands=[BLOCK.put(request.block_id, block)])
+            return pb.SetPartyBlockResponse()
 
     async def SetLegalFreeze(self, request: pb.SetLegalFreezeRequest, context: Any) -> pb.SetLegalFreezeResponse:
         # This too is counted as an ordinary call, because it follows only from a confirmed sanctions case.
@@ -124,8 +152,10 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
                     tier=tier & TIER_MASK, create_time_ns=created_ns,
                     has_legal_freeze=bool(flags & _FROZEN) and has_legal_freeze(store, number),
                 )  # fmt: skip
+                if profile is not None:
+                    holder.msisdns.extend(value for key, value in profile.handles if key == "msisdn")
                 if customer is not None:
-                    identity = customer.identity
+                    identity, holder.id_was_seen = customer.identity, customer.id_was_seen
                     holder.id_kind, holder.id_number = identity.id_kind, identity.id_number
                     holder.birth_date, holder.agent_account = identity.birth_date, customer.agent_account
                     if customer.name != holder.name:

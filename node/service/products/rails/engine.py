@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import cache
 from itertools import compress, islice
 
@@ -17,10 +18,13 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
+from node.ledger.columns import AccountFlag, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.service import sources
 from node.service.approvals.proposals import PROPOSAL
+from node.service.payments import named_parties
+from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.log_follower import LogFollower
 from node.service.product import NodeParts
 from node.service.products.rails import booking, states, tokens
@@ -39,15 +43,21 @@ BOOKING_PAUSE_NS = 600 * 10**9  # after the ledger has refused a refund
 CONFLICTS_MAX = 5
 _CONNECTOR, _NODE = "connector", "kibubu"  # the authors of records
 _NOT_SENT = "not sent: no connector took it in time"
+_STOPPED = "not sent: one of its accounts is frozen"  # also for a blocked party, because other staff read it
+_FROZEN, _FLAGS = int(AccountFlag.FROZEN), int(Column.FLAGS)
 _PROPOSAL_MARK = PROPOSAL.wire_name
 _Pending = tuple[int, int]  # a payment's ID, and its log reference or 0
+
+
+def _stopped(progress: states.Progress) -> states.Progress:
+    return replace(progress, state=OutgoingState.FAILED, send_time_ns=0, detail=_STOPPED)
 
 
 class OutgoingEngine:
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
         self._barrier = parts.barrier
-        self.routes = routes_of(self._view)
+        self.routes, self._blocked = routes_of(self._view), self._view.cached(BlockedParties)
         self.schedule = OutgoingSchedule()
         self._follower = LogFollower(
             self._store, (TransferCode.AIRTIME, TransferCode.PRINCIPAL),
@@ -182,7 +192,8 @@ class OutgoingEngine:
     async def claim(self, capacities: Sequence[pb.Capacity]) -> tuple[list[Standing], list[Standing]]:
         """Return the payments to send and those to query. Raises a ServiceError.
 
-        A payment is returned for sending only if this very call wrote its intent to send.
+        A payment is returned for sending only if this very call wrote its intent to send, and no freeze or block
+        precedes that intent in the log. A payment that is stopped in this way fails, and is refunded.
         """
         await self.catch_up()
         senders = () if self._job.is_paused() else capacities
@@ -191,15 +202,37 @@ class OutgoingEngine:
         intended: list[Standing] = []
 
         def intend(transaction: Transaction, payment: Outgoing) -> None:
-            if (standing := self._read(transaction, payment)).may_be_sent:
+            if not (standing := self._read(transaction, payment)).may_be_sent:
+                return
+            if self._is_stopped(payment):
+                transaction.put(PROGRESS, payment.key, _stopped(standing.progress))
+            else:
                 sending = replace(standing.progress, state=OutgoingState.SENDING, send_time_ns=transaction.now_ns)
                 transaction.put(PROGRESS, payment.key, sending)
                 intended.append(replace(standing, progress=sending))
 
+        def withdraw(transaction: Transaction, payment: Outgoing) -> None:
+            if not (progress := transaction.read_or_empty(PROGRESS, payment.key)).is_final:
+                transaction.put(PROGRESS, payment.key, _stopped(progress))
+
         written, _ = await self._write(_CONNECTOR, taken, intend)
+        # A freeze that was on its way into the log has been applied by now.
+        while late := [one for one in taken if one.payment_id in written and self._is_stopped(one)]:
+            written -= {one.payment_id for one in late}
+            with suppress(ServiceError):  # They then stay reserved, like any payment whose claim was lost.
+                await self._write(_NODE, late, withdraw)
         now_ns = self._view.time_ns()
         queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
         return [one for one in intended if one.payment.payment_id in written], queries
+
+    def _is_stopped(self, payment: Outgoing) -> bool:
+        column = self._store.columns.item
+        if (column(payment.payer_account, _FLAGS) | column(payment.partner_account, _FLAGS)) & _FROZEN:
+            return True
+        if payment.destination is None:
+            return self._blocked.has(payment.recipient)
+        is_blocked = self._blocked.has(payment.recipient, payment.destination.name)
+        return is_blocked or bool(named_parties.refusal(self._view, payment.leg_ids[0]))
 
     async def report(self, reports: Sequence[pb.Report]) -> list[Standing | None]:
         """Record the reports and book their results. None stands for an ignored report. Raises a ServiceError."""

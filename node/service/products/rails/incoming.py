@@ -15,10 +15,12 @@ from kibubu_client.bank_references import narrative_of, normalise
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import currency_of_phone, normalised
 from node.ledger.columns import AccountFlag, Column
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.kinds import BUSINESS_KEYS
 from node.payments.plan import Leg, content_hash, pack_chain
 from node.service.accounts.blocks import SHUT
+from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.long_references import beginning
 from node.service.payments.order import OK, Order
 from node.service.product import NodeParts
@@ -45,6 +47,7 @@ class IncomingPayments:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
         self._pipeline, self._routes = parts.pipeline, routes.routes_of(parts.view)
         self._bank_references = BankReferences(self._store, self._admission, parts.view.time_ns)
+        self._blocked = parts.view.cached(BlockedParties)
         self._deposit_turn = asyncio.Lock()  # Checking a bank reference reads all pending proposals.
 
     def find_customer(self, request: pb.FindCustomerRequest) -> pb.FindCustomerResponse:
@@ -121,13 +124,19 @@ class IncomingPayments:
             raise InvalidRequestError(f"partner: must have `{right} = true` in this currency's `rails` document")
         transaction = Transaction(self._store, new.time_ns, _AUTHOR)
         if not transaction.version(INCOMING, new.incoming_id):
-            transaction.put(INCOMING, new.incoming_id, new)
+            transaction.put(INCOMING, new.incoming_id, replace(new, is_held=self._holds(new)))
             account = routes.partner_account(self._store, new.currency, new.partner)
             transaction.overwrite(INDEX, new.index_key(account), f"{new.incoming_id:032x}")
             await transaction.commit(self._admission)
         if (facts := INCOMING.read(self._store, new.incoming_id)) is None:
             raise NotAppliedError("the payment could not be recorded; nothing was applied")
         return facts
+
+    def _holds(self, new: Facts) -> bool:
+        """Return whether to take a new payment straight into suspense, even if it could be refused."""
+        if self._store.rules < ATOMIC_GROUPS or not new.is_from(self._blocked):  # An older leader would credit it too.
+            return False
+        return self._is_open(routes.system_account(self._store, new.currency, routes.SUSPENSE))
 
     async def _finish(self, facts: Facts) -> pb.Received:
         for _ in range(STEPS_MAX):
@@ -155,6 +164,8 @@ class IncomingPayments:
         terms, amount_minor = RECEIVE_FROM_PARTNER, facts.amount_minor
         content = content_hash(terms.kind, facts.partner, facts.payee, amount_minor, facts.currency, facts.reference)
         refusal = OK if payee else PaymentStatus.PAYEE_NOT_FOUND
+        if payee and not standing.is_for_suspense and facts.is_from(self._blocked):
+            refusal = PaymentStatus.PAYEE_FROZEN
         if facts.is_expired(view.time_ns()):  # The first call was interrupted, and the sender has given up since.
             refusal = PaymentStatus.REQUEST_EXPIRED
         order = Order(
@@ -169,7 +180,8 @@ class IncomingPayments:
         ledger = CURRENCIES[facts.currency].number
         if not self._is_open(issuance := self._view.parties.system(ledger, "issuance")):
             raise NotAppliedError("the issuance account is missing or frozen")
-        payee = self._depositor(ledger, facts.payee) or await self._suspense(facts)
+        depositor = 0 if facts.is_from(self._blocked) else self._depositor(ledger, facts.payee)
+        payee = depositor or await self._suspense(facts)
         other = await self._bank_references.claim(ledger, facts.reference, transfer_id)
         if other is None and facts.batch_reference:
             other = await self._claim_batch(ledger, facts, transfer_id)

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.payments.plan import derived_id
+from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.history import id_of
 from node.service.payments.outside import OutsideParty
 from node.service.payments.stored import StoredPayments
@@ -47,6 +48,7 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     time_ns: int = 0
     expire_time_ns: int = 0  # the sender's deadline, after which it must not be credited; 0 means no deadline
     issued_by: str = ""  # the hexadecimal ID of another transfer that had already used this bank reference
+    is_held: bool = False  # the sender was blocked on arrival, so the only attempts are those to the suspense account
 
     @property
     def incoming_id(self) -> int:
@@ -56,6 +58,9 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     def content(self) -> tuple[int, str, str, str]:
         """The fields that a repeat must not change."""
         return self.amount_minor, self.currency, self.payee, self.digest
+
+    def is_from(self, blocked: BlockedParties) -> bool:
+        return blocked.has(self.payer_account, self.payer_name, self.currency)
 
     def is_expired(self, now_ns: int) -> bool:
         return 0 < self.expire_time_ns <= now_ns
@@ -121,7 +126,8 @@ def _add_refusal(received: pb.Received, status: int) -> None:
 
 
 def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> IncomingState:
-    first = number = facts.incoming_id
+    first = facts.incoming_id
+    number = first + ATTEMPTS_MAX if facts.is_held else first
     while number <= first + _ATTEMPT_MASK:
         if (stored := view.store.lookup_payment(number)) is None:
             return IncomingState(received, next_id=number)
@@ -132,9 +138,11 @@ def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> Incomi
         if not outcome.status:
             received.result = pb.INCOMING_RESULT_CREDITED if is_for_payee else pb.INCOMING_RESULT_IN_SUSPENSE
             received.receipt, received.receive_time_ns = outcome.receipt, outcome.timestamp_ns
+            if facts.is_held:
+                _add_refusal(received, PaymentStatus.PAYER_FROZEN)
             return IncomingState(received, int(stored.record["payee_account"]))
         # Money that cannot be refused waits for the partner's account. Suspense is only for a problem of the payee.
-        if is_for_payee and (facts.may_refuse or outcome.status not in _OF_PARTNER):
+        if facts.may_refuse or (is_for_payee and outcome.status not in _OF_PARTNER):
             _add_refusal(received, outcome.status)
             if facts.may_refuse:
                 received.result, received.receive_time_ns = pb.INCOMING_RESULT_REFUSED, outcome.timestamp_ns

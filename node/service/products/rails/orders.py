@@ -16,6 +16,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import MERCHANT_KEYS, NOT_AGENTS
 from node.payments.plan import content_hash
 from node.service.payments import plain_orders
+from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.extensions import RoutedOrders
 from node.service.payments.order import Order, Posting, Promise, Request
 from node.service.payments.view import LedgerView
@@ -55,7 +56,8 @@ def _airtime_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     """Return the order for airtime from the number's partner. Without a route, no payee is found."""
     payment = request.payment
     plan = routes_of(view).in_force(payment.currency, view.time_ns())
-    partner = plan.airtime_partner(normalised(payment.payee, payment.currency)) if plan is not None else ""
+    msisdn = normalised(payment.payee, payment.currency)
+    partner = plan.airtime_partner(msisdn) if plan is not None else ""
     terms = dataclasses.replace(request.terms, payee_system=ACCOUNT_PREFIX + partner)
     order = plain_orders.pay(view, replace(request, terms=terms))
     if isinstance(order, PaymentStatus):
@@ -63,12 +65,14 @@ def _airtime_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     order = replace(order, terms=request.terms, posting=_RESERVED)
     if plan is None or not partner:
         return order.refused(PaymentStatus.PAYEE_NOT_FOUND)
-    return _admitted(view, order, plan.partners[partner])
+    return _admitted(view, _unless_blocked(view, order, msisdn), plan.partners[partner])
 
 
 def _airtime_account(view: LedgerView, payment: Payment, payer: int, msisdn: str, now_ns: int) -> int:
     routes, currency, amount_minor = routes_of(view), payment.currency, payment.amount_minor
     if (plan := routes.in_force(currency, now_ns)) is None or not (name := plan.airtime_partner(msisdn)):
+        return 0
+    if view.cached(BlockedParties).has(msisdn):
         return 0
     partner, account = plan.partners[name], view.parties.system(view.tariffs.ledger_of(currency), ACCOUNT_PREFIX + name)
     return (
@@ -95,6 +99,7 @@ def pay_institution(view: LedgerView, request: Request) -> Order | PaymentStatus
             destination = replace(destination, name=quote.name, receive_minor=quote.receive_minor, code=quote.code)
     elif order.terms is kinds.SEND_ABROAD and not request.is_quote:  # Otherwise the partner could choose any rate.
         order = order.refused(PaymentStatus.QUOTE_MALFORMED)
+    order = _unless_blocked(view, order, destination.account, destination.name)
     destination = replace(destination, payer_account=order.payer_account)
     # The request ID is a hash of the record. With the name in it, it would confirm a guess after an erasure.
     request_id = DESTINATION.put(order.payment_id, replace(destination, name=""), replaces_version=0).request_id
@@ -171,6 +176,10 @@ def _destination(
         institution=key, institution_name=institution.name, code=institution.code, account=account, name=name,
         receive_currency=currency, note=payment.reference,
     )  # fmt: skip
+
+
+def _unless_blocked(view: LedgerView, order: Order, number: str, name: str = "") -> Order:
+    return order.refused(PaymentStatus.PAYEE_FROZEN) if view.cached(BlockedParties).has(number, name) else order
 
 
 def _admitted(view: LedgerView, order: Order, partner: Partner) -> Order:

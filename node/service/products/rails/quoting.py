@@ -12,6 +12,7 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentStatus
 from node.payments.gsma import gsma_error
 from node.payments.kinds import KINDS
+from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.order import Request
 from node.service.payments.quotes import quote_of
 from node.service.product import NodeParts
@@ -50,6 +51,8 @@ class OutgoingQuotes:
             return quote
         asked = self.lookups.earlier(routed.subject) or self._ask(routed, payment.currency)
         _add_answer(quote, await asyncio.shield(asked.answer), routed, payment.currency)
+        if view.cached(BlockedParties).has(name=quote.payee_name):
+            _refuse(quote, PaymentStatus.PAYEE_FROZEN)
         if not quote.status:
             quote.expire_time_ns = asked.time_ns + QUOTE_VALID_S * 10**9
             code = destination.code or printable(asked.answer.result().code, _CODE_LENGTH_MAX)

@@ -19,6 +19,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, derived_id, pack_chain
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
+from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.view import LedgerView
 from node.service.products.rails import routes
 from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, standing_of
@@ -85,6 +86,7 @@ def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: st
     facts = INCOMING.read(store, int(request.incoming_id, 16)) if _ID.fullmatch(request.incoming_id) else None
     if facts is None or not (payment := described(view, facts)).is_in_suspense:
         raise InvalidRequestError("incoming_id: must name a payment that is in the suspense account")
+    _check_sender(store, facts)
     ledger, suspense = CURRENCIES[facts.currency].number, payment.payee_account
     source = "issuance" if facts.is_trust_deposit else routes.ACCOUNT_PREFIX + facts.partner
     account = request.account_number or view.parties.system(ledger, source)
@@ -102,6 +104,16 @@ def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: st
     return EVIDENCE.put(facts.incoming_id, reason, request_id=transfer_id, author=maker), pack_chain(transfer_id, [leg])
 
 
+def _check_sender(store: LedgerStore, facts: Facts) -> None:
+    """A blocked sender's money is neither paid out nor returned. The message must not reveal the compliance case."""
+    if facts.is_from(BlockedParties(store)):
+        raise InvalidRequestError("incoming_id: this payment cannot leave the suspense account at present")
+
+
+def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
+    _check_sender(store, INCOMING.read_or_empty(store, int(proposed.commands[0].put_document.key, 16)))
+
+
 def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     put, (transfer,) = proposed.commands[0].put_document, np.frombuffer(proposed.transfers, TRANSFER)
     facts = INCOMING.read_or_empty(store, int(put.key, 16))
@@ -112,4 +124,4 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     return Summary(what, now, f"{what}.\nEvidence: {EVIDENCE.decode(put.body)}")
 
 
-ALLOCATION = ProposalPolicy("allocation", _summarise, APPROVERS)
+ALLOCATION = ProposalPolicy("allocation", _summarise, APPROVERS, _check_approval)

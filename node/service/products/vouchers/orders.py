@@ -30,6 +30,7 @@ from node.service.accounts.freezes import has_legal_freeze
 from node.service.accounts.notices import notice_command
 from node.service.limits import VOUCHERS_SHOWN_MAX
 from node.service.payments import plain_orders
+from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.history import id_as_reference, id_of, receipt_text, reference_text
 from node.service.payments.number_types import is_abroad
 from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
@@ -76,6 +77,8 @@ def issue(view: LedgerView, request: Request) -> Order | PaymentStatus:
         order = order.refused(PaymentStatus.PAYEE_IS_REGISTERED)
     elif is_abroad(order.payee_name, request.payment.currency):
         order = order.refused(PaymentStatus.PAYEE_IS_ABROAD)
+    elif view.cached(BlockedParties).has(order.payee_name):
+        order = order.refused(PaymentStatus.PAYEE_FROZEN)
     if order.payee_name and order.refusal is PaymentStatus.PAYEE_NOT_FOUND:
         order = replace(order, refusal=PaymentStatus.OPERATOR_ACCOUNT_MISSING)
     promise = Promise(voucher_secret=_secrets(view, order.payment_id)[0])
@@ -161,6 +164,8 @@ def _order(
         order = order.refused(PaymentStatus.PAYER_FROZEN)
     if has_legal_freeze(view.store, view.parties.account(order.ledger, "msisdn", reference_text(voucher))):
         order = order.refused(PaymentStatus.PAYER_FROZEN)  # The recipient has registered since, and may get no cash.
+    if view.cached(BlockedParties).has(reference_text(voucher)):
+        order = order.refused(PaymentStatus.PAYER_FROZEN)
     return order.refused(_ENDED.get(view.past.end(voucher), OK))
 
 

@@ -712,22 +712,56 @@ class PersonalContext(_message.Message):
 
     PAYER_FIELD_NUMBER: _builtins.int
     PAYEE_FIELD_NUMBER: _builtins.int
+    NAMED_FIELD_NUMBER: _builtins.int
     payer: _builtins.str
     payee: _builtins.str
     """also the customer of a RegisterCustomer order"""
+    @_builtins.property
+    def named(self) -> _containers.RepeatedCompositeFieldContainer[Global___NamedParty]:
+        """input only, for Pay and SubmitBatch; at most 6 for each payment"""
+
     def __init__(
         self,
         *,
         payer: _builtins.str = ...,
         payee: _builtins.str = ...,
+        named: _abc.Iterable[Global___NamedParty] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["payee", b"payee", "payer", b"payer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["named", b"named", "payee", b"payee", "payer", b"payer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PersonalContext: _TypeAlias = PersonalContext  # noqa: Y015
+
+@_typing.final
+class NamedParty(_message.Message):
+    """A name that a request gives for a payment's sender or recipient. It is screened against the sanctions lists."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    IS_SENDER_FIELD_NUMBER: _builtins.int
+    ROW_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    is_sender: _builtins.bool
+    row: _builtins.int
+    """the index of the row in a SubmitBatch order"""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        is_sender: _builtins.bool = ...,
+        row: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_sender", b"is_sender", "name", b"name", "row", b"row"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NamedParty: _TypeAlias = NamedParty  # noqa: Y015
 
 @_typing.final
 class Answer(_message.Message):

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from kibubu.feed.v1 import feed_pb2 as kibubu_dot_feed_dot_v1_dot_feed__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n%kibubu/compliance/v1/compliance.proto\x12\x14kibubu.compliance.v1\x1a\x19kibubu/feed/v1/feed.proto\"\x8a\x02\n\rAccountHolder\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06ledger\x18\x02 \x01(\r\x12\x0c\n\x04kind\x18\x03 \x01(\r\x12\r\n\x05\x66lags\x18\x04 \x01(\r\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0c\n\x04tier\x18\x06 \x01(\r\x12\x16\n\x0e\x63reate_time_ns\x18\x07 \x01(\x03\x12\x18\n\x10has_legal_freeze\x18\x08 \x01(\x08\x12\x0f\n\x07id_kind\x18\t \x01(\t\x12\x11\n\tid_number\x18\n \x01(\t\x12\x12\n\nbirth_date\x18\x0b \x01(\t\x12\x17\n\x0fregistered_name\x18\x0c \x01(\t\x12\x15\n\ragent_account\x18\r \x01(\x04\"\x87\x01\n\x19ListAccountHoldersRequest\x12\x15\n\rafter_account\x18\x01 \x01(\x04\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x03 \x03(\x04\x12\x11\n\tid_number\x18\x04 \x01(\t\x12\x14\n\x0cposition_min\x18\x05 \x01(\x04\"\x9e\x01\n\x1aListAccountHoldersResponse\x12\x34\n\x07holders\x18\x01 \x03(\x0b\x32#.kibubu.compliance.v1.AccountHolder\x12\x1a\n\x12next_after_account\x18\x02 \x01(\x04\x12\x16\n\x0e\x61\x63\x63ounts_total\x18\x03 \x01(\x04\x12\x16\n\x0e\x61s_of_position\x18\x04 \x01(\x04\"\x90\x01\n\x0c\x41\x63\x63ountOwner\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06ledger\x18\x02 \x01(\r\x12\x0c\n\x04kind\x18\x03 \x01(\r\x12\x16\n\x0e\x63reate_time_ns\x18\x04 \x01(\x03\x12\x15\n\rowner_account\x18\x05 \x01(\x04\x12\x1b\n\x13payment_limit_minor\x18\x06 \x01(\x03\"I\n\x18ListAccountOwnersRequest\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x01 \x03(\x04\x12\x14\n\x0cposition_min\x18\x02 \x01(\x04\"O\n\x19ListAccountOwnersResponse\x12\x32\n\x06owners\x18\x01 \x03(\x0b\x32\".kibubu.compliance.v1.AccountOwner\".\n\x18GetOutsidePaymentRequest\x12\x12\n\npayment_id\x18\x01 \x01(\x0c\"L\n\x19GetOutsidePaymentResponse\x12/\n\x07payment\x18\x01 \x01(\x0b\x32\x1e.kibubu.feed.v1.OutsidePayment\"B\n\x15SetLegalFreezeRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x11\n\tis_frozen\x18\x02 \x01(\x08\"M\n\x16SetLegalFreezeResponse\x12\x33\n\x06holder\x18\x01 \x01(\x0b\x32#.kibubu.compliance.v1.AccountHolder2\xe5\x03\n\x11\x43omplianceService\x12w\n\x12ListAccountHolders\x12/.kibubu.compliance.v1.ListAccountHoldersRequest\x1a\x30.kibubu.compliance.v1.ListAccountHoldersResponse\x12t\n\x11ListAccountOwners\x12..kibubu.compliance.v1.ListAccountOwnersRequest\x1a/.kibubu.compliance.v1.ListAccountOwnersResponse\x12t\n\x11GetOutsidePayment\x12..kibubu.compliance.v1.GetOutsidePaymentRequest\x1a/.kibubu.compliance.v1.GetOutsidePaymentResponse\x12k\n\x0eSetLegalFreeze\x12+.kibubu.compliance.v1.SetLegalFreezeRequest\x1a,.kibubu.compliance.v1.SetLegalFreezeResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n%kibubu/compliance/v1/compliance.proto\x12\x14kibubu.compliance.v1\x1a\x19kibubu/feed/v1/feed.proto\"\xb0\x02\n\rAccountHolder\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06ledger\x18\x02 \x01(\r\x12\x0c\n\x04kind\x18\x03 \x01(\r\x12\r\n\x05\x66lags\x18\x04 \x01(\r\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0c\n\x04tier\x18\x06 \x01(\r\x12\x16\n\x0e\x63reate_time_ns\x18\x07 \x01(\x03\x12\x18\n\x10has_legal_freeze\x18\x08 \x01(\x08\x12\x0f\n\x07id_kind\x18\t \x01(\t\x12\x11\n\tid_number\x18\n \x01(\t\x12\x12\n\nbirth_date\x18\x0b \x01(\t\x12\x17\n\x0fregistered_name\x18\x0c \x01(\t\x12\x15\n\ragent_account\x18\r \x01(\x04\x12\x13\n\x0bid_was_seen\x18\x0e \x01(\x08\x12\x0f\n\x07msisdns\x18\x0f \x03(\t\"\x87\x01\n\x19ListAccountHoldersRequest\x12\x15\n\rafter_account\x18\x01 \x01(\x04\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x03 \x03(\x04\x12\x11\n\tid_number\x18\x04 \x01(\t\x12\x14\n\x0cposition_min\x18\x05 \x01(\x04\"\x9e\x01\n\x1aListAccountHoldersResponse\x12\x34\n\x07holders\x18\x01 \x03(\x0b\x32#.kibubu.compliance.v1.AccountHolder\x12\x1a\n\x12next_after_account\x18\x02 \x01(\x04\x12\x16\n\x0e\x61\x63\x63ounts_total\x18\x03 \x01(\x04\x12\x16\n\x0e\x61s_of_position\x18\x04 \x01(\x04\"\x90\x01\n\x0c\x41\x63\x63ountOwner\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06ledger\x18\x02 \x01(\r\x12\x0c\n\x04kind\x18\x03 \x01(\r\x12\x16\n\x0e\x63reate_time_ns\x18\x04 \x01(\x03\x12\x15\n\rowner_account\x18\x05 \x01(\x04\x12\x1b\n\x13payment_limit_minor\x18\x06 \x01(\x03\"I\n\x18ListAccountOwnersRequest\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x01 \x03(\x04\x12\x14\n\x0cposition_min\x18\x02 \x01(\x04\"O\n\x19ListAccountOwnersResponse\x12\x32\n\x06owners\x18\x01 \x03(\x0b\x32\".kibubu.compliance.v1.AccountOwner\"C\n\x18GetOutsidePaymentRequest\x12\x12\n\npayment_id\x18\x01 \x01(\x0c\x12\x13\n\x0bnamed_party\x18\x02 \x01(\r\"v\n\x19GetOutsidePaymentResponse\x12/\n\x07payment\x18\x01 \x01(\x0b\x32\x1e.kibubu.feed.v1.OutsidePayment\x12\x14\n\x0cnumber_marks\x18\x02 \x03(\t\x12\x12\n\nname_marks\x18\x03 \x03(\t\"7\n\x14SetPartyBlockRequest\x12\x10\n\x08\x62lock_id\x18\x01 \x01(\t\x12\r\n\x05marks\x18\x02 \x03(\t\"\x17\n\x15SetPartyBlockResponse\"B\n\x15SetLegalFreezeRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x11\n\tis_frozen\x18\x02 \x01(\x08\"M\n\x16SetLegalFreezeResponse\x12\x33\n\x06holder\x18\x01 \x01(\x0b\x32#.kibubu.compliance.v1.AccountHolder2\xcf\x04\n\x11\x43omplianceService\x12w\n\x12ListAccountHolders\x12/.kibubu.compliance.v1.ListAccountHoldersRequest\x1a\x30.kibubu.compliance.v1.ListAccountHoldersResponse\x12t\n\x11ListAccountOwners\x12..kibubu.compliance.v1.ListAccountOwnersRequest\x1a/.kibubu.compliance.v1.ListAccountOwnersResponse\x12t\n\x11GetOutsidePayment\x12..kibubu.compliance.v1.GetOutsidePaymentRequest\x1a/.kibubu.compliance.v1.GetOutsidePaymentResponse\x12k\n\x0eSetLegalFreeze\x12+.kibubu.compliance.v1.SetLegalFreezeRequest\x1a,.kibubu.compliance.v1.SetLegalFreezeResponse\x12h\n\rSetPartyBlock\x12*.kibubu.compliance.v1.SetPartyBlockRequest\x1a+.kibubu.compliance.v1.SetPartyBlockResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,25 +33,29 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.compliance.v1.compli
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ACCOUNTHOLDER']._serialized_start=91
-  _globals['_ACCOUNTHOLDER']._serialized_end=357
-  _globals['_LISTACCOUNTHOLDERSREQUEST']._serialized_start=360
-  _globals['_LISTACCOUNTHOLDERSREQUEST']._serialized_end=495
-  _globals['_LISTACCOUNTHOLDERSRESPONSE']._serialized_start=498
-  _globals['_LISTACCOUNTHOLDERSRESPONSE']._serialized_end=656
-  _globals['_ACCOUNTOWNER']._serialized_start=659
-  _globals['_ACCOUNTOWNER']._serialized_end=803
-  _globals['_LISTACCOUNTOWNERSREQUEST']._serialized_start=805
-  _globals['_LISTACCOUNTOWNERSREQUEST']._serialized_end=878
-  _globals['_LISTACCOUNTOWNERSRESPONSE']._serialized_start=880
-  _globals['_LISTACCOUNTOWNERSRESPONSE']._serialized_end=959
-  _globals['_GETOUTSIDEPAYMENTREQUEST']._serialized_start=961
-  _globals['_GETOUTSIDEPAYMENTREQUEST']._serialized_end=1007
-  _globals['_GETOUTSIDEPAYMENTRESPONSE']._serialized_start=1009
-  _globals['_GETOUTSIDEPAYMENTRESPONSE']._serialized_end=1085
-  _globals['_SETLEGALFREEZEREQUEST']._serialized_start=1087
-  _globals['_SETLEGALFREEZEREQUEST']._serialized_end=1153
-  _globals['_SETLEGALFREEZERESPONSE']._serialized_start=1155
-  _globals['_SETLEGALFREEZERESPONSE']._serialized_end=1232
-  _globals['_COMPLIANCESERVICE']._serialized_start=1235
-  _globals['_COMPLIANCESERVICE']._serialized_end=1720
+  _globals['_ACCOUNTHOLDER']._serialized_end=395
+  _globals['_LISTACCOUNTHOLDERSREQUEST']._serialized_start=398
+  _globals['_LISTACCOUNTHOLDERSREQUEST']._serialized_end=533
+  _globals['_LISTACCOUNTHOLDERSRESPONSE']._serialized_start=536
+  _globals['_LISTACCOUNTHOLDERSRESPONSE']._serialized_end=694
+  _globals['_ACCOUNTOWNER']._serialized_start=697
+  _globals['_ACCOUNTOWNER']._serialized_end=841
+  _globals['_LISTACCOUNTOWNERSREQUEST']._serialized_start=843
+  _globals['_LISTACCOUNTOWNERSREQUEST']._serialized_end=916
+  _globals['_LISTACCOUNTOWNERSRESPONSE']._serialized_start=918
+  _globals['_LISTACCOUNTOWNERSRESPONSE']._serialized_end=997
+  _globals['_GETOUTSIDEPAYMENTREQUEST']._serialized_start=999
+  _globals['_GETOUTSIDEPAYMENTREQUEST']._serialized_end=1066
+  _globals['_GETOUTSIDEPAYMENTRESPONSE']._serialized_start=1068
+  _globals['_GETOUTSIDEPAYMENTRESPONSE']._serialized_end=1186
+  _globals['_SETPARTYBLOCKREQUEST']._serialized_start=1188
+  _globals['_SETPARTYBLOCKREQUEST']._serialized_end=1243
+  _globals['_SETPARTYBLOCKRESPONSE']._serialized_start=1245
+  _globals['_SETPARTYBLOCKRESPONSE']._serialized_end=1268
+  _globals['_SETLEGALFREEZEREQUEST']._serialized_start=1270
+  _globals['_SETLEGALFREEZEREQUEST']._serialized_end=1336
+  _globals['_SETLEGALFREEZERESPONSE']._serialized_start=1338
+  _globals['_SETLEGALFREEZERESPONSE']._serialized_end=1415
+  _globals['_COMPLIANCESERVICE']._serialized_start=1418
+  _globals['_COMPLIANCESERVICE']._serialized_end=2009
 # @@protoc_insertion_point(module_scope)

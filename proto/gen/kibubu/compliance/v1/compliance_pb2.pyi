@@ -38,6 +38,8 @@ class AccountHolder(_message.Message):
     BIRTH_DATE_FIELD_NUMBER: _builtins.int
     REGISTERED_NAME_FIELD_NUMBER: _builtins.int
     AGENT_ACCOUNT_FIELD_NUMBER: _builtins.int
+    ID_WAS_SEEN_FIELD_NUMBER: _builtins.int
+    MSISDNS_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
     ledger: _builtins.int
     """currency, ISO 4217 number"""
@@ -58,6 +60,12 @@ class AccountHolder(_message.Message):
     """the name at registration, if the account's name now differs"""
     agent_account: _builtins.int
     """the agent who registered the customer; 0 = none"""
+    id_was_seen: _builtins.bool
+    """an agent or a member of staff has seen the document"""
+    @_builtins.property
+    def msisdns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the account's phone numbers, also without a document"""
+
     def __init__(
         self,
         *,
@@ -74,10 +82,12 @@ class AccountHolder(_message.Message):
         birth_date: _builtins.str = ...,
         registered_name: _builtins.str = ...,
         agent_account: _builtins.int = ...,
+        id_was_seen: _builtins.bool = ...,
+        msisdns: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "agent_account", b"agent_account", "birth_date", b"birth_date", "create_time_ns", b"create_time_ns", "flags", b"flags", "has_legal_freeze", b"has_legal_freeze", "id_kind", b"id_kind", "id_number", b"id_number", "kind", b"kind", "ledger", b"ledger", "name", b"name", "registered_name", b"registered_name", "tier", b"tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "agent_account", b"agent_account", "birth_date", b"birth_date", "create_time_ns", b"create_time_ns", "flags", b"flags", "has_legal_freeze", b"has_legal_freeze", "id_kind", b"id_kind", "id_number", b"id_number", "id_was_seen", b"id_was_seen", "kind", b"kind", "ledger", b"ledger", "msisdns", b"msisdns", "name", b"name", "registered_name", b"registered_name", "tier", b"tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -253,16 +263,20 @@ class GetOutsidePaymentRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    NAMED_PARTY_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     """from kibubu.feed.v1.OutsidePayment"""
+    named_party: _builtins.int
+    """likewise"""
     def __init__(
         self,
         *,
         payment_id: _builtins.bytes = ...,
+        named_party: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["payment_id", b"payment_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["named_party", b"named_party", "payment_id", b"payment_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -275,20 +289,77 @@ class GetOutsidePaymentResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_FIELD_NUMBER: _builtins.int
+    NUMBER_MARKS_FIELD_NUMBER: _builtins.int
+    NAME_MARKS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def payment(self) -> _feed_pb2.OutsidePayment: ...
+    @_builtins.property
+    def number_marks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """hashes that identify the party's number in SetPartyBlock"""
+
+    @_builtins.property
+    def name_marks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """likewise for the party's name"""
+
     def __init__(
         self,
         *,
         payment: _feed_pb2.OutsidePayment | None = ...,
+        number_marks: _abc.Iterable[_builtins.str] | None = ...,
+        name_marks: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payment", b"payment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["payment", b"payment"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name_marks", b"name_marks", "number_marks", b"number_marks", "payment", b"payment"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetOutsidePaymentResponse: _TypeAlias = GetOutsidePaymentResponse  # noqa: Y015
+
+@_typing.final
+class SetPartyBlockRequest(_message.Message):
+    """Sets or lifts one block. A party is blocked while any block has one of its marks."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BLOCK_ID_FIELD_NUMBER: _builtins.int
+    MARKS_FIELD_NUMBER: _builtins.int
+    block_id: _builtins.str
+    """chosen by the caller: 1 to 64 letters, digits and hyphens"""
+    @_builtins.property
+    def marks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """at most 16, from GetOutsidePaymentResponse; none lifts the block"""
+
+    def __init__(
+        self,
+        *,
+        block_id: _builtins.str = ...,
+        marks: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["block_id", b"block_id", "marks", b"marks"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetPartyBlockRequest: _TypeAlias = SetPartyBlockRequest  # noqa: Y015
+
+@_typing.final
+class SetPartyBlockResponse(_message.Message):
+    """The block has been set or lifted."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetPartyBlockResponse: _TypeAlias = SetPartyBlockResponse  # noqa: Y015
 
 @_typing.final
 class SetLegalFreezeRequest(_message.Message):

@@ -56,6 +56,11 @@ class ComplianceServiceStub:
                 request_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetLegalFreezeRequest.SerializeToString,
                 response_deserializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetLegalFreezeResponse.FromString,
                 _registered_method=True)
+        self.SetPartyBlock = channel.unary_unary(
+                '/kibubu.compliance.v1.ComplianceService/SetPartyBlock',
+                request_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetPartyBlockRequest.SerializeToString,
+                response_deserializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetPartyBlockResponse.FromString,
+                _registered_method=True)
 
 
 class ComplianceServiceServicer:
@@ -91,6 +96,13 @@ class ComplianceServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SetPartyBlock(self, request, context):
+        """Stops all payments to an outside party and holds those from it, or lifts such a block. Retrying is always safe.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ComplianceServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -113,6 +125,11 @@ def add_ComplianceServiceServicer_to_server(servicer, server):
                     servicer.SetLegalFreeze,
                     request_deserializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetLegalFreezeRequest.FromString,
                     response_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetLegalFreezeResponse.SerializeToString,
+            ),
+            'SetPartyBlock': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetPartyBlock,
+                    request_deserializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetPartyBlockRequest.FromString,
+                    response_serializer=kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetPartyBlockResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -225,6 +242,33 @@ class ComplianceService:
             '/kibubu.compliance.v1.ComplianceService/SetLegalFreeze',
             kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetLegalFreezeRequest.SerializeToString,
             kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetLegalFreezeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetPartyBlock(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.compliance.v1.ComplianceService/SetPartyBlock',
+            kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetPartyBlockRequest.SerializeToString,
+            kibubu_dot_compliance_dot_v1_dot_compliance__pb2.SetPartyBlockResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -43,6 +43,8 @@ class ComplianceServiceStub:
     """Returns the party of a payment who has no account here."""
     SetLegalFreeze: _grpc.UnaryUnaryMultiCallable[_compliance_pb2.SetLegalFreezeRequest, _compliance_pb2.SetLegalFreezeResponse]
     """Freezes an account so that only this method can unfreeze it, or lifts such a freeze. Retrying is always safe."""
+    SetPartyBlock: _grpc.UnaryUnaryMultiCallable[_compliance_pb2.SetPartyBlockRequest, _compliance_pb2.SetPartyBlockResponse]
+    """Stops all payments to an outside party and holds those from it, or lifts such a block. Retrying is always safe."""
 
 @_typing.type_check_only
 class ComplianceServiceAsyncStub(ComplianceServiceStub):
@@ -59,6 +61,8 @@ class ComplianceServiceAsyncStub(ComplianceServiceStub):
     """Returns the party of a payment who has no account here."""
     SetLegalFreeze: _aio.UnaryUnaryMultiCallable[_compliance_pb2.SetLegalFreezeRequest, _compliance_pb2.SetLegalFreezeResponse]  # type: ignore[assignment]
     """Freezes an account so that only this method can unfreeze it, or lifts such a freeze. Retrying is always safe."""
+    SetPartyBlock: _aio.UnaryUnaryMultiCallable[_compliance_pb2.SetPartyBlockRequest, _compliance_pb2.SetPartyBlockResponse]  # type: ignore[assignment]
+    """Stops all payments to an outside party and holds those from it, or lifts such a block. Retrying is always safe."""
 
 class ComplianceServiceServicer(metaclass=_abc_1.ABCMeta):
     """What sanctions screening and transaction monitoring need from the ledger. Only operators and the console's own
@@ -96,5 +100,13 @@ class ComplianceServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_compliance_pb2.SetLegalFreezeResponse, _abc.Awaitable[_compliance_pb2.SetLegalFreezeResponse]]:
         """Freezes an account so that only this method can unfreeze it, or lifts such a freeze. Retrying is always safe."""
+
+    @_abc_1.abstractmethod
+    def SetPartyBlock(
+        self,
+        request: _compliance_pb2.SetPartyBlockRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compliance_pb2.SetPartyBlockResponse, _abc.Awaitable[_compliance_pb2.SetPartyBlockResponse]]:
+        """Stops all payments to an outside party and holds those from it, or lifts such a block. Retrying is always safe."""
 
 def add_ComplianceServiceServicer_to_server(servicer: ComplianceServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

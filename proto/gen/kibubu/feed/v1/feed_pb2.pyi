@@ -472,6 +472,7 @@ class OutsidePayment(_message.Message):
     INSTITUTION_FIELD_NUMBER: _builtins.int
     POSITION_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
+    NAMED_PARTY_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     receipt: _builtins.str
     timestamp_ns: _builtins.int
@@ -488,6 +489,10 @@ class OutsidePayment(_message.Message):
     position: _builtins.int
     """with offset: the payment's event"""
     offset: _builtins.int
+    named_party: _builtins.int
+    """Counts, from 1, the names that a business's request gave; 0 = the partner's party. Such a name is reported when the
+    request is accepted, so receipt and position are empty until the payment is made.
+    """
     def __init__(
         self,
         *,
@@ -503,10 +508,11 @@ class OutsidePayment(_message.Message):
         institution: _builtins.str = ...,
         position: _builtins.int = ...,
         offset: _builtins.int = ...,
+        named_party: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "currency", b"currency", "institution", b"institution", "is_incoming", b"is_incoming", "name", b"name", "number", b"number", "offset", b"offset", "payment_id", b"payment_id", "position", b"position", "receipt", b"receipt", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "currency", b"currency", "institution", b"institution", "is_incoming", b"is_incoming", "name", b"name", "named_party", b"named_party", "number", b"number", "offset", b"offset", "payment_id", b"payment_id", "position", b"position", "receipt", b"receipt", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
