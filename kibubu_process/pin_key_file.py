@@ -26,11 +26,11 @@ def fingerprint_of(key: bytes) -> str:
     return hmac.digest(key, _TEXT, "sha256")[:_FINGERPRINT_BYTES].hex()
 
 
-def content_of(keys: Sequence[bytes]) -> bytes:
+def content_of(keys: Sequence[bytes], name: bytes = _NAME) -> bytes:
     """Return the content of a key file for these keys. Raise ValueError if there are too many."""
     if len(keys) > KEYS_MAX:
         raise ValueError(f"holds at most {KEYS_MAX} keys")
-    lines = b"\n".join([_NAME + _VERSION, *(key.hex().encode() for key in keys)])
+    lines = b"\n".join([name + _VERSION, *(key.hex().encode() for key in keys)])
     return b"%b\nsha256 %b\n" % (lines, hashlib.sha256(lines).hexdigest().encode())
 
 
@@ -39,7 +39,7 @@ def keys_in(content: bytes) -> tuple[bytes, ...]:
 
     Raise ValueError, which never shows a key, if it is invalid.
     """
-    keys = _listed(content) if content.startswith(_NAME) else (content,)
+    keys = listed_keys(content, _NAME) if content.startswith(_NAME) else (content,)
     if (shortest := min(map(len, keys), default=0)) < KEY_BYTES_MIN:
         raise ValueError(f"has {shortest} bytes, at least {KEY_BYTES_MIN} are needed")
     return keys
@@ -51,14 +51,15 @@ def fingerprints_in(content: bytes) -> tuple[str, ...]:
     return wrapped.fingerprints if wrapped else tuple(map(fingerprint_of, keys_in(content)))
 
 
-def _listed(content: bytes) -> tuple[bytes, ...]:
+def listed_keys(content: bytes, name: bytes) -> tuple[bytes, ...]:
+    """Parse the text form of a key file whose heading begins with `name`. Raise ValueError if it is invalid."""
     heading, *lines = content.splitlines()
-    if heading != _NAME + _VERSION:
+    if heading != name + _VERSION:
         raise ValueError("has a format version that this release does not support")
     try:
         keys = tuple(bytes.fromhex(line.decode()) for line in lines[:-1])
     except ValueError:
         keys = ()
-    if content_of(keys).splitlines()[1:] != lines:
+    if content_of(keys, name).splitlines()[1:] != lines:
         raise ValueError("is damaged or truncated")
     return keys

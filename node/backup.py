@@ -14,7 +14,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from kibubu_process.master_key_file import master_fingerprint_in
+from kibubu_process.master_key_file import master_fingerprints_in
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import loss_of
 from node.ledger.generation import Generation, parse_generation
@@ -103,12 +103,12 @@ def _loss(folder: Path, others: dict[str, LedgerEnd]) -> str:
 
 def _other_master_key(folder: Path, key_file: Path | None) -> str:
     """Return a warning if the backup is encrypted with a master key that this node does not have, and otherwise ""."""
-    needed, own = master_fingerprint_of(folder), ""
+    needed, own = master_fingerprint_of(folder), tuple[str, ...]()
     with suppress(OSError, ValueError):
-        own = master_fingerprint_in(key_file.read_bytes()) if key_file is not None else ""
-    if needed in ("", own):
+        own = master_fingerprints_in(key_file.read_bytes()) if key_file is not None else ()
+    if needed in ("", *own):
         return ""
-    problem = f"{key_file} holds the key {own}" if own else "this node has no usable master key"
+    problem = f"{key_file} holds the key {own[-1]}" if own else "this node has no usable master key"
     return (
         f"\nThe backup's personal data is encrypted with the master key {needed}, but {problem}. "
         "The nodes will not start until they have the backup's master key."

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from kibubu_process.config import ConfigError
 from node.service.config import load_config
-from node.service.settings.key_files import KeyFileError, hsm_of, read_keys, read_master_key
+from node.service.settings.key_files import KeyFileError, hsm_of, read_keys, read_master_keys
 
 
 def main() -> int:
@@ -17,7 +17,7 @@ def main() -> int:
     try:
         config = load_config(parser.parse_args().config)
         read_keys(config.pin_key_file, hsm_of(config.hsm))
-        read_master_key(config.master_key_file, hsm_of(config.hsm))
+        read_master_keys(config.master_key_file, hsm_of(config.hsm))
     except (ConfigError, KeyFileError) as error:
         print(error, file=sys.stderr)  # noqa: T201
         return 2

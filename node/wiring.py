@@ -62,7 +62,7 @@ from node.service.rpc.roles import ROLES_BY_SERVICE
 from node.service.rpc.tls import load_server_credentials
 from node.service.servicers.admin import AdminServicer
 from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
-from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_key
+from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_keys
 from node.service.settings.master_key import MasterKeyCheck
 from node.service.settings.pin_key import KeyFile, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
@@ -103,7 +103,7 @@ class Node:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._pin_key = KeyFile(config.pin_key_file, self._announce_key, hsm_of(config.hsm))
-        master_key = read_master_key(config.master_key_file, hsm_of(config.hsm))
+        master_keys = read_master_keys(config.master_key_file, hsm_of(config.hsm))
         files = load_tariffs(config.tariff_path)
         store_config = StoreConfig(
             cluster_id=config.cluster_id,
@@ -113,7 +113,7 @@ class Node:
             checkpoint_interval_s=config.checkpoint_interval_s,
             checkpoint_turn=turn_of(config.node_id, (peer.node_id for peer in config.peers)),
             rows_held_percent=config.rows_in_memory_percent,
-            master_key=master_key,
+            master_keys=master_keys,
         )
         data = open_data_folder(config.data_dir, store_config, alone=not config.peers)
         self._store, self._journal, self._snapshots = data.store, data.log, data.snapshots
@@ -131,7 +131,7 @@ class Node:
         self._registry = CollectorRegistry()
         self._tls = source_of(config.tls)
         note_certificate(self._tls, self._registry)
-        note_master_key(master_key, self._registry)
+        note_master_key(master_keys, data.store.personal.is_rotating, self._registry)
         self._metrics = NodeMetrics(self._registry)
         rules = Gauge("kibubu_rules_version", "Version of the active ledger rules", registry=self._registry)
         rules.set_function(lambda: self._store.rules)

@@ -27,7 +27,14 @@ _ROOT = click.option(
 
 
 @click.group(
-    commands=[host_keys.keys, host_keys.ca, alias(host_keys.ca, "authority"), host_keys.pin_key, host_keys.master_key]
+    commands=[
+        host_keys.keys,
+        host_keys.ca,
+        alias(host_keys.ca, "authority"),
+        host_keys.pin_key,
+        host_keys.master_key,
+        host_keys.rotate_master_key,
+    ]
 )
 def host() -> None:
     """Install and run a cluster on your own machines."""

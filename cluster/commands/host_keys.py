@@ -1,4 +1,4 @@
-"""Defines `kibubu host keys`, `ca`, `pin-key` and `master-key`, which change a running cluster's keys."""
+"""Defines `kibubu host keys`, `ca`, `pin-key`, `master-key` and `rotate-master-key`, which change a cluster's keys."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import click
 
 from cluster import confirmation, output
 from cluster.commands.shared_options import AS, cluster_errors
+from cluster.environment import existing_layout
 
 if TYPE_CHECKING:
     from cluster.host.ca_rotation import CaRotation
@@ -78,6 +79,35 @@ def master_key(plan_file: Path, wait_s: int) -> None:
     with _bundling(plan_file, f"back up this folder again; {_INSTALL}; restart the nodes") as plan:
         fingerprint = add_master_key(plan, wait_s)
         output.result(f"the master key is {fingerprint}", master_key=fingerprint)
+
+
+@click.command("rotate-master-key", short_help="Rotate the master key.")
+@click.argument("plan_file", metavar="[PLAN]", type=_FILE, required=False)
+@_WAIT
+@confirmation.YES
+def rotate_master_key(plan_file: Path | None, wait_s: int, *, yes: bool) -> None:
+    """Add a new master key to the folder of PLAN, or without PLAN to the local cluster.
+
+    Once every node has restarted with the key, the leader wraps all customer keys with it. The file keeps the earlier
+    keys, so older backups can still be restored.
+    """
+    from cluster.host.keys import rotate_local_master_key
+    from cluster.host.keys import rotate_master_key as rotate
+
+    warning = "This adds a key to keys/master.key. Older copies of that file cannot be used with later backups."
+    if plan_file is not None:
+        with _bundling(plan_file, f"back up this folder again; {_INSTALL}; restart the nodes") as plan:
+            confirmation.confirm(warning, yes=yes)
+            fingerprint = rotate(plan, wait_s)
+            output.result(f"the new master key is {fingerprint}", master_key=fingerprint)
+        return
+    with cluster_errors():
+        if not (layout := existing_layout()).is_local:
+            raise click.UsageError("PLAN: missing; a cluster on other machines has its keys in the plan's folder")
+        confirmation.confirm(warning, yes=yes)
+        fingerprint = rotate_local_master_key(layout)
+    next_step = "back up the folder keys again; `kibubu restart --rolling`"
+    output.result(f"the new master key is {fingerprint}\nnext: {next_step}", master_key=fingerprint)
 
 
 @click.group(short_help="Replace the certificate authority without downtime.")

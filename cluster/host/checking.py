@@ -23,7 +23,7 @@ from cluster.host.service_files import CA, CERT, KEY
 from cluster.host.services import ETC, NODE, PROGRAM, ROOT, HostError, Service, under
 from cluster.operations.backups import failure_of
 from kibubu_admin import extras
-from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_fingerprint_in
+from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_fingerprints_in
 
 HSM_ANSWER_S_MAX = 60
 _INSTALL = "install this host's bundle again"
@@ -127,7 +127,7 @@ def _master_key(root: Path) -> Iterator[Finding]:
         return
     path = under(root, NODE.etc / str(name))
     try:
-        yield Finding(OK, "keys", f"the master key is {master_fingerprint_in(path.read_bytes())}")
+        yield Finding(OK, "keys", f"the master key is {master_fingerprints_in(path.read_bytes())[-1]}")
     except (OSError, ValueError) as error:
         yield Finding(PROBLEM, "keys", f"the master key {path} cannot be used: {error}", _INSTALL)
 

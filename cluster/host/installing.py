@@ -16,7 +16,7 @@ from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, S
 from cluster.host.units import SYSUSERS, TMPFILES
 from kibubu_admin.access.certificate_authority import trusted, write_atomically
 from kibubu_admin.access.certificates import INDEX_KEY
-from kibubu_process.master_key_file import master_fingerprint_in
+from kibubu_process.master_key_file import master_fingerprints_in
 from kibubu_process.pin_key_file import fingerprints_in
 
 SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
@@ -106,13 +106,13 @@ def _refuse_losing_master_key(bundle: Bundle, root: Path) -> None:
     """Refuse to replace or remove the installed master key, even with --overwrite. It may be the last copy."""
     path = NODE.etc / MASTER_KEY
     try:
-        own = master_fingerprint_in(under(root, path).read_bytes())
+        own = master_fingerprints_in(under(root, path).read_bytes())[-1]
     except (FileNotFoundError, ValueError):  # A damaged file is replaced.
         return
     content = bundle.files.get(path)
     if content is None and NODE.name not in bundle.manifest.services:
         return  # The node has moved to another host, and this one must not keep its secrets.
-    if content is None or master_fingerprint_in(content) != own:
+    if content is None or own not in master_fingerprints_in(content):
         raise HostError(
             f"BUNDLE: lacks the master key {own} in {path}, without which personal data cannot be decrypted. Make the "
             "bundle in the newest copy of the plan's folder, or first copy that file to keys/master.key there"

@@ -1,8 +1,9 @@
-"""Implements `kibubu host keys`, `pin-key` and `master-key`, which compare and add the keys of a plan."""
+"""Implements `kibubu host keys`, `pin-key`, `master-key` and `rotate-master-key`, which compare and add keys."""
 
 from __future__ import annotations
 
 import secrets
+from pathlib import Path
 
 from cluster.host.keys_in_use import KeysInUse, read_keys_in_use, require
 from cluster.host.plan import Plan
@@ -12,8 +13,9 @@ from cluster.host.signing_requests import read_certificates
 from kibubu_admin.access.certificate_authority import folder_lock, trusted
 from kibubu_admin.access.certificates import PIN_KEY_BYTES, tls_paths
 from kibubu_admin.access.key_wrapping import KeyFolder
+from kibubu_admin.layout import Layout
 from kibubu_client.certificates import NODE, authority_id, signers_of
-from kibubu_process.master_key_file import MASTER_KEY_BYTES, master_fingerprint_in
+from kibubu_process.master_key_file import MASTER_KEY_BYTES, master_fingerprints_in
 from kibubu_process.pin_key_file import fingerprint_of, fingerprints_in
 from kibubu_process.wrapped_key_file import KeyKind
 
@@ -25,13 +27,13 @@ def described(one: KeysInUse) -> str:
     if one.pin_keys:
         parts.append("PIN keys " + ", ".join(key + " (in force)" * is_used for key, is_used in one.pin_keys.items()))
     if one.master_key:
-        parts.append(f"master key {one.master_key}")
+        parts.append(f"master key {one.master_key}" + " (rotating)" * bool(one.is_master_key_rotating))
     return f"{one}: {'; '.join(filter(None, [*parts, one.trouble]))}"
 
 
 def differences(plan: Plan) -> list[str]:
     """Return a line for each process that does not use the plan folder's CAs, PIN key and master key."""
-    newest, master = _newest_pin_key(plan), master_key_of(plan)
+    newest, master = _newest_pin_key(plan), _master_keys_of(plan)
     found = (
         (one, one.trouble or _of_authority(plan, one) or _of_pin_key(one, newest) or _of_master_key(one, master))
         for one in read_keys_in_use(plan)
@@ -58,19 +60,23 @@ def add_pin_key(plan: Plan, wait_s: float) -> str:
 
 
 def master_key_of(plan: Plan) -> str:
-    """Return the fingerprint of the plan's master key, or "" if the plan has never had one.
+    """Return the fingerprint of the plan's newest master key, or "" if the plan has never had one.
 
     Raises HostError if the key has been lost, damaged or replaced since the last `kibubu host make`.
     """
+    return next(reversed(_master_keys_of(plan)), "")
+
+
+def _master_keys_of(plan: Plan) -> tuple[str, ...]:
     path, recorded = plan.master_key_file, read_record(plan.folder).master_key
     try:
-        found = master_fingerprint_in(path.read_bytes()) if path.exists() else ""
+        found = master_fingerprints_in(path.read_bytes()) if path.exists() else ()
     except ValueError as error:
         raise HostError(f"{path} {error}") from error
     lost = plan.lost_master_key_file.read_text(encoding="utf-8").strip() if plan.lost_master_key_file.exists() else ""
-    if recorded and found != recorded and not (found and lost == recorded):
+    if recorded and recorded not in found and not (found and lost == recorded):
         raise HostError(
-            f"{path} {f'holds the key {found}' if found else 'is missing'}, but this cluster's master key is "
+            f"{path} {f'holds the key {found[-1]}' if found else 'is missing'}, but this cluster's master key is "
             f"{recorded}, and no other key can decrypt its personal data. Restore the file from your copy of this "
             "folder, or from /etc/kibubu/node/master.key on a node. If no copy is left, see docs/operate/hosts/keys.md"
         )
@@ -85,13 +91,50 @@ def add_master_key(plan: Plan, wait_s: float) -> str:
 
     def obstacles() -> list[str]:
         nodes = (one for one in read_keys_in_use(plan) if one.role == NODE)
-        return [f"{one} {why}" for one in nodes if (why := one.failure or _of_master_key(one, ""))]
+        return [f"{one} {why}" for one in nodes if (why := one.failure or _of_master_key(one, ()))]
 
     with folder_lock(plan.master_key_file.parent):
         if not master_key_of(plan):
             require(obstacles, wait_s, "no master key was created: every node must be running, and have none yet")
-            KeyFolder(plan.folder).add(KeyKind.MASTER, secrets.token_bytes(MASTER_KEY_BYTES))
+            _append_master_key(plan.folder)
         return master_key_of(plan)
+
+
+def rotate_master_key(plan: Plan, wait_s: float) -> str:
+    """Add a new master key and return its fingerprint. Raises LayoutError.
+
+    If a node still lacks the folder's newest key, no key is added, so that an interrupted command can be repeated.
+    """
+    with folder_lock(plan.master_key_file.parent):
+        if not (held := _master_keys_of(plan)):
+            raise HostError("PLAN: has no master key to rotate; create one with `kibubu host master-key`")
+
+        def nodes() -> list[KeysInUse]:
+            return [one for one in read_keys_in_use(plan) if one.role == NODE]
+
+        def obstacle(one: KeysInUse) -> str:
+            is_old = one.is_master_key_rotating is None
+            return one.failure or ("runs an older release: upgrade it" if is_old else _of_master_key(one, held))
+
+        if any(one.master_key in held[:-1] for one in nodes()):
+            return held[-1]
+        advice = "no new master key was made: first every node must use this folder's master key"
+        require(lambda: [f"{one} {why}" for one in nodes() if (why := obstacle(one))], wait_s, advice)
+        return _append_master_key(plan.folder)
+
+
+def rotate_local_master_key(layout: Layout) -> str:
+    """Add a new master key to a local cluster, and return its fingerprint. Raises LayoutError."""
+    if not layout.master_key_file.exists():
+        raise HostError(f"{layout.master_key_file} is missing, so there is no master key to rotate")
+    with folder_lock(layout.master_key_file.parent):
+        return _append_master_key(layout.home)
+
+
+def _append_master_key(folder: Path) -> str:
+    key = secrets.token_bytes(MASTER_KEY_BYTES)
+    KeyFolder(folder).add(KeyKind.MASTER, key)
+    return fingerprint_of(key)
 
 
 def require_hsm_settings(plan: Plan) -> None:
@@ -102,10 +145,11 @@ def require_hsm_settings(plan: Plan) -> None:
                 raise HostError(f"settings.node.{key}: missing, and the node of {host} needs it to unwrap the keys")
 
 
-def _of_master_key(one: KeysInUse, fingerprint: str) -> str:
+def _of_master_key(one: KeysInUse, held: tuple[str, ...]) -> str:
+    fingerprint = held[-1] if held else ""
     if one.role != NODE or one.master_key == fingerprint:
-        return ""
-    if one.master_key:
+        return f"has not finished the rotation to the master key {fingerprint}" if one.is_master_key_rotating else ""
+    if one.master_key not in ("", *held):
         return f"has the master key {one.master_key}, which this folder lacks: use the newest copy of the folder"
     return f"lacks the master key {fingerprint}: install its bundle and restart it"
 

@@ -15,7 +15,7 @@ from http.client import HTTPConnection, HTTPException
 
 from cluster.host.plan import Plan
 from cluster.host.services import HostError
-from kibubu_process.master_key_file import MASTER_KEY_METRIC
+from kibubu_process.master_key_file import MASTER_KEY_METRIC, ROTATING_METRIC
 from kibubu_process.pin_key_file import PIN_KEY_METRIC
 
 ANSWER_S_MAX, ANSWER_BYTES_MAX = 10.0, 16 << 20
@@ -33,7 +33,8 @@ class KeysInUse:
     pin_keys: dict[str, bool] = field(default_factory=dict)  # For each PIN key held: whether it is in force.
     refused_settings: tuple[str, ...] = ()  # The settings whose files it refused to load.
     callers: tuple[tuple[str, str], ...] = ()  # Each caller's ID and CA.
-    master_key: str = ""  # The fingerprint of a node's master key, if it has one.
+    master_key: str = ""  # The fingerprint of a node's newest master key, if it has one.
+    is_master_key_rotating: bool | None = None  # None if the process cannot rotate a master key.
 
     def __str__(self) -> str:
         return f"{self.service} on {self.host}"
@@ -78,12 +79,14 @@ def _of_process(plan: Plan, host: str, service: str, role: str) -> KeysInUse:
     except (OSError, HTTPException) as error:
         return KeysInUse(host, service, role, f"does not answer at {address}: {error}")
     authorities = {labels["authority"]: is_set for labels, is_set in _samples(text, "kibubu_authority_info")}
+    rotating = re.search(rf"^{ROTATING_METRIC} ([01])", text, re.MULTILINE)
     return KeysInUse(
         host, service, role, "" if authorities else "runs an older release: upgrade it", authorities,
         {labels["key"]: is_set for labels, is_set in _samples(text, PIN_KEY_METRIC)},
         tuple(labels["setting"] for labels, is_set in _samples(text, "kibubu_file_refused") if is_set),
         tuple((labels["caller"], labels["authority"]) for labels, _ in _samples(text, "kibubu_caller_info")),
         next((labels["key"] for labels, _ in _samples(text, MASTER_KEY_METRIC)), ""),
+        rotating[1] == "1" if rotating else None,
     )  # fmt: skip
 
 

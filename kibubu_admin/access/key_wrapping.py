@@ -15,7 +15,7 @@ from kibubu_admin.access.certificates import write_secret
 from kibubu_admin.layout import Layout, LayoutError
 from kibubu_process.config import ConfigError, reading
 from kibubu_process.hsm import Hsm, HsmError, HsmSettings
-from kibubu_process.master_key_file import master_key_in
+from kibubu_process.master_key_file import master_content_of, master_keys_in
 from kibubu_process.pin_key_file import KEYS_MAX, content_of, keys_in
 from kibubu_process.wrapped_key_file import KeyKind, wrapped_content, wrapped_in
 
@@ -70,7 +70,7 @@ class KeyFolder:
         try:
             if wrapped := wrapped_in(content, kind):
                 return self._hsm.unwrap(wrapped)
-            return keys_in(content) if kind is KeyKind.PIN else (master_key_in(content),)
+            return keys_in(content) if kind is KeyKind.PIN else master_keys_in(content)
         except ValueError as error:
             raise KeyFolderError(f"{path} {error}") from error
         except HsmError as error:
@@ -103,7 +103,8 @@ class KeyFolder:
 
     def _content(self, kind: KeyKind, keys: Sequence[bytes], label: str | None) -> bytes:
         if label is None:
-            return keys[0] if len(keys) == 1 else content_of(keys)
+            listed = content_of(keys) if kind is KeyKind.PIN else master_content_of(keys)
+            return keys[0] if len(keys) == 1 else listed
         try:
             return wrapped_content(kind, self._hsm.wrap(keys, label))
         except HsmError as error:

@@ -40,7 +40,7 @@ async def test_a_new_host_erases_again_whom_a_newer_copy_has_erased(tmp_path, mo
     store_copy()
 
     restore_copy(new, plan_restore(new, older.id, joins=False))
-    data = open_data_folder(new.data_folder, replace(new.config, master_key=MASTER_KEY), alone=False)
+    data = open_data_folder(new.data_folder, replace(new.config, master_keys=(MASTER_KEY,)), alone=False)
     with closing(data.log), closing(data.store):
         assert data.store.profile(erased).name == NAME  # The copy itself still has the customer's key.
     reopen(counter, new.data_folder / "ledger")

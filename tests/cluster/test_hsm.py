@@ -21,7 +21,7 @@ from kibubu_admin.layout import Layout, free_port_base
 from kibubu_admin.nodes.services import process_environment
 from kibubu_process.pin_key_file import content_of
 from node.service.config import load_config
-from node.service.settings.key_files import KeyFileError, hsm_of, read_keys, read_master_key
+from node.service.settings.key_files import KeyFileError, hsm_of, read_keys, read_master_keys
 from node.service.settings.pin_key import KeyFile
 from tests.cluster.command import kibubu
 from tests.cluster.host.plans import run, state_of
@@ -46,7 +46,7 @@ def keys_of_node(config_file: Path) -> tuple[bytes | None, ...]:
     config = load_config(config_file)
     return (
         *read_keys(config.pin_key_file, hsm_of(config.hsm)),
-        read_master_key(config.master_key_file, hsm_of(config.hsm)),
+        *read_master_keys(config.master_key_file, hsm_of(config.hsm)),
     )
 
 
@@ -100,9 +100,9 @@ def test_nodes_that_start_together_can_all_unwrap(home: Layout) -> None:
     prepare(home)
     program = (
         "import pathlib, sys; from node.service.config import load_config; "
-        "from node.service.settings.key_files import hsm_of, read_master_key; "
+        "from node.service.settings.key_files import hsm_of, read_master_keys; "
         "config = load_config(pathlib.Path(sys.argv[1])); print(flush=True); input(); "
-        "[read_master_key(config.master_key_file, hsm_of(config.hsm)) for _ in range(100)]"
+        "[read_master_keys(config.master_key_file, hsm_of(config.hsm)) for _ in range(100)]"
     )
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     nodes = [subprocess.Popen([sys.executable, "-c", program, home.config_file(one)], **pipes) for one in home.node_ids]
@@ -144,6 +144,17 @@ def test_pin_key_is_rotated_without_a_plain_key_on_any_disk(site: Site) -> None:
     assert (len(held), held[0], files_with((*held, master), site.folder)) == (2, first, [])
     site.plan_file.write_text(PLAN)
     assert "settings.node.hsm.module: missing" in run("host", "make", site.plan_file, fails=True)
+
+
+def test_master_key_is_rotated_without_a_plain_key_on_any_disk(home: Layout) -> None:
+    before = keys_of_node(home.config_file("n1"))
+    kibubu(home, "hsm", "wrap", *WRAP)
+    prepare(home)
+    kibubu(home, "host", "rotate-master-key", "--yes")
+    held = keys_of_node(home.config_file("n1"))
+    assert (held[:-1], files_with(held, home.home)) == (before, [])
+    kibubu(home, "hsm", "unwrap", "--yes")
+    assert keys_of_node(home.config_file("n1")) == held
 
 
 def test_master_key_of_an_upgraded_cluster_is_wrapped_like_its_pin_key(site: Site) -> None:

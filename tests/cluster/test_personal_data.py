@@ -261,6 +261,10 @@ def close_and_erase(operator: Operator, account: str) -> None:
     operator.run("proposal", "approve", proposal_id, "--as", "baraka", "--yes")
 
 
+def wait_for_rotation(layout: Layout, key: str) -> None:
+    wait_for(lambda: f"finished {key}" in result_of(layout, "document", "show", "encryption", "rotation").output, 120)
+
+
 def test_details_are_in_no_file_and_an_erasure_survives_a_restore(operator: Operator) -> None:
     layout, backups = operator.layout, operator.folder / "backups"
     nodes, readers = [*map(layout.data_dir, NODE_IDS)], [layout.data_dir(REVIEW), layout.data_dir(SMS)]
@@ -281,8 +285,10 @@ def test_details_are_in_no_file_and_an_erasure_survives_a_restore(operator: Oper
     for is_restored in (False, True):
         if is_restored:
             operator.run("down")
+            key = operator.json("host", "rotate-master-key", "--yes")["master_key"]
             operator.run("restore", backups / "after-archiving", "--yes")
             operator.run("up", "--no-prometheus")
+            wait_for_rotation(layout, key)
         wait_for(lambda: not found_in(readers, BY_API.details), 120)
         assert shown_by_interfaces(operator, f"#{number}") == set()
         assert "no customer" in operator.run("customer", "export", "--id-number", BY_API.id_number, fails=True)

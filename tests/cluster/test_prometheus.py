@@ -42,7 +42,7 @@ WITHOUT_A_RULE = {
     # the operator installs the publisher, and adds the rule in docs/integrate/brokers.md
     "kibubu_publisher_lag_seconds", "kibubu_publisher_messages", "kibubu_publisher_broker_errors",
     # for `kibubu host keys` and `authority`
-    "kibubu_authority_info", "kibubu_caller_info", "kibubu_master_key_info",
+    "kibubu_authority_info", "kibubu_caller_info", "kibubu_master_key_info", "kibubu_master_key_rotating",
     # for `kibubu doctor`, and for following an upgrade
     "kibubu_personal_data_encrypted", "kibubu_personal_data_migrated",
     # for who compares models, counts work or asks why

@@ -47,7 +47,7 @@ def migration(caller) -> tuple[bytes, int]:
 def names_in(layout: Layout, node_id: str) -> tuple[list[str], list[str]]:
     """Return a stopped node's names, as they are stored and as they are read."""
     cluster_id = re.search(r'cluster_id = "(.*)"', layout.config_file(node_id).read_text())[1]
-    config = StoreConfig(cluster_id, node_id, master_key=layout.master_key_file.read_bytes())
+    config = StoreConfig(cluster_id, node_id, master_keys=(layout.master_key_file.read_bytes(),))
     store = LedgerStore(layout.data_dir(node_id) / "ledger", config)
     try:
         numbers = range(1, store.accounts_total + 1)

@@ -44,7 +44,7 @@ class OneNode:
     """Implements contract.Consensus. `immediate`: entries are applied as they are proposed."""
 
     def __init__(self, folder: Path, *, immediate: bool = True, map_bytes: int = 1 << 28) -> None:
-        self.store = LedgerStore(folder, StoreConfig("test", "n1", map_bytes=map_bytes, master_key=MASTER_KEY))
+        self.store = LedgerStore(folder, StoreConfig("test", "n1", map_bytes=map_bytes, master_keys=(MASTER_KEY,)))
         self.immediate = immediate
         self.waiting: list[tuple[bytes, ProposalCallback]] = []
         self.is_leader, self.term = True, 1

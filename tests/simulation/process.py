@@ -103,7 +103,7 @@ class Process:
             CLUSTER_ID, self.node_id,
             checkpoint_interval_s=plan.checkpoint_interval_s, state_hash_every=STATE_HASH_EVERY,
             rows_written_min=0, redo_bytes=REDO_BYTES, rows_held_min=rows_held,
-            master_key=MASTER_KEY if plan.has_products else None,
+            master_keys=(MASTER_KEY,) if plan.has_products else (),
         )  # fmt: skip
         self.store = LedgerStore(Path("ledger"), self.store_config, host)
         self.reach("start.ledger")

@@ -1,7 +1,8 @@
-"""Encrypts the personal data that earlier releases wrote, and repeats the erasures that a restore has undone.
+"""Encrypts the personal data that earlier releases wrote, rewraps the customer keys after a rotation of the master key,
+and repeats the erasures that a restore has undone.
 
-Both run on the leader while the cluster serves payments. The migration keeps no cursor: a new leader starts again and
-skips what is already encrypted.
+All three run on the leader while the cluster serves payments. They keep no cursor: a new leader starts again and skips
+what is already done.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
 from node.service.settings.master_key import ENCRYPTION
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.personal_data import MIGRATION
+from node.storage.books.personal_data import MIGRATION, ROTATION, rotated_to
 from node.storage.erasure_list import append_erasures, read_erasures
 
 _log = logging.getLogger("kibubu.service")
@@ -56,7 +57,7 @@ def _append(path: Path, erasures: Iterable[Erasure]) -> None:
 
 
 class PersonalDataJob:
-    """The background job that migrates plain personal data and repeats undone erasures. It also has the metrics."""
+    """The background job that migrates, rewraps and erases again. It also has the metrics."""
 
     def __init__(self, store: LedgerStore, admission: Admission) -> None:
         self._store, self._admission = store, admission
@@ -73,6 +74,8 @@ class PersonalDataJob:
             await self._erase_again(term)
             if not self.is_migrated:
                 await self._migrate(term)
+            if self._store.personal.needs_rewrapping:
+                await self._rewrap(term)
         except ServiceError as error:
             _log.warning("the encryption of personal data was interrupted and will resume: %s", type(error).__name__)
 
@@ -94,6 +97,21 @@ class PersonalDataJob:
             await asyncio.sleep(PAUSE_S)
         await self._submit([ENCRYPTION.command(MIGRATION, FINISHED)], term)
         _log.info("all current names, ID numbers and dates of birth are encrypted")
+
+    async def _rewrap(self, term: int) -> None:
+        store, personal = self._store, self._store.personal
+        fingerprint = personal.ledger_fingerprint  # Read it first, so that it is never newer than `keys`.
+        keys, started = personal.keys, ENCRYPTION.command(ROTATION, STARTED)
+        assert keys is not None
+        # Every new key that an earlier master key has wrapped precedes this command, so the scan below misses none.
+        await self._submit([started], term)
+        for key_ids in store.customer_key_ids(STEP_MAX):
+            if rewrapped := [(one, key) for one in key_ids if (key := keys.rewrap(store.customer_key(one) or b""))]:
+                # The command keeps its request ID, so the ledger stores no further version.
+                await self._admission.submit(commands=[started], rewrapped_keys=rewrapped, term=term)
+            await asyncio.sleep(PAUSE_S)
+        await self._submit([ENCRYPTION.command(ROTATION, rotated_to(fingerprint))], term)
+        _log.info("the master key %s now wraps all customer keys", fingerprint)
 
     def _steps(self) -> Iterator[list[raft_pb2.Command]]:
         """Yield the commands that write the plain names and records again. Admission encrypts them."""

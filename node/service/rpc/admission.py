@@ -109,6 +109,7 @@ class _Item:
     authors: Authors  # the people who requested it
     new_keys: Sequence[NewKey] = ()
     groups: Sequence[tuple[int, int]] = ()
+    rewrapped_keys: Sequence[tuple[bytes, bytes]] = ()
     revokes: bool = False  # see revocations.py
 
     @property
@@ -205,6 +206,7 @@ class Admission:
         payments: bytes | bytearray = b"",
         transfers: bytes = b"",
         groups: Sequence[tuple[int, int]] = (),
+        rewrapped_keys: Sequence[tuple[bytes, bytes]] = (),
         scored: bool = False,
         model_version: int = 0,
         thresholds_version: int = 0,
@@ -216,7 +218,7 @@ class Admission:
         With `wait_s` None, this waits until Raft reports an outcome. `scored` means that the leader scored the
         transfers with this model and thresholds version. If `term` is given, the submission is proposed only while
         `ready_term` equals it. `groups` divides the submission into atomic groups, each with that number of commands
-        and of transfers.
+        and of transfers. `rewrapped_keys` replace stored customer keys, and must come with a command.
 
         Raises NotAppliedError, QueueFullError or UnknownOutcomeError, or InvalidRequestError if the commands are too
         large for one entry.
@@ -232,7 +234,7 @@ class Admission:
                 term = ready_term
         written = [command.SerializeToString() for command in logged]
         command_bytes = sum(map(len, written)) + 8 * len(written) + ENVELOPE_BYTES_PER_KEY * len(new_keys)
-        command_bytes += _GROUP_BYTES * len(groups)
+        command_bytes += _GROUP_BYTES * len(groups) + ENVELOPE_BYTES_PER_KEY * len(rewrapped_keys)
         if authors := authors_of(payments):
             command_bytes += bytes_max(authors)
         if command_bytes > COMMANDS_BYTES_MAX:
@@ -244,7 +246,7 @@ class Admission:
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
             commands, written, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers,
-            scored, model_version, thresholds_version, term, authors, new_keys, groups,
+            scored, model_version, thresholds_version, term, authors, new_keys, groups, rewrapped_keys,
         )  # fmt: skip
         if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
@@ -348,7 +350,8 @@ class Admission:
             thresholds_version=thresholds,
         )
         if commands:
-            data = with_keys(data, {key.key_id: key.wrapped for item in items for key in item.new_keys})
+            new_keys = {key.key_id: key.wrapped for item in items for key in item.new_keys}
+            data = with_keys(data, new_keys, dict(pair for item in items for pair in item.rewrapped_keys))
         proposed_at, proposed_s = time.perf_counter(), self._loop.time()
         self._in_flight += 1
         self._callers_in_flight += len(items)

@@ -25,9 +25,9 @@ _NEEDS_ENCRYPTION = frozenset({"encrypt_name", "erase_account", "destroy_key"})
 class NewKey:
     """A customer key that is not in the ledger store yet. Each submission that uses it also carries it."""
 
-    def __init__(self, key_id: bytes, keys: LedgerKeys) -> None:
+    def __init__(self, key_id: bytes) -> None:
         self.key_id, self.key = key_id, sources.random_bytes(KEY_BYTES)
-        self.wrapped = keys.wrap(self.key)
+        self.wrapped = b""
 
 
 def has_personal_fields(command: raft_pb2.Command) -> bool:
@@ -112,7 +112,8 @@ class _Encrypting:
     def encrypt(self, key_id: bytes, text: str) -> str:
         wrapped = self._personal.wrapped_key(key_id)
         if wrapped is None:
-            new = self._on_their_way.get(key_id) or NewKey(key_id, self._keys)
+            new = self._on_their_way.get(key_id) or NewKey(key_id)
+            new.wrapped = self._keys.wrap(new.key)  # The master key may have been rotated since the key's first use.
             self._on_their_way[key_id] = self.new_keys[key_id] = new
             return encrypt(key_id, new.key, text)
         key = self._keys.unwrap(wrapped)

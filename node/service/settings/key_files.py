@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_process.hsm import Hsm, HsmError, HsmSettings
-from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_key_in
+from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_keys_in
 from kibubu_process.pin_key_file import fingerprint_of, keys_in
 from kibubu_process.wrapped_key_file import KeyKind, wrapped_in
 
@@ -30,16 +31,18 @@ def read_keys(path: Path, hsm: Hsm | None = None, held: tuple[bytes, ...] = ()) 
     return _read(KeyKind.PIN, path, hsm, held)
 
 
-def read_master_key(path: Path | None, hsm: Hsm | None = None) -> bytes | None:
-    """Return the master key, or None if the node has none configured. Raise KeyFileError if the file is unusable."""
-    return _read(KeyKind.MASTER, path, hsm)[0] if path is not None else None
+def read_master_keys(path: Path | None, hsm: Hsm | None = None) -> tuple[bytes, ...]:
+    """Return the master keys, oldest first, if the node has any. Raise KeyFileError if the file is unusable."""
+    return _read(KeyKind.MASTER, path, hsm) if path is not None else ()
 
 
-def note_master_key(key: bytes | None, registry: CollectorRegistry) -> None:
-    """Export the master key's fingerprint, which `kibubu host keys` compares with the plan's."""
-    held = Gauge("kibubu_master_key_info", "The master key that this node has loaded", ["key"], registry=registry)
-    if key is not None:
-        held.labels(fingerprint_of(key)).set(1)
+def note_master_key(keys: tuple[bytes, ...], is_rotating: Callable[[], bool], registry: CollectorRegistry) -> None:
+    """Export the newest master key's fingerprint and the state of its rotation, for `kibubu host keys`."""
+    held = Gauge("kibubu_master_key_info", "The newest master key that this node has", ["key"], registry=registry)
+    if keys:
+        held.labels(fingerprint_of(keys[-1])).set(1)
+    rotating = Gauge("kibubu_master_key_rotating", "1 until a new master key has taken over", registry=registry)
+    rotating.set_function(is_rotating)
 
 
 def _read(kind: KeyKind, path: Path, hsm: Hsm | None, held: tuple[bytes, ...] = ()) -> tuple[bytes, ...]:
@@ -56,7 +59,7 @@ def _read(kind: KeyKind, path: Path, hsm: Hsm | None, held: tuple[bytes, ...] = 
     try:
         wrapped = wrapped_in(content, kind)
         if wrapped is None:
-            return keys_in(content) if kind is KeyKind.PIN else (master_key_in(content),)
+            return keys_in(content) if kind is KeyKind.PIN else master_keys_in(content)
     except ValueError as error:
         raise KeyFileError(f"{setting}: {path} {error}") from error
     if wrapped.fingerprints == tuple(map(fingerprint_of, held)):

@@ -1,4 +1,4 @@
-"""Starts the encryption of personal data once every node has the master key, and refuses a node with another key."""
+"""Puts a first or a new master key in force once every node has it, and refuses a node that lacks the key in force."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from node.storage.books.personal_data import MASTER_KEY, MasterKeyInUse
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.2  # a new cluster creates its first accounts only after this job's step
 SALT_BYTES = 16
-ENCRYPTION = RecordType(personal_data.KIND, TEXT_KEY, BYTES)  # personal_data.py describes its two keys
+ENCRYPTION = RecordType(personal_data.KIND, TEXT_KEY, BYTES)  # personal_data.py describes its keys
 
 
 class MasterKeyCheck:
@@ -41,7 +41,7 @@ class MasterKeyCheck:
     def check(self) -> None:
         """Raise KeyFileError if this node lacks the ledger's master key. It is called after every apply."""
         own, needed = self._store.personal.own_fingerprint, self._store.personal.ledger_fingerprint
-        if needed in ("", own) or (own and needed == self._lost):
+        if not needed or self._store.personal.keys is not None or (own and needed == self._lost):
             return
         problem = f"{self._path} holds the key {own}" if own else "is not set"
         raise KeyFileError(
@@ -63,7 +63,7 @@ class MasterKeyRunner:
         await repeat(self.look, POLL_S)
 
     async def look(self) -> bool:
-        """Record this node's master key if that is due and safe. Return True if it was submitted."""
+        """Record this node's newest master key if that is due and safe. Return True if it was submitted."""
         store, own = self._store, self._store.personal.own_fingerprint
         if own in ("", store.personal.ledger_fingerprint) or store.rules < ruleset.SAFEGUARDS:
             return False
@@ -71,9 +71,13 @@ class MasterKeyRunner:
             return False
         # The engine may have applied an earlier attempt meanwhile. A second salt would make its keys unusable.
         recorded = ENCRYPTION.newest(store, MASTER_KEY)
-        if recorded is not None and msgspec.json.decode(recorded.body, type=MasterKeyInUse).fingerprint == own:
+        former = msgspec.json.decode(recorded.body, type=MasterKeyInUse) if recorded is not None else None
+        if former is not None and former.fingerprint == own:
             return False
-        used = msgspec.json.encode(MasterKeyInUse(own, sources.random_bytes(SALT_BYTES)))
+        successor = store.personal.successor_of(former, sources.random_bytes(SALT_BYTES))
+        if successor.inherited and store.rules < ruleset.ATOMIC_GROUPS:
+            return False
+        used = msgspec.json.encode(successor)
         version = recorded.version if recorded is not None else 0
         try:
             await self._admission.submit(commands=[ENCRYPTION.put(MASTER_KEY, used, replaces_version=version)])

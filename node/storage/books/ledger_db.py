@@ -71,6 +71,7 @@ from node.storage.books.row_store import ChunkRowStore
 from node.storage.disk.checksums import CHECKSUM_BYTES, add_checksum, verified_value
 from node.storage.disk.database_image import DatabaseImage
 from node.storage.disk.host import SYSTEM_HOST, Host
+from node.storage.disk.page_slack import clear_slack
 
 FORMAT = b"kibubu-ledger-6"
 LATER_RULES = b"kibubu-ledger-7"
@@ -372,6 +373,10 @@ class LedgerDb:
     def customer_key(self, key_id: bytes) -> bytes | None:
         return self._get(customer_keys.NAME, key_id)
 
+    def customer_key_ids(self, after: bytes, count: int) -> list[bytes]:
+        with self._env.begin() as txn:
+            return customer_keys.key_ids_in(txn, self._db[customer_keys.NAME], after, count)
+
     def erasures(self) -> list[Erasure]:
         with self._env.begin() as txn:
             return customer_keys.erasures_in(txn, self._db[customer_keys.NAME])
@@ -584,6 +589,7 @@ def copy_ledger(path: Path, folder: Path, *, is_open: bool = True, check: Callab
             copy_compacted(env, descriptor, check)
         finally:
             os.close(descriptor)
+        clear_slack(folder / "data.mdb", env.stat()["psize"])
 
 
 def read_copy(folder: Path) -> tuple[str, str, DurableState]:

@@ -185,6 +185,15 @@ class LedgerReader:
                 return found
         return self._db.customer_key(key_id)
 
+    def customer_key_ids(self, page_size: int) -> Iterator[list[bytes]]:
+        """Yield pages in which the ID of every existing customer key appears at least once."""
+        recent, after = [key_id for memtable in self._memtables() for key_id in list(memtable.customer_keys)], b""
+        for first in range(0, len(recent), page_size):
+            yield recent[first : first + page_size]
+        while page := self._db.customer_key_ids(after, page_size):
+            yield page
+            after = page[-1]
+
     def erasures(self) -> set[Erasure]:
         return {one for memtable in self._memtables() for one in memtable.erasures[:]}.union(self._db.erasures())
 

@@ -59,7 +59,7 @@ class StoreConfig:
     rows_held_min: int = HELD_ROWS_MIN
     # in positions; must be equal on all nodes for their hashes to be comparable
     state_hash_every: int = STATE_HASH_EVERY
-    master_key: bytes | None = field(default=None, repr=False)  # without it, encrypted personal data reads as empty
+    master_keys: tuple[bytes, ...] = field(default=(), repr=False)  # without them, encrypted data reads as empty
 
 
 class LogEntryLike(Protocol):
@@ -135,7 +135,7 @@ class LedgerStore(LedgerReader):
         self._busy_moments = CheckpointSlots(config.checkpoint_interval_s, config.checkpoint_turn)
         self._history = _StoredHistory(self)
         self.on_erasures: Callable[[Sequence[Erasure]], None] = lambda erasures: None  # called on the engine's thread
-        self.personal = personal_data.PersonalData(self, config.master_key)
+        self.personal = personal_data.PersonalData(self, config.master_keys)
         self.personal.load()
         self._note_generations()
 
@@ -226,9 +226,12 @@ class LedgerStore(LedgerReader):
     def _apply_one(self, position: int, term: int, data: bytes) -> EntryResult:
         if self._share_full() >= 1.0 or self._has_too_many_rows():
             self.checkpoint(wait=False, block=True)
-        data, new_keys = split_keys(bytes(data))
+        data, new_keys, rewrapped_keys = split_keys(bytes(data))
         for key_id, wrapped in new_keys:
             if self.customer_key(key_id) is None:  # A key is never replaced, and never returns once it is destroyed.
+                self._active.customer_keys[key_id] = wrapped
+        for key_id, wrapped in rewrapped_keys:
+            if self.customer_key(key_id):  # An erasure may have overtaken the rotation.
                 self._active.customer_keys[key_id] = wrapped
         if len(data) >= HEADER.size:  # a shorter entry is a no-op, or is rejected below
             timestamp_ns = timestamp_of(data, self._state.timestamp_ns, self.rules)

@@ -3,6 +3,8 @@
 HKDF derives two keys from the master key and the ledger's salt. One wraps the customer keys (AES key wrap, RFC 3394),
 and the other makes key IDs and look-up hashes (HMAC-SHA256). A text is encrypted under its customer's key with
 AES-GCM-SIV (RFC 8452) and a fixed nonce. That is deterministic, so a retried command has the same bytes in the log.
+
+A rotation changes only the wrapping key, because the hashes are part of the history.
 """
 
 from __future__ import annotations
@@ -23,9 +25,10 @@ from kibubu_process.pin_key_file import fingerprint_of
 from node.ledger import encrypted_text
 from node.ledger.history import Document, Erasure, Profile, StoredCommand
 
-KIND = "encryption"  # the kind of the two documents below
+KIND = "encryption"  # the kind of the three documents below
 MASTER_KEY = "master-key"  # its body is a `MasterKeyInUse`; personal data is encrypted once it exists
 MIGRATION = "migration"  # its first version follows the last plain text in the log
+ROTATION = "rotation"  # its body is `rotated_to` the last master key that came to wrap all customer keys
 KEY_BYTES = 32
 NAMES_CACHED_MAX = 65_536
 _NONCE = bytes(12)
@@ -38,6 +41,11 @@ class MasterKeyInUse(msgspec.Struct, frozen=True):
     fingerprint: str
     salt: bytes
     format: int = 1
+    inherited: bytes = b""  # in format 2: the hashing key and the earlier wrapping keys, wrapped by the current one
+
+
+def rotated_to(fingerprint: str) -> bytes:
+    return f"finished {fingerprint}".encode()
 
 
 class Fields(Protocol):
@@ -74,22 +82,41 @@ class StoredData(Protocol):
 class LedgerKeys:
     """The keys that are derived from the master key for one ledger."""
 
-    def __init__(self, master_key: bytes, salt: bytes) -> None:
+    def __init__(self, master_key: bytes, salt: bytes, inherited: bytes = b"") -> None:
         derived = HKDF(SHA256(), 2 * KEY_BYTES, salt, b"kibubu personal data").derive(master_key)
         self._wrapping, self._hashing = derived[:KEY_BYTES], derived[KEY_BYTES:]
+        self._earlier: list[bytes] = []
+        if inherited:
+            joined = aes_key_unwrap(self._wrapping, inherited)
+            self._hashing, *self._earlier = (joined[at : at + KEY_BYTES] for at in range(0, len(joined), KEY_BYTES))
+
+    def wrapped_for(self, successor: LedgerKeys) -> bytes:
+        """Return what the next master key inherits. This master key cannot unwrap it."""
+        return successor.wrap(b"".join((self._hashing, self._wrapping, *self._earlier)))
 
     def wrap(self, key: bytes) -> bytes:
         return aes_key_wrap(self._wrapping, key)
 
     def unwrap(self, wrapped: bytes) -> bytes | None:
         """Return a customer key, or None if it was destroyed or was wrapped by a master key that is lost."""
-        try:
-            return aes_key_unwrap(self._wrapping, wrapped) if wrapped else None
-        except InvalidUnwrap:
-            return None
+        return _unwrap((self._wrapping, *self._earlier), wrapped)
+
+    def rewrap(self, wrapped: bytes) -> bytes | None:
+        """Return a customer key wrapped by this master key, or None unless an earlier master key wraps it now."""
+        key = _unwrap(self._earlier, wrapped)
+        return self.wrap(key) if key is not None else None
 
     def hash(self, purpose: str, value: bytes) -> bytes:
         return hmac.digest(self._hashing, purpose.encode() + b"\0" + value, "sha256")[: encrypted_text.KEY_ID_BYTES]
+
+
+def _unwrap(wrapping_keys: Iterable[bytes], wrapped: bytes) -> bytes | None:
+    for wrapping in wrapping_keys if wrapped else ():
+        try:
+            return aes_key_unwrap(wrapping, wrapped)
+        except InvalidUnwrap:
+            continue
+    return None
 
 
 def encrypt(key_id: bytes, key: bytes, text: str) -> str:
@@ -99,11 +126,12 @@ def encrypt(key_id: bytes, key: bytes, text: str) -> str:
 class PersonalData:
     """Decrypts profiles and documents, and finds the key of an account or a registration. It is thread-safe."""
 
-    def __init__(self, stored: StoredData, master_key: bytes | None) -> None:
-        self._stored, self._master_key = stored, master_key
-        self.own_fingerprint = fingerprint_of(master_key) if master_key is not None else ""
+    def __init__(self, stored: StoredData, master_keys: Iterable[bytes]) -> None:
+        self._stored, self._master_keys = stored, {fingerprint_of(key): key for key in master_keys}
+        self.own_fingerprint = next(reversed(self._master_keys), "")  # of this node's newest master key
+        self.needs_rewrapping = False  # whether an earlier master key may still wrap some customer keys
         self.ledger_fingerprint = ""  # empty until the ledger encrypts personal data
-        self.keys: LedgerKeys | None = None  # set if the ledger encrypts with this node's master key
+        self.keys: LedgerKeys | None = None  # set if the ledger encrypts with one of this node's master keys
         self._plain_until: int | None = None  # the last position that may hold plain text, once it is known
         self._names: dict[str, str] = {}  # by their encrypted form
         # Erasures that a restore has undone. They apply to every read until they are in the log again.
@@ -114,13 +142,29 @@ class PersonalData:
         """Read the ledger's encryption documents. Call this at start-up and whenever one of them is written."""
         if (document := self._stored.stored_document(KIND, MASTER_KEY)) is not None:
             used = msgspec.json.decode(document.body, type=MasterKeyInUse)
-            master_key = self._master_key if used.fingerprint == self.own_fingerprint else None
-            self.keys = LedgerKeys(master_key, used.salt) if master_key is not None else None
+            self.keys = self._keys_of(used)
+            rotation = self._stored.stored_document(KIND, ROTATION)
+            is_finished = rotation is not None and rotation.body == rotated_to(used.fingerprint)
+            self.needs_rewrapping = bool(used.inherited) and not is_finished
             self.ledger_fingerprint = used.fingerprint
         if first := self._stored.document_versions(KIND, MIGRATION, 2, 1):
             self._plain_until = first[0].position
 
     # --- keys ---
+
+    def is_rotating(self) -> bool:
+        return self.ledger_fingerprint not in ("", self.own_fingerprint) or self.needs_rewrapping
+
+    def successor_of(self, used: MasterKeyInUse | None, salt: bytes) -> MasterKeyInUse:
+        """Return the record that puts this node's newest master key in force. A lost key passes nothing on."""
+        own = self.own_fingerprint
+        if used is None or (keys := self._keys_of(used)) is None:
+            return MasterKeyInUse(own, salt)
+        return MasterKeyInUse(own, salt, 2, keys.wrapped_for(LedgerKeys(self._master_keys[own], salt)))
+
+    def _keys_of(self, used: MasterKeyInUse) -> LedgerKeys | None:
+        master_key = self._master_keys.get(used.fingerprint)
+        return LedgerKeys(master_key, used.salt, used.inherited) if master_key is not None else None
 
     def key_id_of_account(self, keys: LedgerKeys, account_number: int) -> bytes:
         """Return the ID of the key that encrypts the account's name, or of the key that it will get."""
@@ -182,7 +226,8 @@ class PersonalData:
         if (parts := encrypted_text.unpack(text)) is None:
             return text
         key_id, ciphertext = parts
-        key = self.keys.unwrap(self.wrapped_key(key_id) or b"") if self.keys is not None and ciphertext else None
+        wrapped = self.wrapped_key(key_id) or b""  # Read it first, so that it is never newer than `keys`.
+        key = self.keys.unwrap(wrapped) if self.keys is not None and ciphertext else None
         try:
             return AESGCMSIV(key).decrypt(_NONCE, ciphertext, key_id).decode() if key is not None else ""
         except InvalidTag:

@@ -24,7 +24,7 @@ from kibubu_client.tls_source import TlsFiles, TlsSource
 from kibubu_process.certificates import note_certificate
 from kibubu_process.reloading import Reloader
 from node.service.config import load_config
-from node.service.settings.key_files import hsm_of, note_master_key, read_master_key
+from node.service.settings.key_files import hsm_of, note_master_key, read_master_keys
 from node.service.settings.pin_key import KeyFile, PinKeyCheck
 from tests.service.one_node import OneNode
 from tests.service.settings.test_key_ring import bring_into_force
@@ -43,6 +43,7 @@ class Site:
         generation.make(self.plan, is_new=True)
         self.withdrawn: dict[str, datetime.datetime] = {}
         self.nodes: dict[str, tuple[TlsSource, KeyFile]] = {}
+        self.is_rotating = False
         self.install(*HOSTS)
 
     def install(self, *hosts: str) -> None:
@@ -62,7 +63,9 @@ class Site:
         note_certificate(tls, registry)
         registry.register(Reloader(tls=tls))
         config = load_config(self.folder / host / "etc/kibubu/node/config.toml")
-        note_master_key(read_master_key(config.master_key_file, hsm_of(config.hsm)), registry)
+        note_master_key(
+            read_master_keys(config.master_key_file, hsm_of(config.hsm)), lambda: self.is_rotating, registry
+        )
         registry.register(PinKeyCheck(self.ledger.store, keys, self.plan.pin_key_file))
         return generate_latest(registry).decode()
 

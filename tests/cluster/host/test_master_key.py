@@ -11,10 +11,12 @@ from msgspec.structs import replace
 
 from cluster.host import checking, generation, machine
 from cluster.host.findings import OK, PROBLEM, WARNING
+from cluster.host.keys import rotate_master_key
 from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record, write_record
 from cluster.host.services import HostError
 from kibubu_admin.access.certificates import write_secret
+from kibubu_process.master_key_file import master_keys_in
 from tests.cluster.host.plans import PLAN, install, made, run, state_of
 from tests.cluster.host.test_ca_rotation import HOSTS, Site
 
@@ -94,6 +96,23 @@ def test_master_key_is_replaced_only_once_it_is_declared_lost(upgraded: Site) ->
     upgraded.install("n1")
     assert (plan.folder / "n1/etc/kibubu/node/master.key").read_bytes() == b"x" * 32
     assert (plan.folder / "n1/etc/kibubu/node/master.key.replaces-lost").read_text() == f"{lost}\n"
+
+
+def test_rotation_adds_one_key_even_if_interrupted_and_an_old_bundle_cannot_undo_it(upgraded: Site) -> None:
+    plan, rotate = upgraded.plan, ("rotate-master-key", "--yes")
+    upgraded.run(*rotate, refused="has no master key")
+    upgraded.run("master-key")
+    upgraded.install(*HOSTS)
+    first, old_bundle = plan.master_key_file.read_bytes(), shutil.copy(plan.bundle_file("n1"), plan.folder / "old.tar")
+    rotate_master_key(plan, 0)  # The command is killed before it has made the bundles.
+    upgraded.run(*rotate)
+    upgraded.install(*HOSTS)
+    assert master_keys_in((plan.folder / "n1/etc/kibubu/node/master.key").read_bytes())[:-1] == (first,)
+    upgraded.is_rotating = True
+    upgraded.run(*rotate, refused="has not finished the rotation")
+    assert "lacks the master key" in run("host", "install", old_bundle, "--root", plan.folder / "n1", fails=True)
+    write_secret(plan.master_key_file, plan.master_key_file.read_bytes()[:-20])
+    upgraded.run(*rotate, refused="damaged or truncated")
 
 
 def test_host_whose_node_has_moved_loses_the_master_key(tmp_path: Path) -> None:

@@ -43,11 +43,11 @@ def copy_of(counter, folder):
     return shutil.copytree(counter.store.database.folder, folder)
 
 
-def reopen(counter, folder=None, master_key=MASTER_KEY) -> None:
+def reopen(counter, folder=None, master_keys=(MASTER_KEY,)) -> None:
     """Restart the node, possibly on another copy of the ledger."""
     folder = folder or counter.store.database.folder
     counter.store.close()
-    config = StoreConfig("test", "n1", map_bytes=1 << 28, master_key=master_key)
+    config = StoreConfig("test", "n1", map_bytes=1 << 28, master_keys=master_keys)
     counter.store = counter.node.store = LedgerStore(folder, config)
     counter.elect()
 

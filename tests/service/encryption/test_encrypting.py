@@ -188,7 +188,7 @@ async def test_a_replayed_envelope_does_not_bring_back_a_destroyed_key(counter) 
 
 
 def test_a_truncated_envelope_is_malformed() -> None:
-    data = customer_keys.with_keys(b"entry", {b"i" * 16: b"k" * 40})
+    data = customer_keys.with_keys(b"entry", {b"i" * 16: b"k" * 40}, {})
     with pytest.raises(MalformedEntryError):
         customer_keys.split_keys(data[:30])
 

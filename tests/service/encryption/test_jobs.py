@@ -63,7 +63,7 @@ async def test_a_master_key_that_an_earlier_leader_has_just_recorded_keeps_its_s
 async def test_a_node_without_the_ledgers_master_key_is_refused(counter, tmp_path, key, problem) -> None:
     await start(counter)
     MasterKeyCheck(counter.store, tmp_path / "master.key").check()
-    reopen(counter, master_key=key)
+    reopen(counter, master_keys=[key] if key else [])
     with pytest.raises(KeyFileError, match=f"master_key_file: .*{problem}"):
         MasterKeyCheck(counter.store, tmp_path / "master.key").check()
 
@@ -71,7 +71,7 @@ async def test_a_node_without_the_ledgers_master_key_is_refused(counter, tmp_pat
 async def test_after_a_lost_master_key_money_stays_and_details_can_be_recorded_again(counter, tmp_path) -> None:
     await start(counter)
     account, lost = await counter.join(), counter.store.personal.ledger_fingerprint
-    reopen(counter, master_key=OTHER_KEY)
+    reopen(counter, master_keys=[OTHER_KEY])
     (tmp_path / "master.key.replaces-lost").write_text(f"{lost}\n")
     MasterKeyCheck(counter.store, tmp_path / "master.key").check()
     with pytest.raises(NotAppliedError):
