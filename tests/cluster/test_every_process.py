@@ -263,7 +263,7 @@ def test_the_leader_dies_between_pin_and_answer(cluster: Layout, operator: Calle
         thread.join()
     for payer, payee in zip(payers, payees, strict=True):
         (first,) = answers[payer]
-        words = ("END Sent KES 500.00", "Do NOT pay again", "This attempt paid nothing")
+        words = ("END Sent KES 500.00", "Do NOT pay again", "you pay only once")
         assert any(one in first for one in words), first
         retry = dial(cluster, payer, f"1*{payee}*500*{DEMO_PIN}", f"dying-{payer}")
         assert retry.startswith("END Sent KES 500.00"), retry

@@ -28,9 +28,9 @@ GATEWAY_PATIENCE_S = 10.0  # Africa's Talking waits so long for a connection and
 OPENING_MINOR, AMOUNT, COST_MINOR = 1_000_000, "500", 50_700
 PAYEE = "Kamau"
 GO_ON = "99"
-NOT_KNOWN = "Do NOT pay again now: an SMS will tell you when it has."
+NOT_KNOWN = "Do NOT pay again now. Dial again, or check your mini statement."
 # Of what was never sent, all calls that may be under way being so already, or was sent only to who does not lead.
-PAID_NOTHING = "This attempt paid nothing. Dial again and continue: you pay only once."
+PAID_NOTHING = "Dial again to see the result or to continue: you pay only once."
 ONE_ANSWERS = "the leader and one more"
 
 

@@ -71,7 +71,7 @@ async def test_the_last_step_again_is_the_same_payment_and_not_a_second(gateway:
 @pytest.mark.parametrize(
     ("word", "words", "outcome"),
     [
-        (NOT_LEADER, "This attempt paid nothing. Dial again and continue: you pay only once.", "not_applied"),
+        (NOT_LEADER, "Dial again to see the result or to continue: you pay only once.", "not_applied"),
         (BREAKS, "Do NOT pay again now", "unknown"),
         (LATE, "Do NOT pay again now", "unknown"),
     ],

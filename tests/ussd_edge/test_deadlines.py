@@ -93,7 +93,7 @@ async def test_a_ledger_that_stops_answering_at_the_pin(
     node.gate.clear()
     shown = await hurried(phone.type(edge, PIN))
     assert shown.ends
-    assert shown.text.endswith("Do NOT pay again now: an SMS will tell you when it has.")
+    assert shown.text.endswith("Do NOT pay again now. Dial again, or check your mini statement.")
     assert counted(registry)["unknown"] == 1
     node.gate.set()
     again = wire(session="s2")

@@ -24,6 +24,8 @@ BACK, HOME, EXIT, MORE = N_("Back"), N_("Home"), N_("Exit"), N_("More")  # extra
 NUMBER, NOT_A_NUMBER = N_("Enter phone number"), N_("Invalid phone number.")
 PIN, NOT_A_PIN = N_("Enter PIN"), N_("A PIN has 4 digits.")
 MAY_BE_THE_PIN = N_("Do not enter your PIN here. If it is the amount, start with 0.")
+SAME_AGAIN = N_("Same again? Start with 0.")
+PIN_WITH_ZERO = N_("Type 0 before the PIN.")
 NOT_A_CHOICE = N_("Choose a number from the list.")
 NOT_AN_AMOUNT, NOT_A_WHOLE_AMOUNT = (
     N_("Invalid amount. Enter e.g. 500 or 500.50."),
@@ -43,15 +45,15 @@ GOODBYE = N_("Thank you for using Kibubu.")
 TOO_LONG = N_("Too much was entered. Please dial again.")
 LOST = N_("The session has ended. If you were paying, check your balance before you pay again.")
 BUSY = N_("The service is busy. Nothing was paid. Please try again.")
-NOT_KNOWN = N_("We do not know yet if it went through. Do NOT pay again now: an SMS will tell you when it has.")
-NOT_TAKEN = N_("The service is busy. This attempt paid nothing. Dial again and continue: you pay only once.")
+NOT_KNOWN = N_("We do not know yet if it went through. Do NOT pay again now. Dial again, or check your mini statement.")
+NOT_TAKEN = N_("The service is busy. Dial again to see the result or to continue: you pay only once.")
 NOT_KNOWN_YET = N_("We do not know yet if it worked. Dial again and continue to see the result.")
 BUSY_READING = N_("The service is busy. Please try again.")
 TOO_OFTEN = N_("Too many requests from this phone. Please wait a minute.")
 NOT_IN_USE = N_("This service code is not in use.")
 BROKEN = N_("The service has a problem. If you were paying, check your balance before you pay again.")
 PIN_DIALLED = N_("Never dial your PIN: others can see it. Nothing was paid. Dial without it and change your PIN.")
-STOP_UNKNOWN = N_("We do not know yet if it was stopped. Dial again at once and try again. An SMS will tell you.")
+STOP_UNKNOWN = N_("We do not know yet if it was stopped. Dial again at once and try again.")
 
 
 def _english_plural(one: str, many: str, count: int) -> str:

@@ -330,7 +330,7 @@ def test_the_limits_of_a_session() -> None:
 
 @pytest.mark.parametrize(
     ("status", "words"),
-    [(UNKNOWN, "Do NOT pay again now"), (NOT_APPLIED, "This attempt paid nothing. Dial again and continue")],
+    [(UNKNOWN, "Do NOT pay again now"), (NOT_APPLIED, "Dial again to see the result or to continue")],
 )
 def test_what_is_not_known_is_said(status: str, words: str) -> None:
     def answers(ask: Ask) -> Answer:

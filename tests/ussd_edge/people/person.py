@@ -25,7 +25,7 @@ _STOPPED = ("Stopped. {amount} for {name} is back in your account.", "You stoppe
 _NOT_PAID = ("Nothing was paid.", "Not paid yet: {amount} to {name}.", "{amount} for {name} was not paid.")
 _TRY_AGAIN = "The service is busy. Nothing was paid. Please try again."  # is obeyed, and tells of no earlier try
 _DO_NOT_PAY = (
-    "We do not know yet if it went through. Do NOT pay again now: an SMS will tell you when it has.",
+    "We do not know yet if it went through. Do NOT pay again now. Dial again, or check your mini statement.",
     "We still do not know if {amount} for {name} was paid. Do NOT pay it again.",
 )
 _QUESTION = "To confirm, enter the last 3 digits of the number you are paying."
