@@ -63,6 +63,7 @@ class GatewaySettings:
     steps_per_second_max: int = GATEWAY_STEPS_PER_SECOND_MAX
     answer_ms_max: int = ANSWER_MS_MAX  # the gateway's timeout, minus the network delay
     screen_septets_max: int | None = None  # None means the provider's default
+    repeats_requests: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +96,11 @@ class _Route(Struct, frozen=True):
 def _route_of(name: str, settings: GatewaySettings) -> _Route:
     gateway = GATEWAYS[name]
     return _Route(
-        replace(gateway, screen_septets_max=settings.screen_septets_max or gateway.screen_septets_max),
+        replace(
+            gateway,
+            screen_septets_max=settings.screen_septets_max or gateway.screen_septets_max,
+            repeats_look_new=gateway.repeats_look_new and settings.repeats_requests,
+        ),
         None if settings.access == Access() else settings.access,
         RateLimit(settings.steps_per_second_max, 1.0, keys_max=1),
         settings.answer_ms_max / 1_000 - (ACTIVITY_DEADLINE_S if gateway.asks_status else 0),

@@ -40,7 +40,7 @@ class DroppedSessions:
             kept = await self._records.get(("dropped", msisdn), StoredSession, RESUME_S_MAX)
         except StoreDownError:
             return None
-        if kept is None or kept.origin.has_id_of(origin):
+        if kept is None or (kept.origin.has_id_of(origin) and not origin.follows_ms):
             return None
         return DroppedSession(
             kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.recap), kept.recap, kept.at_ms

@@ -60,6 +60,9 @@ class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
         Meta(title=f"{SCREEN_SEPTETS_MIN} to {SCREEN_SEPTETS_MAX}"),
         "The number of characters on a screen. The default is [the provider's own](../operate/ussd.md#gateways).",
     ] = None
+    repeats_requests: Annotated[
+        bool, "Set it to false only if the provider never [repeats a request](../operate/ussd.md#retries)."
+    ] = True
 
 
 def gateway_settings(name: str, table: GatewayTable) -> GatewaySettings:
@@ -78,7 +81,9 @@ def gateway_settings(name: str, table: GatewayTable) -> GatewaySettings:
         raise ConfigError(
             f"{key}: needs secret_file, hmac_key_file, allow or client_ca_file, or open = true and none of them"
         )
-    return GatewaySettings(access, table.steps_per_second_max, table.answer_ms_max, table.screen_septets_max)
+    return GatewaySettings(
+        access, table.steps_per_second_max, table.answer_ms_max, table.screen_septets_max, table.repeats_requests
+    )
 
 
 def _client(key: str, table: GatewayTable) -> ClientIdentity | None:

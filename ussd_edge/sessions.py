@@ -52,6 +52,8 @@ class Origin(Struct, frozen=True, gc=False):
     session_id: str
     begun_ms: int = 0
     follows_ms: int = 0  # the time of an earlier session with the same ID; 0 if none is known
+    after_ns: int = 0  # a log entry's time that was known at the dial; payments up to it are another session's
+    doubted_ms: int = 0  # a result from before this time may be another session's, so it is not shown
 
     def has_id_of(self, other: Origin) -> bool:
         return self.gateway == other.gateway and self.session_id == other.session_id
@@ -72,6 +74,13 @@ class DroppedSession(Struct, frozen=True, gc=False):
     at_ms: int = 0  # the time of its last step, known only at the next dial
 
 
+class LastInput(Struct, frozen=True, gc=False):
+    """What repeated_inputs.py needs to recognise a session's last input."""
+
+    digest: str
+    takes_zero: bool  # the same input with a 0 in front stands for that input
+
+
 class StoredSession(Struct, frozen=True, gc=False):
     origin: Origin
     inputs: tuple[Input, ...]
@@ -81,6 +90,10 @@ class StoredSession(Struct, frozen=True, gc=False):
     tried: bool = False  # the session dropped at a PIN whose outcome is unknown
     recap: str = ""  # the result of its payment
     is_repeated: bool = False  # its screen was shown again, and an input was ignored
+    last: LastInput | None = None
+    # For a gateway that sends whole paths and may reuse session IDs:
+    decided_inputs: int = 0  # the length of the longest path that reached a PIN or ended
+    decided_ns: int = 0  # the ledger's time of the last payment or refusal
 
 
 def load_key(path: Path) -> bytes:
@@ -154,6 +167,12 @@ def _plain(kept: StoredSession) -> dict[str, Any]:
         plain["b"] = kept.origin.begun_ms
     if kept.origin.follows_ms:
         plain["f"] = kept.origin.follows_ms
+    if kept.origin.after_ns or kept.origin.doubted_ms:
+        plain["a"] = [kept.origin.after_ns, kept.origin.doubted_ms]
+    if kept.last is not None:
+        plain["l"] = [kept.last.digest, kept.last.takes_zero]
+    if kept.decided_inputs:
+        plain["n"] = [kept.decided_inputs, kept.decided_ns]
     if kept.ended:
         plain["e"] = 1
     if kept.tried:
@@ -170,14 +189,16 @@ def _plain(kept: StoredSession) -> dict[str, Any]:
             plain["dw"] = dropped.recap
         if origin.follows_ms:
             plain["df"] = origin.follows_ms
+        if origin.after_ns or origin.doubted_ms:
+            plain["da"] = [origin.after_ns, origin.doubted_ms]
     return plain
 
 
 def _kept(plain: dict[str, Any]) -> StoredSession:
     dropped = plain.get("d")
-    offered = _dropped(plain.get("dw", ""), plain.get("df", 0), *dropped[:6]) if dropped else None
+    offered = _dropped(plain, *dropped[:6]) if dropped else None
     gateway, session_id = plain["o"]
-    origin = Origin(gateway, session_id, plain.get("b", 0), plain.get("f", 0))
+    origin = Origin(gateway, session_id, plain.get("b", 0), plain.get("f", 0), *plain.get("a", ()))
     return StoredSession(
         origin,
         _path(plain["i"]),
@@ -187,14 +208,15 @@ def _kept(plain: dict[str, Any]) -> StoredSession:
         "u" in plain,
         plain.get("w", ""),
         "r" in plain,
+        LastInput(*plain["l"]) if "l" in plain else None,
+        *plain.get("n", ()),
     )
 
 
-def _dropped(
-    recap: str, follows_ms: int, gateway: str, session_id: str, inputs: list[str], *newer: Any
-) -> DroppedSession:
+def _dropped(plain: dict[str, Any], gateway: str, session_id: str, inputs: list[str], *newer: Any) -> DroppedSession:
     begun_ms, tried_ms, looks = newer or (0, 0, False)
-    return DroppedSession(Origin(gateway, session_id, begun_ms, follows_ms), _path(inputs), tried_ms, looks, recap)
+    origin = Origin(gateway, session_id, begun_ms, plain.get("df", 0), *plain.get("da", ()))
+    return DroppedSession(origin, _path(inputs), tried_ms, looks, plain.get("dw", ""))
 
 
 def _path(stored: list[str]) -> tuple[Input, ...]:

@@ -2,7 +2,8 @@
 
 A session whose path the edge stores has a unique origin. If the gateway sends the whole path, the ID is derived from
 the gateway's session ID, which may be reused. If the ledger's payment under that ID is older than this session, it
-belongs to another session, and this one uses an ID that includes its start time.
+belongs to another session, and this one uses an ID that includes its start time. If that is likely but not
+certain, the session neither pays nor shows the result.
 """
 
 from __future__ import annotations
@@ -66,4 +67,15 @@ class StepIds:
     def is_of_another_session(self, outcome: payments_pb2.Outcome) -> bool:
         begun_ms = self._origin.begun_ms
         since_ms = begun_ms - CLOCKS_APART_MS_MAX if begun_ms else self._now_ms - SHOWN_SCREEN_S_MAX * 1_000
-        return 0 < outcome.timestamp_ns < since_ms * 1_000_000
+        return 0 < outcome.timestamp_ns < max(since_ms * 1_000_000, self._origin.after_ns + 1)
+
+    def may_be_of_another_session(self, outcome: payments_pb2.Outcome) -> bool:
+        """Unlike `is_of_another_session`, this trusts the clocks, so it must never lead to a payment."""
+        return 0 < outcome.timestamp_ns < max(self._origin.begun_ms, self._origin.doubted_ms) * 1_000_000
+
+    def is_recent(self, outcome: payments_pb2.Outcome) -> bool:
+        return outcome.timestamp_ns >= (self._origin.begun_ms - CLOCKS_APART_MS_MAX) * 1_000_000
+
+    @property
+    def is_start_known(self) -> bool:
+        return self._origin.begun_ms > 0

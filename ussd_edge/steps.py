@@ -21,6 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client import Client, KibubuError
+from ussd_edge import repeated_inputs
 from ussd_edge.catalogues import Languages
 from ussd_edge.deadlines import Deadlines
 from ussd_edge.dropped_sessions import DroppedSessions
@@ -30,6 +31,7 @@ from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import (
     ANSWER_MS_MAX,
+    DAY_S,
     KEEPING_S_MAX,
     LIVE_SESSION_MS_MAX,
     LIVE_SESSIONS_MAX,
@@ -40,16 +42,16 @@ from ussd_edge.limits import (
     SHOWN_SCREEN_S_MAX,
     STORE_LOSS_DEADLINE_S,
 )
-from ussd_edge.menu import resuming, texts
+from ussd_edge.menu import fields, resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
-from ussd_edge.menu.marks import Mark, stoppable_s, text_of
+from ussd_edge.menu.marks import Input, Mark, stoppable_s, text_of
 from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, run_menu
 from ussd_edge.menu.state import GO_ON, Phone
 from ussd_edge.menu.words import Words
 from ussd_edge.records import Context, Records
 from ussd_edge.session_position import SessionPosition, after_resume_choice
-from ussd_edge.sessions import EVER_MS, DroppedSession, Origin, StoredSession
+from ussd_edge.sessions import EVER_MS, DroppedSession, LastInput, Origin, StoredSession
 from ussd_edge.store import StoreDownError
 from ussd_edge.store_loss import StoreLossDetector
 
@@ -70,11 +72,20 @@ class _Call(Struct, gc=False):
     context: Context
     until_s: float  # the deadline of ledger calls, by the event loop's clock
     words: Words
-    is_placed: bool  # false until the session is found, because until then the step may be the retry of one that paid
+    # All inputs, once the session is found. Until then, the step may be the retry of one that paid.
+    inputs: tuple[Input, ...] | None
+    kept: StoredSession | None = None  # the session's record before this step
+    is_input_ignored: bool = False
     screen: Screen | None = None  # a final screen is shown in any case, because what it reports has happened
 
     def fallback(self) -> Screen:
-        text = texts.BUSY if self.is_placed else texts.BROKEN
+        typed, currency = [text_of(one) for one in self.inputs or ()], self.words.currency
+        may_have_paid = (
+            self.inputs is None
+            or has_pin(typed, currency, self.words.numbering)
+            or any(not one or fields.SECRET.accepts(one, currency) for one in typed)
+        )
+        text = texts.BROKEN if may_have_paid else texts.BUSY
         return self.screen or Screen(self.words(text), ends=True, outcome="store_down")
 
 
@@ -102,7 +113,12 @@ class Steps:
         """Return the screen, and the token for a gateway that carries one. It returns within `within_s`, even if the
         store or the ledger hangs."""
         context = ("session", gateway.name, step.session_id, step.msisdn)
-        call = _Call(context, self._loop.time() + within_s - KEEPING_S_MAX, self._words, step.phase is Phase.BEGIN)
+        call = _Call(
+            context,
+            self._loop.time() + within_s - KEEPING_S_MAX,
+            self._words,
+            () if step.phase is Phase.BEGIN else None,
+        )
         try:
             if not self._records.store.is_remote:
                 return await self._taken(gateway, step, call)
@@ -118,7 +134,9 @@ class Steps:
             live = await self._read_phone(gateway, step)
         live.holder.begin_step()
         words = call.words = self._words_of[live.phone.language]
-        place = await (self._whole if step.phase is Phase.PATH else self._stepwise)(gateway, step, call.context)
+        place = await (
+            self._whole(gateway, step, call, live) if step.phase is Phase.PATH else self._stepwise(gateway, step, call)
+        )
         if place is None or (place.pin_dialled and step.phase is Phase.PATH and await _may_have_paid(live.holder)):
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
         if place.pin_dialled:
@@ -127,7 +145,7 @@ class Steps:
             place = await self._offering(step, place, live, call)
         if place.offered is not None:
             place = after_resume_choice(place)
-        call.is_placed = True
+        call.inputs = place.inputs
         if place.offered is None:
             screen = await self._converse(place, live, call)
         else:
@@ -142,19 +160,24 @@ class Steps:
             self._live[call.context] = live
             if len(self._live) > LIVE_SESSIONS_MAX:
                 self._live.popitem(last=False)
-        return screen, await self._kept_for_next(gateway, step, place, screen, call.context)
+        return screen, await self._kept_for_next(gateway, step, place, screen, call, live)
 
     async def _read_phone(self, gateway: Gateway, step: Step) -> _Live:
         holder = PhoneReader(self._client, step.msisdn, self._currency.letters)
         phone = Phone(
-            step.msisdn, self._words_of, await self._languages.language_of(holder), gateway.screen_septets_max
+            step.msisdn,
+            self._words_of,
+            await self._languages.language_of(holder),
+            gateway.screen_septets_max,
+            gateway.repeats_look_new,
         )
         return _Live(holder, phone, self._clock_ms() + LIVE_SESSION_MS_MAX, Progress())
 
     # --- finding the session ----------------------------------------------------------------------------------------
 
-    async def _stepwise(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition | None:
+    async def _stepwise(self, gateway: Gateway, step: Step, call: _Call) -> SessionPosition | None:
         """Return the session for a gateway that sends only the last input, or None if it is lost."""
+        context = call.context
         if step.phase is Phase.BEGIN:
             return await self._begun(gateway, step, context)
         if gateway.carries_token:
@@ -178,22 +201,32 @@ class Steps:
             return SessionPosition(
                 kept.origin, kept.inputs, kept.offered, is_repeated=True
             )  # the gateway's retry of that input
-        typed = () if self._is_replay(kept, step.inputs[0]) else step.inputs
-        return SessionPosition(kept.origin, kept.inputs + typed, kept.offered)
+        if kept.last is not None:
+            typed = repeated_inputs.meant(step.inputs[0], kept.last, self._records.sealer, context)
+        else:
+            typed = None if self._is_replay(kept, step.inputs[0]) else step.inputs[0]
+        call.kept, call.is_input_ignored = kept, typed is None
+        return SessionPosition(kept.origin, kept.inputs if typed is None else (*kept.inputs, typed), kept.offered)
 
-    async def _whole(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition | None:
+    async def _whole(self, gateway: Gateway, step: Step, call: _Call, live: _Live) -> SessionPosition | None:
         """Return the session for a gateway that sends all inputs. This also works without the store."""
         try:
-            kept = await self._records.get(context, StoredSession, SHOWN_SCREEN_S_MAX)
+            kept = await self._records.get(call.context, StoredSession, SHOWN_SCREEN_S_MAX)
             if kept is not None and not self._is_earlier_session(kept, step):
+                if kept.decided_inputs and self._may_begin_again(kept, step):
+                    kept = replace(kept, origin=self._doubted(kept.origin))
+                    await self._records.put(call.context, kept, SHOWN_SCREEN_S_MAX)
+                call.kept = kept
                 return SessionPosition(kept.origin, step.inputs, kept.offered)
-            origin = _origin_of(gateway, step, kept)
+            origin = _origin_of(gateway, step, kept, live.holder.decided_ns)
             if self._refuses_dialled_pin and has_pin(step.inputs, self._currency, self._numbering):
                 # A store that has just lost its data may have seen this session, and the PIN may have paid.
                 return None if await self._store_loss.is_new() else SessionPosition(origin, (), pin_dialled=True)
             dropped = None if step.inputs else await self._dropped.before(step.msisdn, origin)
         except StoreDownError:
-            origin, dropped = _origin_of(gateway, step, None), None
+            origin, dropped = _origin_of(gateway, step, None, 0), None
+            if not origin.begun_ms:
+                origin = replace(origin, doubted_ms=self._clock_ms() - RETRY_MS_MAX)
         is_unknown = dropped is not None or not origin.begun_ms or self._refuses_dialled_pin
         return SessionPosition(origin, step.inputs, dropped, is_unknown=is_unknown)
 
@@ -203,6 +236,19 @@ class Steps:
         """
         is_new_dial = not step.inputs and kept.origin.begun_ms != EVER_MS
         return self._clock_ms() - kept.at_ms > (RETRY_MS_MAX if is_new_dial else SESSION_S_MAX * 1_000)
+
+    def _may_begin_again(self, kept: StoredSession, step: Step) -> bool:
+        """Return whether a request after the session's PIN may be the first of another session."""
+        if self._refuses_dialled_pin and kept.ended and self._clock_ms() - kept.at_ms > RETRY_MS_MAX:
+            return True
+        return len(step.inputs) < kept.decided_inputs
+
+    def _doubted(self, origin: Origin) -> Origin:
+        """Return the origin for what is either a repeated session or a new one.
+
+        It keeps its payment IDs, so it cannot pay twice, and it shows no result that the ledger already had.
+        """
+        return replace(origin, doubted_ms=self._clock_ms() + DAY_S * 1_000)
 
     async def _begun(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition:
         tail = dialled_inputs(step.tail or (), self._currency, self._numbering)
@@ -216,14 +262,15 @@ class Steps:
                 return SessionPosition(kept.origin, kept.inputs, kept.offered)
             retry_ms_max = REPLAY_MS_MAX if gateway.numbers_come_again else RETRY_MS_MAX
             if kept is not None and now_ms - kept.at_ms < retry_ms_max:
-                origin = kept.origin  # the gateway is repeating the whole session
+                # The gateway may be repeating the whole session.
+                origin = self._doubted(kept.origin) if kept.ended or kept.inputs != tail else kept.origin
         return SessionPosition(origin, tail, None if tail else await self._dropped.before(step.msisdn, origin))
 
     def _begun_now(self, place: SessionPosition) -> SessionPosition:
         return replace(place, origin=replace(place.origin, begun_ms=place.origin.begun_ms or self._clock_ms()))
 
     def _is_replay(self, kept: StoredSession, typed: str) -> bool:
-        """Return whether an input is the gateway's retry, when there is no token or sequence number.
+        """Return whether an input is the gateway's retry, if the session's record has no last input.
 
         Within a second, nobody types the same number again, or reads that a PIN was wrong and types another.
         """
@@ -296,7 +343,7 @@ class Steps:
     # --- storing the session ----------------------------------------------------------------------------------------
 
     async def _kept_for_next(
-        self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, context: Context
+        self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, call: _Call, live: _Live
     ) -> str:
         """Store the session for the next step, and return the token for a gateway that carries one.
 
@@ -304,18 +351,36 @@ class Steps:
         """
         if place.offered is None and (step.inputs or step.tail):  # a first screen does not replace the dropped session
             await self._dropped.remember(step.msisdn, place.origin, screen)
+        context, before = call.context, call.kept
         if step.phase is Phase.PATH:
+            is_decided = screen.ends or (screen.path and type(screen.path[-1]) is not str)
             if place.is_unknown:
-                with contextlib.suppress(StoreDownError):
-                    await self._records.put(
-                        context, StoredSession(place.origin, (), self._clock_ms()), SHOWN_SCREEN_S_MAX
-                    )
+                kept = StoredSession(place.origin, (), self._clock_ms())
+            elif before is not None and before.origin.begun_ms != EVER_MS and is_decided:
+                kept = replace(
+                    before, at_ms=self._clock_ms(), ended=screen.ends,
+                    decided_inputs=max(before.decided_inputs, len(step.inputs)),
+                    decided_ns=max(before.decided_ns, live.holder.decided_ns),
+                )  # fmt: skip
+            else:
+                return ""
+            with contextlib.suppress(StoreDownError):
+                await self._records.put(context, kept, SHOWN_SCREEN_S_MAX)
             return ""
         if screen.ends and gateway.carries_token:
             return ""
-        path = screen.path[:-1] if screen.ends and step.phase is Phase.INPUT else screen.path
+        path = (
+            screen.path[:-1] if screen.ends and step.phase is Phase.INPUT and not call.is_input_ignored else screen.path
+        )
+        last = self._last_input(gateway, step, place, screen, call) if gateway.repeats_look_new else None
         kept = StoredSession(
-            place.origin, path, self._clock_ms(), place.offered, ended=screen.ends, is_repeated=place.is_repeated
+            place.origin,
+            path,
+            self._clock_ms(),
+            place.offered,
+            ended=screen.ends,
+            is_repeated=place.is_repeated,
+            last=last,
         )
         if gateway.carries_token:
             return self._records.sealer.seal(kept, *context)
@@ -326,11 +391,29 @@ class Steps:
             await self._records.put_session(context, kept, SESSION_S_MAX)
         return ""
 
+    def _last_input(
+        self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, call: _Call
+    ) -> LastInput | None:
+        """Return the record of this step's input, and show on the screen how it is entered again."""
+        if screen.ends or not step.inputs:
+            return call.kept.last if call.kept else None
+        may_be_meant = place.is_repeated or bool(
+            call.is_input_ignored and call.kept and self._clock_ms() - call.kept.at_ms >= REPLAY_MS_MAX
+        )
+        typed, words = step.inputs[0], self._words_of.get(screen.language, call.words)
+        takes_zero = repeated_inputs.offer_again(
+            screen, typed, words, gateway.screen_septets_max, explains=may_be_meant
+        )
+        return LastInput(repeated_inputs.digest_of(typed, screen, self._records.sealer, call.context), takes_zero)
 
-def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None) -> Origin:
-    begun_ms = EVER_MS if gateway.is_unique(step.session_id) else 0
-    follows_ms = earlier.at_ms if earlier is not None and not begun_ms else 0
-    return Origin(gateway.name, step.session_id, begun_ms, follows_ms)
+
+def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None, decided_ns: int) -> Origin:
+    if gateway.is_unique(step.session_id):
+        return Origin(gateway.name, step.session_id, EVER_MS)
+    if earlier is not None:
+        decided_ns = max(decided_ns, earlier.decided_ns, earlier.origin.after_ns)
+    # Only a dial without inputs is certain to come before the session's own payment.
+    return Origin(gateway.name, step.session_id, 0, earlier.at_ms if earlier else 0, 0 if step.inputs else decided_ns)
 
 
 async def _is_overtaken(dropped: DroppedSession, place: SessionPosition, holder: PhoneReader) -> bool:

@@ -23,6 +23,7 @@ from tests.service.leader import Leader
 from tests.ussd_edge.phone import CARE, CUSTOMER, KES, Memory, SmallLedger, screen
 from tests.ussd_edge.streets import Streets
 from tests.ussd_edge.wires import AfricasTalking, Shown, Wire
+from ussd_edge.app import GatewaySettings
 from ussd_edge.catalogues import load_words
 
 FOLDER = Path(__file__).parent / "golden"
@@ -68,12 +69,13 @@ async def lived(
         town.lead(Leader(town.node, stop_s=30))
     if _PARTNERS in text:
         town.connect_partner()
-    async with streets.edge(default_language=language) as edge:
+    gateways = {wire.name: GatewaySettings(repeats_requests=False)}  # so that every gateway takes the same inputs
+    async with streets.edge(gateways=gateways, default_language=language) as edge:
         phone = wire()
         for number, line in enumerate(one for one in text.split("\n") if one.startswith(("> ", "@ "))):
             streets.pass_s(3)
             if line.startswith(">"):
-                yield line, await phone.type(edge, line[2:])
+                yield line, await phone.send(edge, phone.typed(line[2:]))
             elif line.endswith(" dials"):
                 phone = wire(PHONES[line[2:].removesuffix(" dials")], f"s{number}")
                 yield line, await phone.dial(edge)

@@ -42,6 +42,7 @@ class Streets:
         store: EmbeddedStore | None = None,
         currency: str = "KES",
         gateways: Mapping[str, GatewaySettings] = OPEN,
+        skew_s: int = 0,
         **more: Any,
     ) -> AsyncIterator[httpx.AsyncClient]:
         kept, settings = (
@@ -50,7 +51,7 @@ class Streets:
         )
         self.app = app = UssdApp(
             lambda: self.town.client, lambda: kept, settings, CollectorRegistry(),
-            clock_ms=lambda: self.town.leader.now_ns // 1_000_000,
+            clock_ms=lambda: self.town.leader.now_ns // 1_000_000 + skew_s * 1_000,
         )  # fmt: skip
         async with serving(app) as http:
             yield http

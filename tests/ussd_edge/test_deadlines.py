@@ -188,5 +188,13 @@ async def test_a_store_that_is_stuck_once_it_is_paid(node: Node, edge, store, hu
     assert len(node.paid) == 1
 
 
+async def test_a_retry_that_times_out_in_the_store_does_not_deny_the_payment(node: Node, edge) -> None:
+    phone = AfricasTalking()
+    await phone.journey(edge, *SEND, PIN)
+    with patch("ussd_edge.shown_screens.ShownScreens.offer", side_effect=TimeoutError):
+        assert (await phone.send(edge, phone.sent[-1])).text == texts.BROKEN
+    assert len(node.paid) == 1
+
+
 def test_the_ledger_says_for_itself_that_nothing_was_done_before_the_edge_must_call_it_unknown() -> None:
     assert LEDGER_DEADLINE_S < ANSWER_MS_MAX / 1_000 - KEEPING_S_MAX

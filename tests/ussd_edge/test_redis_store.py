@@ -148,7 +148,9 @@ async def test_a_gateways_retry_across_a_fail_over_gets_the_same_screen(node: No
         async with running_edge(tmp_path, node, store=lambda: RedisStore(server.url), clock_ms=clock) as (_, edge):
             asks_amount = await phone.journey(edge, "1", "0712000002")
             promote()
-            assert [await phone.type(edge, PIN) for _ in range(3)] == [asks_amount] * 3  # and is never the amount
+            for _ in range(3):  # the PIN is never the amount
+                assert (await phone.send(edge, phone.typed(PIN))).text.endswith(asks_amount.text)
+                clock.now_ms += 2_000
             clock.step_ms = 1_000
             await phone.type(edge, "500")
             sent = await phone.type(edge, PIN)

@@ -196,3 +196,52 @@ async def test_a_resumed_session_keeps_its_own_list_if_its_number_was_used_befor
         assert "to Achieng" in (await AfricasTalking(session="77").journey(edge, "1", "1", "70")).text
         streets.pass_s(3)
         assert "to Achieng" in (await AfricasTalking(session="78").journey(edge, "99")).text
+
+
+@pytest.mark.parametrize("wire", [Safaricom, Arkesel, Smpp])
+@pytest.mark.parametrize("dials_through", [False, True])
+async def test_a_receipt_is_shown_only_for_a_payment_of_this_session(wire, dials_through, streets):
+    async with streets.edge(SharedStore()) as edge:
+        for gap_s in (1_000, 16, 16, 2, 2, 100, 285, 299, 310):
+            streets.pass_s(gap_s)
+            phone, before = wire(session="4711"), streets.fares
+            if dials_through:
+                shown = await phone.dial(edge, "*".join(FARE))
+                while "again?" in shown.text and "Enter PIN" not in shown.text:
+                    shown = await phone.type(edge, "1")
+                text = (await phone.type(edge, PIN)).text
+            else:
+                text = await streets.buy(phone, edge)
+            assert (await replay(phone, edge, phone.sent[-1])).text in (text, texts.LOST)
+            assert streets.fares - before == text.startswith("Paid"), gap_s
+            assert text.startswith("Paid") or (text == texts.LOST and (dials_through or gap_s < 15)), gap_s
+
+
+async def test_an_earlier_sessions_refusal_is_not_repeated_even_without_the_store(streets):
+    async with streets.edge() as edge, streets.edge() as restarted:
+        assert "Wrong PIN" in (await Safaricom().journey(edge, *FARE, "1111")).text
+        streets.pass_s(16)
+        phone = Safaricom()
+        assert (await streets.buy(phone, edge)).startswith("Paid")
+        assert (await replay(phone, restarted, phone.sent[-1])).text == texts.LOST
+    assert streets.fares == 1
+
+
+async def test_a_restarted_edge_pays_the_same_order_under_the_same_number(streets):
+    for number in (1, 2, 3):
+        async with streets.edge() as edge:
+            assert (await streets.buy(Safaricom(), edge)).startswith("Paid")
+        assert streets.fares == number
+        streets.pass_s(20)
+
+
+@pytest.mark.parametrize("skew_s", [-200, 200])
+async def test_a_retry_pays_nothing_whatever_the_edges_clock_says(streets, skew_s):
+    async with streets.edge(skew_s=skew_s) as edge:
+        for number in (1, 2, 3):
+            phone = Safaricom()
+            assert (await streets.buy(phone, edge)).startswith("Paid")
+            for call in (phone.sent[-1], *phone.sent):
+                await replay(phone, edge, call)
+            assert streets.fares == number
+            streets.pass_s(20)

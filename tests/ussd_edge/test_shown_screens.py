@@ -99,12 +99,13 @@ async def test_a_rate_that_ran_out_is_shown_anew_and_never_paid_silently(wire: N
     phone = wire()
     assert AT_OLD in await edge.asked(phone)
     edge.node.rate = "29"
-    first_pin = phone.typed(PIN)
+    first_pin = phone.typed(phone.keyed(PIN))
     anew = await replay(phone, edge.client, first_pin)
     assert anew.text.startswith(f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato {NAKATO}?")
+    pages = anew.text
     if "\n98 More" in anew.text:  # a small screen: a PIN before the last page only turns the page
         anew = await phone.type(edge.client, PIN)
-    assert AT_NEW in anew.text
+    assert AT_NEW in pages + anew.text
     assert (anew.ends, edge.paid()) == (False, [])
     if wire in WHOLE_PATH:
         assert (await replay(phone, edge.client, first_pin)).text == anew.text  # the gateway's retry confirms nothing
@@ -132,7 +133,7 @@ async def test_a_store_that_forgot_costs_a_look_and_no_money(wire: NewWire, edge
     edge.node.rate = "29"
     anew = (await phone.type(edge.client, PIN)).text
     assert anew.startswith(texts.RATE_CHANGED)
-    assert AT_NEW in ((await phone.type(edge.client, "98")).text if "\n98 More" in anew else anew)
+    assert AT_NEW in anew + ((await phone.type(edge.client, "98")).text if "\n98 More" in anew else "")
     assert edge.paid() == []
     assert SENT_NEW in (await phone.type(edge.client, PIN)).text
     assert edge.paid() == [b"29"]
@@ -143,7 +144,7 @@ async def test_a_payment_at_home_never_costs_more_than_was_shown(wire: NewWire, 
     phone = wire()
     assert "Fee KES 7.00." in (await phone.journey(edge.client, "1", "0712000002", "500")).text
     edge.node.fee_minor = 800
-    first_pin = phone.typed(PIN)
+    first_pin = phone.typed(phone.keyed(PIN))
     anew = await replay(phone, edge.client, first_pin)
     assert anew.text.startswith(f"{texts.PRICE_CHANGED}\nSend KES 500.00 to Otieno 0712000002? Fee KES 8.00.")
     assert (anew.ends, edge.paid()) == (False, [])

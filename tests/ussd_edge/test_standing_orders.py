@@ -40,6 +40,19 @@ async def test_an_order_is_created_paused_resumed_and_cancelled(streets: Streets
     assert sum("Standing order 101" in text for text in texts_of(streets, shards=3)) == 4
 
 
+@pytest.mark.parametrize("wire", [AfricasTalking, Arkesel])
+async def test_a_wrong_choice_is_asked_for_again(streets: Streets, wire: type[Wire]) -> None:
+    async with streets.edge() as edge:
+        unknown_payee, too_much = ("0712000099", "500", "3", "31"), ("0712000002", "9999999", "3", "31")
+        shown = await typed(streets, edge, wire(), *MENU, "1", *unknown_payee, *too_much, *RENT[-3:], PIN)
+        assert "101 is active" in shown.text
+        phone = wire(session="next")
+        assert "from the list.\n101: Otieno" in (await typed(streets, edge, phone, *MENU, "7", "102")).text
+        shown = await typed(streets, edge, phone, "101", "1", dials=False)
+        assert "101 is cancelled" in shown.text
+        assert await phone.send(edge, phone.sent[-1]) == shown
+
+
 async def test_screens_without_a_pin_hide_the_digits_that_a_challenge_asks_for(streets: Streets) -> None:
     async with streets.edge() as edge:
         await typed(streets, edge, AfricasTalking(), *RENT, PIN)

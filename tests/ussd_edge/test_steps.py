@@ -28,6 +28,7 @@ from tests.ussd_edge.wires import (
     Wire,
     replay,
 )
+from ussd_edge.app import GatewaySettings
 from ussd_edge.limits import (
     REPLAY_CHARACTERS_MIN,
     REPLAY_MS_MAX,
@@ -425,14 +426,14 @@ async def test_a_dropped_session_is_offered_to_its_last_millisecond(
         (REPLAY_CHARACTERS_MIN - 1, 0, False),
     ],
 )
-async def test_only_a_long_input_that_comes_again_soon_is_a_replay(
-    edge: httpx.AsyncClient, clock: Clock, characters: int, later_ms: int, is_replay: bool
+async def test_a_gateway_that_should_never_repeat_is_still_guarded_against_an_instant_copy(
+    streets, characters: int, later_ms: int, is_replay: bool
 ) -> None:
-    phone, amount, clock.step_ms = Arkesel(), "1" * characters, 0
-    await phone.journey(edge, *SEND[:2])
-    first = await phone.type(edge, amount)
-    clock.now_ms += later_ms
-    assert (await phone.type(edge, amount) == first) is is_replay
+    async with streets.edge(gateways={"arkesel": GatewaySettings(repeats_requests=False)}) as edge:
+        phone = Arkesel()
+        first = await phone.journey(edge, *SEND[:2], "1" * characters)
+        streets.pass_s(later_ms / 1_000)
+        assert (await replay(phone, edge, phone.sent[-1]) == first) is is_replay
 
 
 @pytest.mark.parametrize(("later_ms", "paid"), [(RETRY_MS_MAX - 1, 1), (RETRY_MS_MAX, 2)])

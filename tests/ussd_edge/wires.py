@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import re
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
 from typing import Any
@@ -13,13 +14,17 @@ from urllib.parse import urlencode
 
 import httpx
 
+from ussd_edge.gateways import GATEWAYS
+
 CODE = "*384*100#"
+_ZEROS = re.compile(r"(?m)^0(?:0(?=0))?((?<=00)0|[1-9][0-9]?:?)(?![0-9.]) ?|\sType 0 before the PIN\.")
 
 
 @dataclass(frozen=True)
 class Shown:
-    text: str
+    text: str  # without the zeros that only some gateways need, so that one expectation fits all
     ends: bool
+    exact: str = field(default="", compare=False)
 
 
 @dataclass
@@ -31,6 +36,7 @@ class Wire(ABC):
     secret: str = ""  # in the callback's path
     sent: list[tuple[str, str, dict[str, Any]]] = field(default_factory=list)
     name = ""
+    last = None
 
     @abstractmethod
     def begin(self, tail: str = "") -> tuple[str, str, dict[str, Any]]: ...
@@ -48,10 +54,18 @@ class Wire(ABC):
         return f"{CODE.strip('*#')}*{tail}" if tail else CODE.strip("*#")
 
     async def dial(self, client: httpx.AsyncClient, tail: str = "") -> Shown:
+        self.last = None
         return await self.send(client, self.begin(tail))
 
     async def type(self, client: httpx.AsyncClient, text: str) -> Shown:
-        return await self.send(client, self.typed(text))
+        return await self.send(client, self.typed(self.keyed(text)))
+
+    def keyed(self, text: str) -> str:
+        """Return what a person types for `text`: with a 0 in front, where it would look like a repeated request."""
+        if text == self.last and GATEWAYS[self.name].repeats_look_new:
+            text = "000" if text == "0" else f"0{text}"
+        self.last = text
+        return text
 
     async def journey(self, client: httpx.AsyncClient, *inputs: str) -> Shown:
         shown = await self.dial(client)
@@ -61,14 +75,17 @@ class Wire(ABC):
 
     async def send(self, client: httpx.AsyncClient, call: tuple[str, str, dict[str, Any]]) -> Shown:
         self.sent.append(call)
-        return await replay(self, client, call)
+        shown = await replay(self, client, call)
+        self.last = None if shown.ends else self.last
+        return shown
 
 
 async def replay(wire: Wire, client: httpx.AsyncClient, call: tuple[str, str, dict[str, Any]]) -> Shown:
     method, path, content = call
     reply = await client.request(method, path, **content)
     assert reply.status_code == 200, reply.text
-    return wire.read(reply)
+    shown = wire.read(reply)
+    return Shown(_ZEROS.sub(lambda found: f"{found[1]} " if found[1] else "", shown.text), shown.ends, shown.text)
 
 
 class _Con(Wire):

@@ -62,6 +62,7 @@ GATEWAY = Gateway(
     frozenset({"POST"}),
     parse,
     render,
+    repeats_look_new=False,
     is_unique=lambda session_id: _UNIQUE.fullmatch(session_id) is not None,
     screen_septets_max=160,  # the limit on Safaricom, the smallest of the networks that it serves
 )

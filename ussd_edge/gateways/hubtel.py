@@ -63,4 +63,4 @@ def render(step: Step, showing: OutgoingScreen) -> Reply:
     return json_reply(content)
 
 
-GATEWAY = Gateway(NAME, frozenset({"POST"}), parse, render, carries_token=True)
+GATEWAY = Gateway(NAME, frozenset({"POST"}), parse, render, carries_token=True, repeats_look_new=False)

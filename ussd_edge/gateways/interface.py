@@ -91,6 +91,7 @@ class Gateway:
     render: Callable[[Step, OutgoingScreen], Reply]
     presented: Callable[[HttpCall], bytes] = _in_header
     carries_token: bool = False
+    repeats_look_new: bool = True  # a repeated request cannot be told from the same input typed again
     is_unique: Callable[[str], bool] = lambda session_id: False
     numbers_come_again: bool = False
     screen_septets_max: int = SCREEN_SEPTETS_MAX  # some providers allow less than the network does

@@ -34,4 +34,6 @@ def render(step: Step, showing: OutgoingScreen) -> Reply:
     return Reply(f"{'END' if showing.ends else 'CON'} {showing.text}".encode())
 
 
-GATEWAY = Gateway(NAME, frozenset({"GET"}), parse, render, screen_septets_max=160, shows_certificate=True)
+GATEWAY = Gateway(
+    NAME, frozenset({"GET"}), parse, render, repeats_look_new=False, screen_septets_max=160, shows_certificate=True
+)

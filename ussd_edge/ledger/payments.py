@@ -181,15 +181,28 @@ class PaymentAnswers:
         self._client.screen_reads.note_position(outcome.position)
         if outcome.duplicate and self._ids.is_of_another_session(outcome):
             request.payment.payment_id = self._ids.of_payment_fallback(order, step)
-            if not request.payment.payment_id:
+            # Without a confirmation screen of its own, the session may only be late copies of the other one's requests.
+            if not request.payment.payment_id or (offer is None and self._ids.is_recent(outcome)):
                 return Answer(SESSION_LOST)
             outcome = await self._outcome(request)
+        self._holder.decided_ns = max(self._holder.decided_ns, outcome.timestamp_ns)
+        if outcome.duplicate and isinstance(ask, AskPay) and ask.is_newest and await self._is_doubtful(outcome):
+            return Answer(SESSION_LOST)
         if outcome.stop_until_ns and outcome.duplicate:
             # a retry returns the first outcome, not the current state
             return await self._made(request.payment.payment_id)
         if order.kind is Kind.SETTLE_TO_BANK and outcome.status_name == "payee_not_found":
             return Answer("quote_has_expired")  # the registered account has changed since it was shown
         return _answer_of(outcome, shown_quote)
+
+    async def _is_doubtful(self, outcome: payments_pb2.Outcome) -> bool:
+        """Return whether a result that the ledger already had may belong to another session with this number."""
+        if self._ids.may_be_of_another_session(outcome):
+            return True
+        # The refusal may be an earlier session's, while this one has paid under an ID that was lost with its record.
+        if self._ids.is_start_known or not outcome.status or outcome.stop_until_ns:
+            return False
+        return await self._holder.last_pay_ms() > outcome.timestamp_ns // 1_000_000
 
     async def _outcome(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
         """Return the payment's outcome.

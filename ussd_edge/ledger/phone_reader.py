@@ -19,7 +19,7 @@ from ussd_edge.menu.answers import Profile
 class PhoneReader:
     """Reads and caches the ledger's data about one phone. Its methods raise KibubuError."""
 
-    __slots__ = ("_asks_leader", "_error", "_found", "client", "currency", "msisdn", "payees", "profile")
+    __slots__ = ("_asks_leader", "_error", "_found", "client", "currency", "decided_ns", "msisdn", "payees", "profile")
 
     def __init__(self, client: Client, msisdn: str, currency: str) -> None:
         self.client, self.msisdn, self.currency = client, msisdn, currency
@@ -28,6 +28,7 @@ class PhoneReader:
         self._found: payments_pb2.Profile | None = None
         self._error: KibubuError | None = None
         self._asks_leader = False
+        self.decided_ns = 0  # the ledger's time of the phone's last payment or refusal that this reader has seen
 
     def begin_step(self) -> None:
         """A read that failed is not repeated within one step, but the next step tries again."""
@@ -81,6 +82,7 @@ class PhoneReader:
                 self._error = error
                 raise
         self._found, self.profile = found, _profile_of(found)
+        self.decided_ns = max(self.decided_ns, found.last_pay_time_ns)
         return found
 
 

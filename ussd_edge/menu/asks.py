@@ -48,6 +48,7 @@ class AskPay:
     step: int
     screen: int = 0
     offer: Offer | None = field(default=None, compare=False)  # that screen's offer, if it is still stored
+    is_newest: bool = field(default=True, compare=False)  # false if an earlier request has answered this PIN
 
 
 @dataclass(frozen=True, slots=True)

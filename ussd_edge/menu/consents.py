@@ -6,7 +6,7 @@ The lists use the ledger's consent numbers, and a number's terms never change, s
 from __future__ import annotations
 
 from ussd_edge.menu import consent_texts, journeys, menus, texts
-from ussd_edge.menu.answers import Consent
+from ussd_edge.menu.answers import Answer, Consent
 from ussd_edge.menu.asks import AskApproveConsent, AskConsents, AskEndConsent, Asking
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.marks import Mark
@@ -22,8 +22,7 @@ def view(at: MenuState) -> Asking[View]:
     if answer.status != "ok":
         return last_view(at.words(texts.BUSY_READING), answer.status)
     is_ending = at.place.node is journeys.END_A_CONSENT
-    # An approved code stays listed, so that a customer whose session dropped can see it again with the PIN.
-    offered = [one for one in answer.consents if is_ending or one.waits or one.is_code]
+    offered = _offered(at, answer)
     if at.place.given:
         chosen = next((one for one in offered if one.number == int(at.place.given[0])), None)
         if chosen is None:
@@ -33,6 +32,15 @@ def view(at: MenuState) -> Asking[View]:
         return at.view(*(_line(at, one) for one in offered), prompt=at.words(at.place.field.prompt))
     nothing = N_("No business has your permission.") if is_ending else N_("No business has requested permission.")
     return (yield from menus.barred(at)) or last_view(at.words(nothing), "ok")
+
+
+def numbers(at: MenuState) -> Asking[list[int]]:
+    return [one.number for one in _offered(at, (yield AskConsents()))]
+
+
+def _offered(at: MenuState, answer: Answer) -> list[Consent]:
+    # An approved code stays listed, so that a customer whose session dropped can see it again with the PIN.
+    return [one for one in answer.consents if at.place.node is journeys.END_A_CONSENT or one.waits or one.is_code]
 
 
 def _line(at: MenuState, consent: Consent) -> str:

@@ -12,6 +12,7 @@ from functools import lru_cache
 
 from msgspec import Struct
 
+from ussd_edge.menu.fields import CHOICE, Field
 from ussd_edge.menu.marks import Input
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length, shortened
 
@@ -41,6 +42,7 @@ class Screen:
     language: str = ""
     depth: int = 0  # how many inputs would be lost if the session dropped
     recap: str = ""  # says at the next dial whether money moved
+    expected: Field = field(default=CHOICE, compare=False)  # what the next input is read as
 
     @property
     def fitted(self) -> str:

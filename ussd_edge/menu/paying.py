@@ -140,7 +140,7 @@ def _take_after_pin(at: MenuState, order: Order, text: str) -> Asking[None]:
 def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
     if quoting.has_cents_in_cash(at, order):
         return _ending(at, order, Answer(NO_CASH))
-    answer = yield AskPay(order, pin, at.step, at.screen, at.offer)
+    answer = yield AskPay(order, pin, at.step, at.screen, at.offer, at.is_newest)
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9))
     if at.offer is None and (yield from quoting.may_go_on(at, answer.status)):
@@ -187,7 +187,7 @@ def _ending(at: MenuState, order: Order, answer: Answer) -> InputResult:
     words, status = at.words, answer.status
     if status == SESSION_LOST:
         return at.lost()
-    if status in (UNKNOWN, NOT_APPLIED):  # describe only this attempt: an earlier one with the same ID may have paid
+    if status in (UNKNOWN, NOT_APPLIED):  # an earlier request with the same ID may have paid
         return at.end(texts.NOT_KNOWN if status == UNKNOWN else texts.NOT_TAKEN, status)
     if payment_texts.is_done(order, answer):
         text, status = payment_texts.done(words, order, answer), "ok"

@@ -101,7 +101,9 @@ def view_cancel(at: MenuState) -> Asking[View]:
 
 
 def view_new(at: MenuState) -> View:
-    return at.view(at.words(N_("Enter new PIN again") if at.digest else N_("Enter new PIN (4 digits)")))
+    if at.digest:
+        return at.view(at.words(N_("Enter new PIN again")), "" if at.notice else at.same_pin_hint)
+    return at.view(at.words(N_("Enter new PIN (4 digits)")))
 
 
 def take_new(at: MenuState, text: str) -> Asking[None]:

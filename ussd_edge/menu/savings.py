@@ -49,6 +49,11 @@ def view(at: MenuState) -> Asking[View]:
     return at.view(words.say(_QUESTIONS[place.node], bank=terms.bank, **values), prompt=words(texts.PIN))
 
 
+def lock_days(_: MenuState) -> Asking[list[int]]:
+    terms = (yield AskSavingsTerms()).savings_terms
+    return [days for days, _ in terms.locks] if terms else []
+
+
 def _of_lock(at: MenuState, terms: SavingsTerms) -> View | dict[str, str]:
     """Return the screen for the next field, or the values of the question once all fields are given."""
     words, given, rates = at.words, at.place.given, dict(terms.locks)

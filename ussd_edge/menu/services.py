@@ -145,7 +145,10 @@ def _forget_biller(at: MenuState, _: str) -> Asking[Mark]:
 
 
 def _stop(at: MenuState, number: str) -> Asking[Mark]:
-    return paying.stopped(at, (yield AskStopNumbered(int(number))))
+    answer = yield AskStopNumbered(int(number))
+    if answer.status == "original_not_found":
+        return InputResult(at.words(at.place.field.complaint), at.accepted)
+    return paying.stopped(at, answer)
 
 
 _SERVICES: Mapping[Journey | Menu, Service] = {

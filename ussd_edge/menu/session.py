@@ -14,6 +14,7 @@ that send only the last input.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from msgspec.structs import replace
 from kibubu_client.currencies import Currency
 from ussd_edge.limits import INPUT_CHARACTERS_MAX, INPUTS_MAX
 from ussd_edge.menu import (
+    choosing,
     consents,
     fields,
     journeys,
@@ -46,6 +48,7 @@ from ussd_edge.menu.state import BACK, GO_ON, HOME, MenuState, Phone, initial_st
 from ussd_edge.menu.texts import LANGUAGES, N_
 from ussd_edge.menu.tree import Menu
 
+_ZERO_AND_PIN = re.compile("0[0-9]{4}")
 _NOT_LISTED = ((fields.REQUEST, "request_not_found"), (fields.RETURN, "original_not_found"))
 
 
@@ -146,7 +149,13 @@ def screen_of(at: MenuState, view: View) -> Screen:
     if view.ends:
         outcome, recap = "continue" if page else view.outcome, _recap(at)
         return Screen(pages[page], page == len(pages) - 1, outcome, tuple(at.path), at.language, 0, recap)
-    return Screen(pages[page], False, view.outcome, tuple(at.path), at.language, _depth(at), _recap(at))
+    return Screen(pages[page], False, view.outcome, tuple(at.path), at.language, _depth(at), _recap(at), _expected(at))
+
+
+def _expected(at: MenuState) -> fields.Field:
+    if at.permit:
+        return fields.PIN
+    return at.place.field_at(at.offer.field_index) if at.offer and at.offer.refusal else at.place.field
 
 
 def _recap(at: MenuState) -> str:
@@ -167,6 +176,8 @@ def _depth(at: MenuState) -> int:
 def _read(at: MenuState, raw: Input) -> Asking[None]:
     text, page, at.page, at.paid = text_of(raw), at.page, 0, None
     order = None if at.permit or not at.place.is_last else (yield from quoting.shown_order(at))
+    if at.phone.repeats_need_zero and _ZERO_AND_PIN.fullmatch(text) and _expected(at) is fields.PIN:
+        text = text[1:]  # the screen may have asked for the 0 on an earlier page
     if not isinstance(raw, str):
         if isinstance(raw, InputResult) or at.place.field.is_secret:
             at.follow(raw)
@@ -206,7 +217,7 @@ def _back(at: MenuState) -> None:
 
 def _turns_page(at: MenuState) -> Asking[bool]:
     """Return whether `98` turns the page here. It may instead be an amount, an account number or a request's number."""
-    expected = at.place.form[at.offer.field_index] if at.offer and at.offer.refusal else at.place.field
+    expected = _expected(at)
     if expected is fields.REQUEST:
         return all(one.number != int(NEXT) for one in (yield AskPaymentRequests()).waiting)
     return not expected.accepts(NEXT, at.words.currency)
@@ -229,6 +240,8 @@ def _take(at: MenuState, text: str) -> Asking[None]:
         at.follow(InputResult(at.words(warning), at.accepted, digest=at.digest))
     elif place.node in registering.JOURNEYS:
         yield from at.settle(read, registering.check(at, read))
+    elif place.field in choosing.CHECKED_FIELDS:
+        yield from choosing.take(at, read)
     else:
         at.go((*at.accepted, read))
 

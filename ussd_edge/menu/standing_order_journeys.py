@@ -13,12 +13,12 @@ from ussd_edge.menu.texts import N_
 from ussd_edge.menu.tree import Journey, Menu
 
 FREQUENCY = Field(N_("How often?"), lambda text, _: text in ("1", "2", "3"), texts.NOT_A_CHOICE)
-_FIRST_DAY = Field(
+FIRST_DAY = Field(
     N_("Enter the day of the first payment, 1 to 31"),
     lambda text, _: re.fullmatch("0?[1-9]|[12][0-9]|3[01]", text) is not None,
     N_("A day is a number from 1 to 31."),
 )
-_SCHEDULE = (fields.AMOUNT, FREQUENCY, _FIRST_DAY)
+_SCHEDULE = (fields.AMOUNT, FREQUENCY, FIRST_DAY)
 _ORDER = replace(fields.CONSENT)
 
 # The fields are copies, because the originals come with lists whose keys lead to a single payment.

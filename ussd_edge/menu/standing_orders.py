@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from kibubu_client.amounts import typed_minor
 from kibubu_client.country_clock import date_of_day
-from ussd_edge.menu import menus, texts
+from ussd_edge.menu import fields, menus, quoting, texts
 from ussd_edge.menu import standing_order_journeys as j
 from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer, StandingOrder
 from ussd_edge.menu.asks import (
@@ -20,7 +20,7 @@ from ussd_edge.menu.asks import (
     AskStandingOrders,
 )
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
-from ussd_edge.menu.marks import Mark
+from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
@@ -42,6 +42,7 @@ _STATES = {"requested": N_("(new)"), "paused": N_("(paused)"), "needs_pin": N_("
 _LISTED: dict[Journey | Menu, tuple[str, ...]] = {
     j.RESUME: tuple(_STATES), j.PAUSE: ("active",), j.CANCEL: ("active", *_STATES),
 }  # fmt: skip
+_OF_PAYEE = ("payee_not_found", "payee_is_no_customer", "payer_is_payee", "payee_closed", "payee_frozen")
 _NONE = N_("You have no such standing order.")
 _REFUSALS = {
     "too_many_orders": N_("You have too many standing orders. Cancel one first."),
@@ -71,12 +72,27 @@ def view(at: MenuState) -> Asking[View]:
     return last_view(text, answer.status)
 
 
+def numbers(at: MenuState) -> Asking[list[int]]:
+    answer = yield AskStandingOrders()
+    return [one.number for one in answer.standing_orders if one.state in _LISTED[at.place.node]]
+
+
+def check(at: MenuState, day: str) -> Asking[Mark]:
+    """Accept a new order's last field, or go back to the payee or the amount if the ledger refuses it."""
+    answer, start = (yield AskQuoteStandingOrder(_typed(at, day))), len(at.accepted) - len(at.place.given)
+    if answer.status in quoting.OF_AMOUNT:
+        return InputResult(_refusal(at.words, answer), at.accepted[: start + at.place.form.index(fields.AMOUNT)])
+    if answer.status in _OF_PAYEE and at.place.node is not j.TO_SAVINGS:
+        return InputResult(_refusal(at.words, answer), at.accepted[:start])
+    return InputResult(accepted=(*at.accepted, day))
+
+
 def _refusal(words: Words, answer: Answer) -> str:
     return words(_REFUSALS[answer.status]) if answer.status in _REFUSALS else refused(words, answer)
 
 
-def _typed(at: MenuState) -> StandingOrder:
-    *payee, amount, frequency, day = at.place.given
+def _typed(at: MenuState, *newest: str) -> StandingOrder:
+    *payee, amount, frequency, day = *at.place.given, *newest
     number, reference, *_ = *payee, "", ""
     _, days, months = _FREQUENCIES[frequency]
     return StandingOrder(

@@ -35,6 +35,7 @@ class Phone(Struct, frozen=True, gc=False):
     words_of: Mapping[str, Words]
     language: str = "en"
     septets_max: int = SCREEN_SEPTETS_MAX
+    repeats_need_zero: bool = False  # see repeated_inputs.py
 
 
 class MenuState(Struct, gc=False):
@@ -89,6 +90,11 @@ class MenuState(Struct, gc=False):
         """The accepted inputs without the confirmation after the last field, which is valid for one payment only."""
         return self.accepted[:-1] if self.place.is_agreed else self.accepted
 
+    @property
+    def same_pin_hint(self) -> str:
+        """The sentence for a screen that asks for the PIN that was just typed, or ""."""
+        return self.words(texts.PIN_WITH_ZERO) if self.phone.repeats_need_zero else ""
+
     def order(self) -> Order | None:
         if not self.place.is_last:
             return None
@@ -123,7 +129,7 @@ class MenuState(Struct, gc=False):
                 changed = texts.PAYEE_CHANGED if is_of_payee else texts.PRICE_CHANGED
                 if (order := self.order()) is not None and order.needs_quote:
                     changed = texts.RATE_CHANGED if order.to_currency else texts.CHECK_AGAIN
-                self.go(self.accepted, self.words(changed))
+                self.go(self.accepted, f"{self.words(changed)} {self.same_pin_hint}".rstrip())
             case InputResult() if mark.outcome:
                 self.ending = mark
                 self.path[-1] = mark if self.goes_on_after(mark) else ""

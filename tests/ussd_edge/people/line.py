@@ -73,7 +73,7 @@ class Line:
         return await self._send(f"dials {tail}", self._wire.begin(tail))
 
     async def type(self, text: str) -> Shown:
-        return await self._send(text, self._wire.typed(text))
+        return await self._send(text, self._wire.typed(self._wire.keyed(text)))
 
     async def _pass(self, seconds: int) -> None:
         self._session_s += seconds

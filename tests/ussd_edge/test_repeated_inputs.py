@@ -1,0 +1,76 @@
+"""A gateway repeats requests, and customers repeat inputs, on the real ledger."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.ledger.columns import Column
+from tests.service.one_node import PIN
+from tests.ussd_edge.edge import SharedStore, running_edge
+from tests.ussd_edge.streets import FARE
+from tests.ussd_edge.wires import WIRES, Arkesel, Nalo, replay
+from ussd_edge.app import GatewaySettings
+from ussd_edge.septets import length
+
+HINT = "Same again? Start with 0.\n"
+JOURNEYS = {
+    f"5 1357 {PIN}": "Your balance is",
+    f"2 123456 1500 1357 {PIN}": "Paid KES 1,500.00",
+    f"3 888880 471 471 {PIN}": "Paid KES 471.00",
+    f"1 0712000002 20 {PIN}": "Sent KES 20.00 to Otieno",
+    f"1 1 30 0 0 1 {PIN} {PIN}": "Sent KES 2,468.00 to Otieno",
+    f"6 0 9 5 {PIN} 7391 7391": "Your PIN has been changed.",
+}
+
+
+@pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.__name__)
+async def test_every_request_sent_three_times_has_the_effect_of_one(wire, streets):
+    async with streets.edge(SharedStore()) as edge:
+        for number, (inputs, ending) in enumerate(JOURNEYS.items()):
+            phone = wire(session=f"s{number}")
+            for text in (None, *inputs.split()):
+                streets.pass_s(3)
+                shown = await (phone.type(edge, text) if text else phone.dial(edge))
+                balance = streets.balance("wanjiku")
+                for seconds in (2, 16):
+                    streets.pass_s(seconds)
+                    again = await replay(phone, edge, phone.sent[-1])
+                    assert again.text.removeprefix(HINT).split("\n0 Back")[0] == shown.text.split("\n0 Back")[0], inputs
+                assert streets.balance("wanjiku") == balance
+                assert streets.town.node.store.columns[streets.town.people["wanjiku"], Column.PIN_TRIES] <= 1
+            assert shown.text.startswith(ending)
+
+
+async def test_the_screen_shows_how_to_enter_the_same_again(streets):
+    await streets.town.leader.pay(1)
+    async with streets.edge() as edge:
+        for number, (inputs, expected) in enumerate((
+            ("1", "\n01 Otieno"), ("9 98", "\n098"),("2 123456 0", "\n000 Back"), ("3 888880 50 50", HINT),
+            (f"9 5 {PIN} 7391", "Type 0 before the PIN."), ("3 888880 0888880 50", " 0888880"),
+        )):  # fmt: skip
+            phone = Nalo(session=f"s{number}")
+            await phone.dial(edge)
+            for text in inputs.split():
+                streets.pass_s(3)
+                shown = await phone.send(edge, phone.typed(text))
+            assert expected in shown.exact
+            assert length(shown.exact) <= 120
+
+
+async def test_a_repeated_pin_does_not_accept_a_new_price(node, tmp_path):
+    async with running_edge(tmp_path, node) as (_, edge):
+        phone = Arkesel()
+        await phone.journey(edge, *FARE)
+        node.fee_minor += 100
+        shown = await phone.type(edge, PIN)
+        assert await replay(phone, edge, phone.sent[-1]) == shown
+        assert ("Type 0 before the PIN." in shown.exact, node.paid) == (True, [])
+        assert (await phone.type(edge, f"0{PIN}")).text.startswith("Paid")
+
+
+async def test_a_gateway_that_never_repeats_takes_the_same_key_twice(streets):
+    await streets.town.leader.pay(1)
+    async with streets.edge(gateways={"arkesel": GatewaySettings(repeats_requests=False)}) as edge:
+        phone = Arkesel()
+        assert "\n1 Otieno" in (await phone.journey(edge, "1")).exact
+        assert "Enter amount" in (await replay(phone, edge, phone.sent[-1])).text

@@ -1,0 +1,71 @@
+"""This module tells a gateway's repeated request from the customer's next input.
+
+A gateway that sends only the newest input, without a token, sends the same bytes for both. An input that equals the one
+before it is therefore always read as a repeated request. A customer who means it puts a 0 in front, and the screen
+shows that: after the key `1`, the next screen lists its own first line under `01`.
+"""
+
+from __future__ import annotations
+
+import re
+
+from ussd_edge.menu import fields, texts
+from ussd_edge.menu.marks import stoppable_s
+from ussd_edge.menu.paging import Screen
+from ussd_edge.menu.state import BACK
+from ussd_edge.menu.words import Words
+from ussd_edge.records import Context
+from ussd_edge.septets import length
+from ussd_edge.sessions import LastInput, Sealer
+
+_KEY = re.compile("[0-9]{1,3}")
+_AFTER_KEY = re.compile(r"(?m)^([0-9]+:?) ")
+_BACK_AGAIN = "000"  # 00 is Home
+# The screen after a stoppable payment takes only keys, so no hash of its correct PIN has to be stored.
+_ANY_PIN, _PIN_CHARACTERS_MIN = "*", 3
+
+
+def meant(typed: str, last: LastInput, sealer: Sealer, context: Context) -> str | None:
+    """Return the input that the customer means, or None if the request repeats the last one."""
+    typed = typed.strip()
+    if last.digest == _ANY_PIN:
+        return None if len(typed) >= _PIN_CHARACTERS_MIN else typed
+    if sealer.digest(*context, typed) == last.digest:
+        return None
+    plain = BACK if typed == _BACK_AGAIN else typed[1:]
+    is_again = last.takes_zero and typed == _again(plain) and sealer.digest(*context, plain) == last.digest
+    return plain if is_again else typed
+
+
+def offer_again(screen: Screen, typed: str, words: Words, septets_max: int, *, explains: bool) -> bool:
+    """Change the screen's text to show how `typed` is entered again, and return whether the 0 must then be removed.
+
+    The pages stay as they are, because a PIN is accepted only on the page that the menu has calculated.
+    """
+    typed, field = typed.strip(), screen.expected
+    if _KEY.fullmatch(typed):
+        text, count = re.subn(rf"(?m)^{typed}(?=:? )", _again(typed), screen.text)
+        if count:
+            excess = length(text) - septets_max
+            screen.text = text if excess <= 0 else _AFTER_KEY.sub(r"\1", text, count=excess)[:septets_max]
+            return True
+    may_be_pin = field is fields.AMOUNT and fields.PIN.accepts(typed, words.currency)
+    hint = words(texts.MAY_BE_THE_PIN if may_be_pin else texts.SAME_AGAIN)
+    explains = explains and screen.outcome == "continue" and words(texts.PIN_WITH_ZERO) not in screen.text
+    if explains and field.accepts(typed, words.currency):
+        without_keys = "\n".join(line for line in screen.text.split("\n") if line not in words.back)
+        for text in (f"{hint}\n{screen.text}", f"{hint}\n{without_keys}"):
+            if length(text) <= septets_max:
+                screen.text = text
+                return field is not fields.AMOUNT  # there, the 0 also says that the digits are not the PIN
+    return not field.accepts(_again(typed), words.currency)
+
+
+def digest_of(typed: str, screen: Screen, sealer: Sealer, context: Context) -> str:
+    typed = typed.strip()
+    is_pin = len(typed) >= _PIN_CHARACTERS_MIN and stoppable_s(screen.path)
+    return _ANY_PIN if is_pin else sealer.digest(*context, typed)
+
+
+def _again(typed: str) -> str:
+    return _BACK_AGAIN if typed == BACK else f"0{typed}"
