@@ -18,6 +18,7 @@ import tomli_w
 
 from console.errors import RefusedError
 from console.finance.bank.matching import EPOCH
+from console.index.writer import HOLDERS
 from console.languages import N_
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
 from kibubu_client.currencies import Currency
@@ -27,8 +28,8 @@ SELECT account, CAST(sum(balance_minor * (until - CASE WHEN day > :first THEN da
     SELECT account, day, balance_minor, coalesce(lead(day) OVER (PARTITION BY account ORDER BY day), :end) AS until
     FROM balances WHERE day < :end
 ) spans JOIN account_details ON number = account
-WHERE ledger = :ledger AND balance_minor > 0 AND until > :first GROUP BY account ORDER BY account
-""").execution_options(yield_per=10_000)
+WHERE ledger = :ledger AND kind IN :kinds AND balance_minor > 0 AND until > :first GROUP BY account ORDER BY account
+""").bindparams(sa.bindparam("kinds", [*map(int, HOLDERS)], expanding=True))  # Savings are not e-money.
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +78,7 @@ class Shares:
 
 def shares_of(db: sa.Connection, terms: Terms) -> Shares:
     days = {"first": (terms.first_day - EPOCH).days, "end": (terms.last_day - EPOCH).days + 1}
-    found = db.execute(_BALANCE_DAYS, days | {"ledger": terms.currency.number})
+    found = db.execute(_BALANCE_DAYS, days | {"ledger": terms.currency.number}, execution_options={"yield_per": 10_000})
     rows = np.fromiter((value for row in found for value in row), "<i8").reshape(-1, 2)
     if not len(rows):
         raise RefusedError(N_("No account had a balance in this period."))
