@@ -19,6 +19,7 @@ DEBITS_MUST_NOT_EXCEED_CREDITS = 1
 LEDGER_KES = 404
 SANDBOX_FUNDS = "sandbox"  # KES/sandbox is the system account from which the sandbox gets its test money
 SAVINGS_BANK, WITHHOLDING_TAX = "savings-bank", "withholding-tax"  # The system accounts of savings.
+OVERDRAFTS = "overdrafts"  # The system account that is the other side of all debts.
 CODE_ISSUE = 1
 CODE_PRINCIPAL = 2
 CODE_OPERATOR = 1_001  # transfers made by hand with `kibubu transfer`

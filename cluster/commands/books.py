@@ -108,18 +108,22 @@ def balance(account: str, moment: str | None) -> None:
 def trial_balance(day: datetime | None) -> None:
     """Show the trial balance of every ledger.
 
-    Debits and credits are summed by kind of account. The command fails if their totals differ.
+    Debits and credits are summed by kind of account. Savings and debts also show the customers' balance, and that of
+    the system account which offsets it. The command fails if their totals differ.
     """
     from kibubu_admin.reports import books
 
     chosen = day_of("--day", day)
     with usual_caller() as caller:
         rows = books.trial_balance(caller, chosen)
-    output.result(day=chosen, rows=[_row_fields(row) for row in rows])
+        sides = {row: found for row in rows if (found := books.sides_minor(caller, row, chosen))}
+    output.result(
+        day=chosen, rows=[_row_fields(row) | ({"sides_minor": sides[row]} if row in sides else {}) for row in rows]
+    )
     if not rows:
         output.result("nothing was posted yet")
     for ledger, of_ledger in groupby(rows, key=lambda row: row.ledger):
-        if not _print_ledger(ledger, list(of_ledger), chosen):
+        if not _print_ledger(ledger, list(of_ledger), sides, chosen):
             raise click.ClickException(f"{currency_of_ledger(ledger).letters}: debits and credits differ")
 
 
@@ -128,7 +132,9 @@ def _row_fields(row: books.TrialRow) -> dict[str, Any]:
     return {"currency": currency_of_ledger(row.ledger).letters, "kind": name_in(AccountKind, row.kind), **amounts}
 
 
-def _print_ledger(ledger: int, rows: list[books.TrialRow], day: date | None) -> bool:
+def _print_ledger(
+    ledger: int, rows: list[books.TrialRow], sides: dict[books.TrialRow, dict[str, int]], day: date | None
+) -> bool:
     """Print one ledger's trial balance, and return whether its debits equal its credits."""
     from rich.table import Table
 
@@ -142,6 +148,8 @@ def _print_ledger(ledger: int, rows: list[books.TrialRow], day: date | None) -> 
         table.add_column(title, justify="right", footer=currency.plain(total))
     for row in rows:
         table.add_row(name_in(AccountKind, row.kind), *(currency.plain(getattr(row, name)) for name in _COLUMNS))
+        for name, balance_minor in sides.get(row, {}).items():
+            table.add_row(f"- {name}", "", "", currency.plain(balance_minor))
     output.result(table)
     return bool(totals[0] == totals[1] and totals[3] == totals[4])
 

@@ -14,17 +14,18 @@ from console.index import queries
 from console.languages import N_
 from console.web.context import RequestContext
 from kibubu_admin.reports import books
-from kibubu_admin.vocabulary import SANDBOX_FUNDS, SAVINGS_BANK, WITHHOLDING_TAX, AccountKind
+from kibubu_admin.vocabulary import OVERDRAFTS, SANDBOX_FUNDS, SAVINGS_BANK, WITHHOLDING_TAX, AccountKind
 
 _OF_PARTNERS = (AccountKind.AIRTIME, AccountKind.LIQUIDITY, AccountKind.SUSPENSE)
 _OF_OPERATOR = (AccountKind.FEE_REVENUE, AccountKind.OTHER)
 _OF_SAVINGS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS)
 # These kinds have system accounts with different purposes.
-SHOWN_BY_NAME = (*_OF_PARTNERS, AccountKind.OTHER, AccountKind.SAVINGS)
+SHOWN_BY_NAME = (*_OF_PARTNERS, AccountKind.OTHER, *books.COUNTERPARTS)
 _NAMES = {
     "commissions": N_("Commission"), "vouchers": N_("Vouchers"), "suspense": N_("Suspense"), "airtime": N_("Airtime"),
     "liquidity": N_("Liquidity"), SANDBOX_FUNDS: N_("Sandbox test money"),
     SAVINGS_BANK: N_("Savings bank"), WITHHOLDING_TAX: N_("Withholding tax"),
+    OVERDRAFTS: N_("Overdrafts control account"),
 }  # fmt: skip
 
 
@@ -83,6 +84,10 @@ def balance_rows(ctx: RequestContext, first: date, last: date) -> list[BalanceRo
     the index does not explain stays under the kind's name, so the totals are right even while the index lags.
     """
     totals = books.trial_balance(ctx.caller, last if last < ctx.today else None, {ctx.currency.number}, first_day=first)
+    return split_rows(ctx, totals, first, last)
+
+
+def split_rows(ctx: RequestContext, totals: Sequence[books.TrialRow], first: date, last: date) -> list[BalanceRow]:
     rows = []
     for total in totals:
         kind, opening_minor = total.kind, total.balance_minor + total.span_debits_minor - total.span_credits_minor

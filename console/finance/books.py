@@ -57,7 +57,9 @@ _TYPES: dict[int, str] = {
     TransferCode.INTEREST: N_("Interest"), TransferCode.WITHHOLDING_TAX: N_("Withholding tax"),
     TransferCode.SAVINGS_RELEASED: N_("Savings"),
     TransferCode.STOP_END: N_("Delayed payments"), CODE_OPERATOR: N_("Transfer by the operator"),
-    CODE_INTEREST: N_("Interest"),
+    CODE_INTEREST: N_("Interest"), TransferCode.OVERDRAFT_DRAW: N_("Borrowed"), TransferCode.DEBT: N_("Debts"),
+    TransferCode.OVERDRAFT_REPAYMENT: N_("Overdraft repayment"), TransferCode.DEBT_FEE: N_("Overdraft fees"),
+    TransferCode.OVERDRAFT_WRITE_OFF: N_("Written off"),
 }  # fmt: skip
 _READ_S_MAX = 20.0
 

@@ -9,12 +9,15 @@ from datetime import date, datetime
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from kibubu_admin.calls import Caller
+from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.reports import display_names
+from kibubu_admin.vocabulary import OVERDRAFTS, SAVINGS_BANK, AccountKind
 from kibubu_client.country_clock import Clock
-from kibubu_client.currencies import clock_of_ledger
+from kibubu_client.currencies import clock_of_ledger, currency_of_ledger
 
 PAGE_SIZE = 500
+# These kinds include the system account that offsets the customers' balances, so their totals are about zero.
+COUNTERPARTS: dict[int, str] = {AccountKind.SAVINGS: SAVINGS_BANK, AccountKind.DEBT: OVERDRAFTS}
 _PENDING, _POST, _VOID = 2, 4, 8
 
 
@@ -156,6 +159,19 @@ def trial_balance(
         rows = _trial_rows(caller, request)
         found += [row for row in rows if row.ledger in request.ledgers]  # An older node ignores the filter.
     return sorted(found, key=lambda row: (row.ledger, row.kind))
+
+
+def sides_minor(caller: Caller, row: TrialRow, day: date | None) -> dict[str, int]:
+    """Split the balance of savings or debts into the customers' and their counterpart's. Other kinds have no sides."""
+    if row.kind not in COUNTERPARTS:
+        return {}
+    currency, name = currency_of_ledger(row.ledger), COUNTERPARTS[row.kind]
+    handle = ledger_pb2.Handle(key="system", value=f"{currency.letters}/{name}", ledger=row.ledger)
+    (account,) = ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=[handle])).accounts
+    if account.kind != row.kind:
+        return {}
+    minor = balance_at(caller, account.account_number, currency.clock.end_ns(day)) if day else account.balance_minor
+    return {"customers": row.balance_minor - minor, name: minor}
 
 
 def _trial_rows(caller: Caller, request: ledger_pb2.GetTrialBalanceRequest) -> list[TrialRow]:

@@ -11,8 +11,8 @@ import sqlalchemy as sa
 from console import labels
 from console.compliance.returns import figures, incidents
 from console.compliance.returns.figures import Counted, Month
-from console.compliance.returns.tie_out import TieOut, tie_out
-from console.finance.balances import balance_rows, obligation_of
+from console.compliance.returns.tie_out import OWN_MOVES, TieOut, tie_out
+from console.finance.balances import balance_rows, obligation_of, split_rows
 from console.finance.bank.coverage import position_on
 from console.finance.bank.reports import Reports
 from console.finance.bank.scope import Scope
@@ -46,7 +46,7 @@ class MonthlyReturn:
         complaint_times = figures.complaint_times(ctx.parts.records, month)
         with ctx.parts.index.reading(RETURN_READ_S_MAX) as db:
             by_kind = _by_kind(db, month)
-            tie = tie_out(db, month, sum(sums[1] for sums in by_kind.values()), trial)
+            tie = tie_out(db, month, {kind: sums[1] for kind, sums in by_kind.items()}, trial)
             account_counts = figures.account_counts(db, month)
             reported, unknown = figures.reported_fraud(db, month, fraud_labels)
             stopped = figures.stopped_payments(db, month)
@@ -85,9 +85,15 @@ class MonthlyReturn:
 
     def _payments(self, by_kind: dict[int, list[int]]) -> Sheet:
         say = self._ctx.say
-        rows: _Rows = [[say(labels.kind(kind)), sums[0], *self._money(*sums[1:])] for kind, sums in by_kind.items()]
-        count, *amounts_minor = (sum(sums[at] for sums in by_kind.values()) for at in range(len(_SUMS)))
+        paid = {kind: sums for kind, sums in by_kind.items() if kind not in OWN_MOVES}
+        rows: _Rows = [[say(labels.kind(kind)), sums[0], *self._money(*sums[1:])] for kind, sums in paid.items()]
+        count, *amounts_minor = (sum(sums[at] for sums in paid.values()) for at in range(len(_SUMS)))
         rows.append(Total([say(N_("Total")), count, *self._money(*amounts_minor)]))
+        rows += (
+            [say(N_("Not in the total: {kind}"), kind=say(labels.kind(kind))), sums[0], *self._money(*sums[1:])]
+            for kind, sums in by_kind.items()
+            if kind in OWN_MOVES
+        )
         self._summarise(N_("Payments"), count)
         self._summarise(N_("Value of payments"), *self._money(amounts_minor[0]))
         titles = N_("Kind"), N_("Payments"), N_("Amount"), N_("Revenue"), N_("Excise duty"), N_("Commission")
@@ -189,15 +195,22 @@ class MonthlyReturn:
         return self._sheet(N_("Tie-out"), (N_("Details"), N_("Amount")), rows)
 
     def _trial_balance(self, tie: TieOut) -> Sheet:
-        say, by_kind = self._ctx.say, {}
+        say, named = self._ctx.say, list[tuple[str, list[int]]]()
+        both_sides = [row for row in tie.trial if row.kind in books.COUNTERPARTS]
+        counterparts = [
+            one for one in split_rows(self._ctx, both_sides, self._month.first, self._month.last) if one.account
+        ]
         for row in tie.trial:
             opening_minor = row.balance_minor + row.span_debits_minor - row.span_credits_minor
-            by_kind[row.kind] = (
-                opening_minor, row.span_debits_minor, row.span_credits_minor, row.balance_minor,
-                *tie.indexed.get(row.kind, (0, 0)),
-            )  # fmt: skip
-        rows: _Rows = [[say(labels.account_kind(kind)), *self._money(*sums)] for kind, sums in by_kind.items()]
-        totals_minor = (sum(sums[at] for sums in by_kind.values()) for at in range(6))
+            rest = [opening_minor, row.span_debits_minor, row.span_credits_minor, row.balance_minor]
+            rest += tie.indexed.get(row.kind, (0, 0))
+            for one in (one for one in counterparts if one.kind == row.kind):
+                moved = one.debits_minor, one.credits_minor
+                named.append((one.name, own := [one.opening_minor, *moved, one.closing_minor, *moved]))
+                rest = [whole - part for whole, part in zip(rest, own, strict=True)]
+            named.append((say(labels.account_kind(row.kind)), rest))
+        rows: _Rows = [[name, *self._money(*sums)] for name, sums in named]
+        totals_minor = (sum(sums[at] for _, sums in named) for at in range(6))
         rows.append(Total([say(N_("Total")), *self._money(*totals_minor)]))
         titles = (
             N_("Accounts"), N_("Opening"), N_("Debits"), N_("Credits"), N_("Closing"), N_("Debits in this return"),

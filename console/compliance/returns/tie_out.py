@@ -7,10 +7,11 @@ ledger keeps itself. No line is a balancing figure, so a missing or doubled paym
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import sqlalchemy as sa
+from kibubu.payments.v1 import payments_pb2 as p
 
 from console.compliance.returns.figures import Month
 from console.database.columns import total
@@ -21,6 +22,11 @@ from kibubu_admin.reports.books import TrialRow
 from kibubu_admin.vocabulary import AccountKind
 from node.ledger.statuses import PaymentKind, TransferCode
 
+# These only move money between a customer's wallet, savings and overdraft, so the return counts no payment for them.
+OWN_MOVES = (
+    p.PAYMENT_KIND_SAVE, p.PAYMENT_KIND_WITHDRAW_SAVINGS, p.PAYMENT_KIND_LOCK_SAVINGS,
+    p.PAYMENT_KIND_OVERDRAFT_REPAYMENT,
+)  # fmt: skip
 _EARNED = (AccountKind.FEE_REVENUE, AccountKind.EXCISE_DUTY)
 _CONVERTED = (PaymentKind.REMITTANCE, PaymentKind.REVERSAL)
 _OF_OVERDRAFTS = (TransferCode.OVERDRAFT_DRAW, TransferCode.DEBT, TransferCode.DEBT_FEE)
@@ -49,8 +55,8 @@ class TieOut:
         return is_same and self.explained_minor == self.debits_minor
 
 
-def tie_out(db: sa.Connection, month: Month, value_minor: int, trial: Sequence[TrialRow]) -> TieOut:
-    """Explain the trial balance's debits, starting from the value of the month's payments."""
+def tie_out(db: sa.Connection, month: Month, values_minor: Mapping[int, int], trial: Sequence[TrialRow]) -> TieOut:
+    """Explain the trial balance's debits, starting from the value of the month's payments of each kind."""
     ledger, first, last = month.ledger_and_days
     rows = queries.postings(db, ledger, first, last, by=("kind", "account", "code", "payment_kind"))
     named = queries.accounts_numbered(db, list({row["account"] for row in rows}))
@@ -73,13 +79,15 @@ def tie_out(db: sa.Connection, month: Month, value_minor: int, trial: Sequence[T
             commission += debits_minor + credits_minor
         elif kind == AccountKind.LIQUIDITY and row["payment_kind"] in _CONVERTED:
             converted += debits_minor
+    own_minor = sum(values_minor.get(kind, 0) for kind in OWN_MOVES)
     of_payments = [
-        (N_("Value of payments"), value_minor),
+        (N_("Value of payments"), sum(values_minor.values()) - own_minor),
         (N_("Less the payees' fees, which are part of that value"), -deducted_minor),
         (N_("Fees, excise duty and partner discounts"), charged),
         (N_("Fees and excise duty refunded"), refunded),
         (N_("Commission paid and taken back"), commission),
         (N_("Received from other currencies"), converted),
+        (N_("Savings moves and overdraft repayments"), own_minor),
         (N_("Overdraft entries within payments"), borrowed),
     ]
     return TieOut(of_payments, dict(sorted(of_transfers.items())), trial, indexed)

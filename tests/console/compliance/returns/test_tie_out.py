@@ -42,6 +42,6 @@ def test_every_kind_of_payment_ties_to_the_ledgers_accounts(tmp_path, circumstan
             trial = [TrialRow(*key, *both, *both) for key, both in sums.items() if key[0] == month.currency.number]
             with index.reading() as db:
                 value_minor = sum(row["amount_minor"] for row in queries.revenue(db, *month.ledger_and_days))
-                tie = tie_out(db, month, value_minor, trial)
+                tie = tie_out(db, month, {0: value_minor}, trial)
             assert (letters, tie.explained_minor, tie.agrees) == (letters, tie.debits_minor, True)
             assert value_minor or letters == "UGX"
