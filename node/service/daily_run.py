@@ -24,7 +24,7 @@ class DailyRun:
 
     A day counts as finished only after `work` has returned, so a new leader may repeat it, and `work` must then pay
     nothing twice. A currency's first day is the one on which `currencies` first names it. When `work` starts, every
-    entry of its day has been applied.
+    entry of its day has been applied. A day's work waits until `hour` of the next day.
 
     `work` may add failed items to `set_aside`, and must skip those that are there. Later days then run for the other
     items, but no day counts as finished. The unfinished days are repeated every SET_ASIDE_S seconds.
@@ -32,15 +32,20 @@ class DailyRun:
 
     def __init__(
         self, name: str, view: LedgerView, admission: Admission, currencies: Callable[[], Iterable[str]],
-        work: Callable[[str, int], Awaitable[None]],
+        work: Callable[[str, int], Awaitable[None]], hour: int = 0,
     ) -> None:  # fmt: skip
         self._name, self._view, self._admission, self._currencies, self._work = name, view, admission, currencies, work
         self.job, self.set_aside = view.cached(Jobs)[name], set[str]()
+        self._delay_ns = hour * 3_600 * 10**9
         self._retry_at: dict[str, float] = {}  # by currency
         self._reached: dict[str, tuple[int, set[str]]] = {}  # the last day that is done except for these items
 
     def last_day(self, currency: str) -> int | None:
         return LAST_DAY.read(self._view.store, f"{self._name}/{currency}")
+
+    def newest_day(self, currency: str) -> int:
+        """Return the last day whose work is due."""
+        return clock_of(currency).day_number(self._view.time_ns() - self._delay_ns) - 1
 
     async def look(self) -> None:
         for currency in self._currencies() if self._admission.ready_term else ():
@@ -52,12 +57,14 @@ class DailyRun:
 
     async def _catch_up(self, currency: str) -> None:
         store, key, term = self._view.store, f"{self._name}/{currency}", self._admission.ready_term
-        yesterday = clock_of(currency).day_number(self._view.time_ns()) - 1
+        yesterday = self.newest_day(currency)
         last = LAST_DAY.newest(store, key)
+        first_day = yesterday if last is None else last.value + 1
+        self.job.due_ns[currency] = clock_of(currency).day_start_ns(first_day + 1) + self._delay_ns
         self.set_aside.clear()
         version = 0 if last is None else last.version
         reached_day, behind = self._reached.get(currency, (0, set()))
-        for day in range(yesterday if last is None else last.value + 1, yesterday + 1):
+        for day in range(first_day, yesterday + 1):
             if day <= reached_day and behind <= self.set_aside:
                 continue
             self.job.require_running()

@@ -52,6 +52,7 @@ class JobState:
         self.name, self.failures, self._last_error = name, 0, ""
         self.is_paused = InForce(store, KIND, name, lambda document: _is_paused(document.body), False)
         self._retry_at: dict[str, float] = {}  # by item, oldest first
+        self.due_ns: dict[str, int] = {}  # of a daily job, by currency: when its first unfinished run should start
 
     def require_running(self) -> None:
         """End a long step early, as a change of leader would. Raises NotAppliedError."""
@@ -138,11 +139,18 @@ class Jobs:
             "kibubu_job_failures", "Failures of a background job or of one of its items", labels=["name"]
         )
         paused = GaugeMetricFamily("kibubu_job_paused", "1 while an operator has paused a job", labels=["name"])
+        due = GaugeMetricFamily(
+            "kibubu_job_due_timestamp_seconds",
+            "When a daily job's first unfinished run should start, as this node last saw it as the leader",
+            labels=["name", "currency"],
+        )
         for state in [*self._states.values()]:  # This runs in another thread, so it leaves `is_paused`'s cache alone.
             document = self._store.document(KIND, state.name) if state.name in PAUSABLE else None
             failures.add_metric([state.name], state.failures)
             paused.add_metric([state.name], document is not None and _is_paused(document.body))
-        yield from (failures, paused)
+            for currency, due_ns in state.due_ns.copy().items():
+                due.add_metric([state.name, currency], due_ns / 1e9)
+        yield from (failures, paused, due)
 
 
 def _is_paused(body: bytes) -> bool:

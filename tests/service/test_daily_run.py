@@ -3,6 +3,7 @@
 from kibubu_client.country_clock import HOME
 from node.service.daily_run import DailyRun
 from node.service.rpc.errors import UnknownOutcomeError
+from node.service.supervision import Jobs
 from tests.service.leader import Leader
 
 
@@ -29,3 +30,7 @@ async def test_each_day_is_done_in_order_after_its_midnight_and_a_failed_one_is_
     assert await look_at(leader.now_ns) == [0, 1, 2]
     node.is_leader = True
     assert await look_at(leader.now_ns) == [0, 1, 2, 2, 3]
+    for day in (3, 5):  # The metric names the failed run until a look finds it finished.
+        *_, due = leader.view.cached(Jobs).collect()
+        assert [one.value for one in due.samples] == [HOME.day_start_ns(today + day) / 1e9]
+        await look_at(leader.now_ns)

@@ -55,6 +55,7 @@ class OrderRun:
             self._require_term(term)
             last, today = RUN.newest(view.store, currency), clock.day_number(view.time_ns())
             run = pb.Run(day=today - 1 if last is None else last.value.day + 1)
+            self._job.due_ns[currency] = clock.day_start_ns(run.day) + settings.pay_hour * 3_600 * 10**9
             if run.day > today or (run.day == today and clock.local(view.time_ns()).hour < settings.pay_hour):
                 return
             await self._pay_day(currency, run, term, is_too_late=run.day < today - settings.catch_up_days)
