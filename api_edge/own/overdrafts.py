@@ -12,22 +12,30 @@ from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.fields import Fields, objects_in, time_text
 from api_edge.own.openapi import Endpoint
 from api_edge.request import Request, raise_refusal
+from kibubu_client.overdrafts import LOAN_BOOK_AMOUNTS
 
 LIMITS_IN_REQUEST_MAX = 1_000
+_FIELDS = {"msisdn": "phone", "account_number": "customer_id"}
 
 
 async def set_limits(request: Request) -> Response:
     fields = request.fields()
     currency, rows = fields.currency("currency"), objects_in(fields.value("limits"), "limits", LIMITS_IN_REQUEST_MAX)
-    limits = [pb.Limit(msisdn=row.phone("phone", currency), limit_minor=_limit_minor(row, currency)) for row in rows]
+    limits = [_limit(row, currency) for row in rows]
     response = await request.client.set_overdraft_limits(
         pb.SetOverdraftLimitsRequest(credential=request.credential, currency=currency, limits=limits)
     )
     raise_refusal(response)
     if response.problems:
         problem = response.problems[0]
-        raise rows[problem.index].invalid("limit" if problem.field == "limit" else "phone", problem.rule)
+        raise rows[problem.index].invalid(_FIELDS.get(problem.field, problem.field), problem.rule)
     return json_response(200, {"changed": response.changed})
+
+
+def _limit(row: Fields, currency: str) -> pb.Limit:
+    wallet = row.integer("customer_id", 1, 1 << 62, 0)
+    phone = row.phone("phone", currency) if "phone" in row or not wallet else ""
+    return pb.Limit(msisdn=phone, account_number=wallet, limit_minor=_limit_minor(row, currency))
 
 
 def _limit_minor(row: Fields, currency: str) -> int:
@@ -52,19 +60,50 @@ async def list_overdrafts(request: Request) -> Response:
 
 def _described(one: pb.Overdraft) -> dict[str, Any]:
     amounts = {"limit": one.limit_minor, "owed": one.owed_minor, "borrowed": one.borrowed_minor, "fees": one.fees_minor}
+    write_off = {"amount": amount_text(one.written_off_minor, one.currency), "time": time_text(one.write_off_time_ns)}
     return {
+        "customer_id": str(one.account_number),
         "phone": one.msisdn,
         "name": one.name,
         "opted_in": one.has_opted_in,
         **{name: amount_text(minor, one.currency) for name, minor in amounts.items()},
         "overdue": one.is_overdue,
+        "days_overdue": one.days_overdue,
+        **({"write_off": write_off} if one.write_off_time_ns else {}),
         **({"overdue_from": time_text(one.due_time_ns)} if one.due_time_ns else {}),
     }
 
 
+async def loan_book(request: Request) -> Response:
+    query = request.query()
+    currency, from_ns, to_ns = query.currency("currency"), query.time_ns("from"), query.time_ns("to")
+    if to_ns <= from_ns:
+        raise query.invalid("to", "must be later than from")
+    page = await request.client.loan_book(
+        pb.GetLoanBookRequest(
+            credential=request.credential, currency=currency, from_time_ns=from_ns, to_time_ns=to_ns,
+            after_account_number=query.integer("page_token", 0, 1 << 62, 0),
+        )
+    )  # fmt: skip
+    raise_refusal(page)
+    more = {"next_page_token": str(page.next_after_account_number)} if page.next_after_account_number else {}
+    return json_response(200, {"lines": [_line(one, currency) for one in page.lines], **more})
+
+
+def _line(one: pb.LoanBookLine, currency: str) -> dict[str, Any]:
+    amounts = {name: amount_text(getattr(one, f"{name}_minor"), currency) for name in LOAN_BOOK_AMOUNTS}
+    customer = {"customer_id": str(one.account_number), "phone": one.msisdn, "name": one.name}
+    return {**customer, **amounts, "days_overdue": one.days_overdue}
+
+
+_LINE = pb.LoanBookLine(
+    account_number=17, msisdn="254712000001", name="Wanjiku", borrowed_minor=40_000, fees_minor=400,
+    closing_minor=40_400,
+)  # fmt: skip
 _EXAMPLE = {
     "phone": "254712000001", "name": "Wanjiku", "opted_in": True, "limit": "5000.00", "owed": "404.00",
     "borrowed": "400.00", "fees": "4.00", "overdue": False, "overdue_from": "2027-01-30T21:00:00.000Z",
+    "customer_id": "17", "days_overdue": 0,
 }  # fmt: skip
 ENDPOINTS = (
     Endpoint(
@@ -82,5 +121,18 @@ ENDPOINTS = (
         answer={"overdrafts": [_EXAMPLE], "next_page_token": "512"},
         query={"currency": "The currency, such as KES.", "page_token": "The previous page's next_page_token."},
         required=("currency",),
+    ),
+    Endpoint(
+        Route("GET", "/overdrafts/loan-book", "getLoanBook", loan_book),
+        "Overdrafts",
+        "Report how each customer's debt changed in a period, and how long it was overdue at the end",
+        answer={"lines": [_line(_LINE, "KES")], "next_page_token": "512"},
+        query={
+            "currency": "The currency, such as KES.",
+            "from": "The start of the period, such as 2026-11-30T21:00:00Z.",
+            "to": "The end of the period, which is not included.",
+            "page_token": "The previous page's next_page_token.",
+        },
+        required=("currency", "from", "to"),
     ),
 )

@@ -1,8 +1,9 @@
-"""Defines `kibubu overdraft`, which sets customers' limits and reports their debts."""
+"""Defines `kibubu overdraft`, which manages customers' overdrafts and reports their debts."""
 
 from __future__ import annotations
 
 import os
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,6 +11,8 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output
+from cluster.commands.days import DAY, day_of
+from cluster.commands.secret import HOW, SECRET
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
 from cluster.confirmation import YES, confirm
@@ -20,10 +23,15 @@ from kibubu_client.country_clock import clock_of
 if TYPE_CHECKING:
     from kibubu_tables.table import ReadOptions
 
+_PIN = click.option(
+    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
+    help=f"The customer's PIN. The command prompts for it unless KIBUBU_PIN is set. {HOW}",
+)  # fmt: skip
 
-@click.group(short_help="Set overdraft limits and report debts.")
+
+@click.group(short_help="Manage overdrafts and report debts.")
 def overdraft() -> None:
-    """Set overdraft limits and report debts. The document `overdraft` names the lender and the fees."""
+    """Manage overdrafts and report debts. The document `overdraft` names the lender and the fees."""
 
 
 @overdraft.command()
@@ -74,13 +82,132 @@ def report(currency: str, *, overdue: bool) -> None:
     for one in found.overdrafts:
         if one.is_overdue or not overdue:
             due = str(clock_of(currency).date_of(one.due_time_ns - 1))
-            debts.append({"msisdn": one.msisdn, "owed_minor": one.owed_minor, "due": due, "is_overdue": one.is_overdue})
-            lines.append(
-                f"{one.msisdn:<15} {money(currency, one.owed_minor):>18}  due {due}{'  overdue' * one.is_overdue}"
+            debts.append(
+                {
+                    "msisdn": one.msisdn,
+                    "owed_minor": one.owed_minor,
+                    "due": due,
+                    "is_overdue": one.is_overdue,
+                    "customer_id": one.account_number,
+                    "days_overdue": one.days_overdue,
+                }
             )
+            owed, late = money(currency, one.owed_minor), "  overdue" * one.is_overdue
+            lines.append(f"#{one.account_number:<9} {one.msisdn:<15} {owed:>18}  due {due}{late}")
     lines.append(
         f"outstanding {money(currency, found.owed_minor)}, of which overdue {money(currency, found.overdue_minor)}"
     )
     output.result(
         "\n".join(lines), currency=currency, debts=debts, owed_minor=found.owed_minor, overdue_minor=found.overdue_minor
     )
+
+
+@overdraft.command("loan-book")
+@click.option("--from", "first", type=DAY, required=True, help="The first day.")
+@click.option("--to", "last", type=DAY, required=True, help="The last day.")
+@IN_CURRENCY
+def loan_book(first: datetime, last: datetime, currency: str) -> None:
+    """Show how the debts changed in a period, and the arrears by age.
+
+    The JSON output also has a line for each customer."""
+    from cluster.json_fields import fields_of
+    from kibubu_admin import overdrafts
+    from kibubu_admin.calls import ask_leader
+
+    first_day, last_day = day_of("--from", first), day_of("--to", last)
+    if not (first_day and last_day and first_day <= last_day):
+        raise click.UsageError("--to: must not be before --from")
+    with caller_as(OPERATOR) as caller:
+        book = overdrafts.loan_book(partial(ask_leader, caller), currency, first_day, last_day)
+    shown = book.totals_minor | {f"{one.days} days overdue": one.owed_minor for one in book.arrears}
+    output.result(
+        "\n".join(f"{name.replace('_', ' '):<20} {money(currency, minor):>20}" for name, minor in shown.items()),
+        currency=currency, totals_minor=book.totals_minor, arrears=[one._asdict() for one in book.arrears],
+        lines=[*map(fields_of, book.lines)],
+    )  # fmt: skip
+
+
+@overdraft.command("write-off")
+@click.argument("account")
+@click.option("--cause", type=click.Choice(["unrecoverable", "death", "fraud"]), required=True, help="Why.")
+@AS
+def write_off(account: str, cause: str, person: str) -> None:
+    """Propose to write off a customer's debt.
+
+    ACCOUNT is a phone number, or # and the customer ID. When another person approves, the debt and the limit become
+    zero."""
+    from kibubu.overdraft.v1 import overdraft_pb2 as pb
+
+    from cluster.operations import proposals
+    from cluster.operations.accounts import AccountNameError, find_account
+    from kibubu_admin.calls import ask_leader
+    from kibubu_admin.ids import new_id
+
+    with caller_as(person, AccountNameError) as caller:
+        request = pb.ProposeWriteOffRequest(request_id=new_id(), cause=pb.Cause.Value(f"CAUSE_{cause.upper()}"))
+        request.account_number = find_account(caller, account).account_number
+        output.result(proposals.pending_report("The write-off", ask_leader(caller, request).proposal_id))
+
+
+@overdraft.command()
+@click.argument("phone")
+@_PIN
+@IN_CURRENCY
+def show(phone: str, pin: str, currency: str) -> None:
+    """Show a customer's limit and debt."""
+    _manage(phone, pin, currency, "ACTION_UNSPECIFIED")
+
+
+@overdraft.command("opt-in")
+@click.argument("phone")
+@_PIN
+@IN_CURRENCY
+@YES
+def opt_in(phone: str, pin: str, currency: str, *, yes: bool) -> None:
+    """Opt a customer in. `kibubu pay --borrow` then uses the overdraft."""
+    from kibubu.overdraft.v1 import overdraft_pb2 as pb
+
+    from kibubu_admin.calls import ask_leader
+
+    with caller_as(OPERATOR) as caller:
+        terms = ask_leader(caller, pb.GetOverdraftTermsRequest(currency=currency))
+    if not terms.due_days:
+        raise click.ClickException(f"no overdraft is offered in {currency}")
+    price = f"A debt is due after {terms.due_days} days, and its fees are at most {terms.cost_max_bps / 100:g}%."
+    confirm(f"{terms.lender_name} gets the customer's name and number. {price}", yes=yes)
+    _manage(phone, pin, currency, "ACTION_OPT_IN")
+
+
+@overdraft.command("opt-out")
+@click.argument("phone")
+@_PIN
+@IN_CURRENCY
+def opt_out(phone: str, pin: str, currency: str) -> None:
+    """Opt a customer out. An open debt is still collected."""
+    _manage(phone, pin, currency, "ACTION_OPT_OUT")
+
+
+def _manage(phone: str, pin: str, currency: str, action: str) -> None:
+    from kibubu.overdraft.v1 import overdraft_pb2 as pb
+
+    from cluster.json_fields import fields_of
+    from cluster.operations.payments import RefusedError
+    from kibubu_admin.calls import ask_leader
+    from kibubu_admin.ids import new_id
+
+    request = pb.ManageOverdraftRequest(
+        request_id=new_id(), msisdn=phone, currency=currency, pin=pin, action=pb.Action.Value(action)
+    )
+    with caller_as(OPERATOR) as caller:
+        response = ask_leader(caller, request)
+        if response.status_name == "tariff_missing":
+            raise click.ClickException("there is no overdraft for this account")
+        if response.status:
+            raise RefusedError(response.status_name)
+    own = response.overdraft
+    limit, available, owed = (money(currency, one) for one in (own.limit_minor, own.available_minor, own.owed_minor))
+    line = f"opted {'in' if own.has_opted_in else 'out'}; limit {limit}, available {available}; owes {owed}"
+    if own.owed_minor:
+        due = clock_of(currency).date_of(own.due_time_ns - 1)
+        line += f" to {own.lender_name}, due {due}{', overdue' * own.is_overdue}"
+    output.result(line, **fields_of(own))

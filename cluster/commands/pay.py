@@ -36,10 +36,12 @@ from kibubu_admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
 @click.option("--answer", default="", help="The answer to a step-up challenge, with --id. Otherwise you are prompted.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation after the quote.")
 @click.option("--again", is_flag=True, help="Pay even if the payer's `repeat-rule` would refuse this as a duplicate.")
+@click.option("--borrow", is_flag=True, help="Borrow any shortfall from the payer's overdraft, at the quoted price.")
 @IN_CURRENCY
 def pay(
     kind: str, payer: str, payee: str, amount_minor: int | None, pin: str, reference: str, original: str, secret: str,
     to: str, payment_id: bytes | None, answer: str, institution: str, currency: str, *, yes: bool, again: bool,
+    borrow: bool,
 ) -> None:  # fmt: skip
     """Quote and make a payment.
 
@@ -53,6 +55,7 @@ def pay(
     """
     from cluster.operations import payments
     from kibubu_admin.ids import new_id
+    from kibubu_client.overdrafts import agree_to_borrow
 
     if (
         kind in ("settle", "save", "unsave", "lock") and amount_minor is None and payee
@@ -71,6 +74,10 @@ def pay(
             if quote
             else "this id was used before, so the payment will not be made twice"
         )
+        if quote is not None and quote.borrow_minor:
+            click.echo(f"{'borrows' if borrow else '--borrow would borrow'} {payments.loan_text(quote, currency)}")
+            if borrow:
+                agree_to_borrow(payment, quote)
         if not yes:
             ask_to("pay again" if has_earlier else "pay")
         payment.again = again or (has_earlier and not yes)

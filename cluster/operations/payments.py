@@ -125,6 +125,16 @@ def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.
     return ", ".join(parts)
 
 
+def loan_text(quote: payments_pb2.QuotePaymentResponse, currency: str) -> str:
+    text = currency_of(currency).plain
+    line = f"{money(currency, quote.borrow_minor)} for {text(quote.borrow_fee_minor)}"
+    line += f" plus up to {text(quote.borrow_daily_fee_minor)} a day"
+    if quote.borrow_terms_number:  # A node of release 0.3.0 quotes no more.
+        due = clock_of(currency).date_of(quote.borrow_due_time_ns - 1)
+        line += f" (at most {text(quote.borrow_cap_minor)} in all) from {quote.borrow_lender_name}, due {due}"
+    return line
+
+
 def _earlier_text(earlier: payments_pb2.EarlierPayment, currency: str) -> str:
     return f"the same was paid at {clock_of(currency).local(earlier.pay_time_ns):%H:%M}, receipt {earlier.receipt}"
 
@@ -152,6 +162,8 @@ def pay(
     text = currency_of(payment.currency).plain
     line = f"{outcome.status_name}: {money(payment.currency, outcome.amount_minor)}, fee {text(outcome.fee_minor)}"
     line += f"; available {text(outcome.payer_available_minor)}; receipt {outcome.receipt or '-'}"
+    if outcome.borrowed_minor:
+        line += f"; borrowed {text(outcome.borrowed_minor)}"
     if outcome.stop_until_ns:
         until = clock_of(payment.currency).local(outcome.stop_until_ns)
         line += f"; `kibubu stop-payment` takes it back until {until:%H:%M:%S}"

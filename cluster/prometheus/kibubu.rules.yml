@@ -600,6 +600,20 @@ groups:
         annotations:
           summary: "The background job {{ $labels.name }} has failed, or has set an item aside."
           runbook: "Run `kibubu job list`, and read the traceback in the leader's log. See docs/operate/jobs.md"
+      - alert: KibubuDailyRunLate
+        expr: time() - max by (name, currency) (kibubu_job_due_timestamp_seconds) > 3 * 3600
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The daily run of {{ $labels.name }} in {{ $labels.currency }} has not finished after three hours."
+          runbook: "Run `kibubu job list`, and read the warnings in the leader's log. See docs/operate/jobs.md"
+      - alert: KibubuLenderFundsLow
+        expr: max by (currency) (kibubu_overdraft_funds_minor < kibubu_overdraft_limit_max_minor)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The lender in {{ $labels.currency }} is frozen, or cannot pay one draw of the highest limit."
+          runbook: "Ask the lender to fund its paybill account. See docs/concepts/overdraft.md"
       - alert: KibubuJobPaused
         expr: max by (name) (kibubu_job_paused) == 1
         for: 1h

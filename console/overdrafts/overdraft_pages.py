@@ -1,4 +1,4 @@
-"""Serves one customer's overdraft, the report of all debts, and the lender's upload of limits."""
+"""Serves one customer's overdraft and its write-off, the reports of all debts, and the lender's upload of limits."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ from console.web.uploads import as_file, saved_as
 from kibubu_admin import overdrafts
 from kibubu_admin.access.console_users import BUSINESS, FINANCE
 from kibubu_client.currencies import Currency, currency_of
+from kibubu_client.overdrafts import LOAN_BOOK_AMOUNTS
 from kibubu_tables.problems import TableError
 
 pages = Pages()
 _OF_LENDER = "/business/overdrafts"
 _TITLES = (
-    N_("Phone"),
-    N_("Name"),
-    N_("Limit"),
-    N_("Borrowed"),
-    N_("Fees"),
-    N_("Outstanding"),
-    N_("Overdue"),
-    N_("Due"),
-)
+    N_("Phone"), N_("Name"), N_("Limit"), N_("Borrowed"), N_("Fees"), N_("Outstanding"), N_("Overdue"), N_("Due"),
+    N_("Days overdue"), N_("Written off"), N_("Wallet customer ID"),
+)  # fmt: skip
+_BOOK_AMOUNTS = (
+    N_("Opening"), N_("Borrowed"), N_("Fees"), N_("Repaid"), N_("Written off"), N_("Corrections"), N_("Closing"),
+)  # fmt: skip
+_BOOK_TITLES = (N_("Wallet customer ID"), N_("Phone"), N_("Name"), N_("Lender"), *_BOOK_AMOUNTS, N_("Days overdue"))
+_CAUSES = {"CAUSE_UNRECOVERABLE": N_("Unrecoverable"), "CAUSE_DEATH": N_("Death"), "CAUSE_FRAUD": N_("Fraud")}
 
 
 @pages.get("/accounts/{number}/overdraft", READERS)
@@ -42,7 +42,17 @@ def _of_customer(ctx: RequestContext) -> Response:
     number = account_in_path(ctx).account_number
     own = ctx.ask(pb.GetOverdraftRequest(account_number=number)).overdraft
     ctx.record("looked", f"/accounts/{number}", "overdraft")
-    return ctx.page("overdrafts/customer.html", own=own)
+    causes = {name: ctx.say(label) for name, label in _CAUSES.items() if ctx.role == FINANCE}
+    return ctx.page("overdrafts/customer.html", own=own, causes=causes)
+
+
+@pages.post("/accounts/{number}/overdraft", (FINANCE,), back=_of_customer)
+def _write_off(ctx: RequestContext) -> Response:
+    number, cause = account_in_path(ctx).account_number, pb.Cause.Value(ctx.choice("cause", _CAUSES))
+    request = pb.ProposeWriteOffRequest(request_id=ctx.request_id, account_number=number, cause=cause)
+    there = f"/proposals/{ctx.ask(request).proposal_id}"
+    ctx.record("proposed", there, f"write-off of the overdraft of account {number}")
+    return ctx.done(there)
 
 
 @pages.get("/overdrafts", (FINANCE,))
@@ -76,7 +86,42 @@ def _report(
 def _cells(one: pb.Overdraft, currency: Currency) -> list[Cell]:
     amounts = one.limit_minor, one.borrowed_minor, one.fees_minor, one.owed_minor, one.owed_minor * one.is_overdue
     due = str(currency.clock.date_of(one.due_time_ns - 1)) if one.due_time_ns else ""
-    return [one.msisdn, one.name, *(Amount(minor, currency) for minor in amounts), due]
+    return [
+        one.msisdn, one.name, *(Amount(minor, currency) for minor in amounts), due, one.days_overdue,
+        Amount(one.written_off_minor, currency), str(one.account_number),
+    ]  # fmt: skip
+
+
+@pages.get("/overdrafts/loan-book", (FINANCE,))
+def _loan_book_for_finance(ctx: RequestContext) -> Response:
+    return _loan_book(ctx, ctx.currency, None, currency=ctx.currency.letters)
+
+
+@pages.get(f"{_OF_LENDER}/loan-book", (BUSINESS,))
+def _loan_book_for_lender(ctx: RequestContext) -> Response:
+    account = account_in_form(ctx, own_key(ctx))
+    return _loan_book(ctx, currency_of(account.currency), credential_of(ctx), account=account.account_number)
+
+
+def _loan_book(ctx: RequestContext, currency: Currency, credential: Credential | None, /, **kept: object) -> Response:
+    today, letters, path = currency.clock.date_of(ctx.parts.time_ns()), currency.letters, ctx.request.url.path
+    first, last = ctx.period(today, days=today.day)
+    book, name = overdrafts.loan_book(ctx.ask, letters, first, last, credential), f"loan-book-{letters}-{first}-{last}"
+    if not ctx.text("as"):
+        totals = zip(map(ctx.say, _BOOK_AMOUNTS), book.totals_minor.values(), strict=True)
+        return ctx.page(
+            "overdrafts/loan_book.html", totals=[*totals], arrears=book.arrears, first=first, last=last,
+            letters=letters, path=path, kept=kept,
+        )  # fmt: skip
+    cells, heading = (_book_cells(one, currency) for one in book.lines), f"{ctx.say(N_('Loan book'))}, {first} – {last}"
+    response = download(Sheet(name, heading, [*map(ctx.say, _BOOK_TITLES)], cells), ctx.text("as"))
+    ctx.record("downloaded", path, name)
+    return response
+
+
+def _book_cells(one: pb.LoanBookLine, currency: Currency) -> list[Cell]:
+    amounts = (Amount(getattr(one, f"{name}_minor"), currency) for name in LOAN_BOOK_AMOUNTS)
+    return [str(one.account_number), one.msisdn, one.name, one.lender_name, *amounts, one.days_overdue]
 
 
 @pages.post(_OF_LENDER, (BUSINESS,), back=_for_lender, takes_file=True)

@@ -136,7 +136,7 @@ def pack_funding(payment_id: int, legs: Sequence[Leg]) -> bytes:
     for number, leg in enumerate(legs):
         packed += _TRANSFER.pack(
             *split_id(funding_id(payment_id, number)), leg.debit, leg.credit, leg.amount_minor, 0, 0, group_lo,
-            group_hi, leg.reference, 0, leg.ledger, leg.code, _LINKED, 0, b"",
+            group_hi, leg.reference, 0, leg.ledger, leg.code, _LINKED, 0, leg.narrative,
         )  # fmt: skip
     return packed
 

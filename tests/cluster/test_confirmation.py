@@ -129,7 +129,7 @@ WITHOUT_A_QUESTION = {
     "host": "accept begin check install keys make master-key use",
     "host authority": "begin hosts staff",
     "host ca": "begin hosts staff",
-    "overdraft": "report",
+    "overdraft": "loan-book opt-out report show write-off",
     "proposal": "list show",
     "rails": "allocate bank-account pending report resolve show suspense",
     "job": "list pause resume",

@@ -1,4 +1,4 @@
-"""This module writes the SMS messages about an overdraft: opting in and out, draws and repayments."""
+"""This module writes the SMS messages about an overdraft: consent, draws, repayments, reminders and write-offs."""
 
 from __future__ import annotations
 
@@ -12,6 +12,11 @@ _SENTENCES = {
     pb.CHANGE_OPTED_OUT: N_("Your {brand} overdraft is off. Money you receive still repays any debt."),
     pb.CHANGE_DRAWN: N_("Overdraft: you borrowed {amount} for {receipt}. Fee {fee}. You owe {owed}, due {date}."),
     pb.CHANGE_REPAID: N_("{receipt} Overdraft: you repaid {amount}. You owe {owed}. Balance {balance}."),
+    pb.CHANGE_DUE: N_("Overdraft: you owe {name} {owed}, due {date}. Fees so far {fee}. Deposit money to repay."),
+    pb.CHANGE_OVERDUE: N_(
+        "Overdraft OVERDUE: you owe {name} {owed}, due {date}. Fees so far {fee}. Deposit money to repay."
+    ),
+    pb.CHANGE_WRITTEN_OFF: N_("Overdraft: your debt of {amount} to {name} was written off. Your limit is now zero."),
 }
 
 

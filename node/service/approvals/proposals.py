@@ -105,6 +105,9 @@ class ProposalPolicy(Policy):
     roles: frozenset[str] = frozenset()  # any of care, finance and operations
     # Takes the current time, and may refuse an approval by raising InvalidRequestError.
     check_approval: Callable[[LedgerStore, raft_pb2.Proposed, int], None] = lambda store, proposed, now_ns: None
+    # Returns the effects of an approval if they depend on its moment. They keep the proposal's request IDs, and form
+    # one atomic group. It may raise InvalidRequestError.
+    complete: Callable[[LedgerStore, raft_pb2.Proposed], raft_pb2.Proposed] | None = None
     maker_may_reject = True
 
     def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
@@ -240,6 +243,11 @@ class Proposals:
         key, commands, transfers = f"{stored.header.key}/decision", stored.proposed.commands, stored.proposed.transfers
         if decision.approve and check_approval is not None:
             await check_approval(stored.proposed)
+        groups = []
+        if decision.approve and policy.complete is not None:
+            completed = policy.complete(self._store, stored.proposed)
+            commands, transfers = completed.commands, completed.transfers
+            groups = [(1, 0), (len(commands), len(transfers) // TRANSFER.itemsize)]  # The decision stands alone.
         if decision.approve:
             policy.check_approval(self._store, stored.proposed, self._time_ns())
             claims = [*claims_on_approval(self._store, stored.proposed), *closing_records(self._store, commands)]
@@ -247,7 +255,7 @@ class Proposals:
         else:
             verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], ids_used_up(transfers)
         written = write_once(PROPOSAL, key, verdict, decision.person, PROPOSAL.name)
-        await self._admission.submit(commands=[written, *effects], transfers=transfers)
+        await self._admission.submit(commands=[written, *effects], transfers=transfers, groups=groups)
         return self.described(StoredProposal(stored.header, stored.proposed, PROPOSAL.newest(self._store, key)))
 
     def _policy_of(self, stored: StoredProposal) -> ProposalPolicy:

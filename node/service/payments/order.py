@@ -50,7 +50,8 @@ class Promise(Struct, frozen=True, gc=False):
     requester: tuple[str, str] = ("", "")  # The name and number of a business that requests the payment for the payee.
     outside: OutsideParty | None = None
     possible_minor: int = 0  # The nearest amount that the payee takes, if it does not take this one.
-    borrowing: tuple[int, int] = (0, 0)  # The most that the payer has agreed to borrow, and to pay for that.
+    # The highest draw, access fee and daily fee that the payer has agreed to, and the number of the quoted terms.
+    borrowing: tuple[int, int, int, int] = (0, 0, 0, 0)
 
 
 class Signing(Struct, frozen=True, gc=False):

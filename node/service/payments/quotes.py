@@ -65,7 +65,9 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         response.payee_number = outside.number
     if (funding := price.funding) is not None and status is OK:
         response.borrow_minor, response.borrow_fee_minor = funding.amount_minor, funding.cost_minor
-        response.borrow_daily_fee_minor = funding.daily_cost_minor
+        response.borrow_daily_fee_minor, response.borrow_cap_minor = funding.daily_cost_minor, funding.costs_max_minor
+        response.borrow_due_time_ns, response.borrow_terms_number = funding.due_ns, funding.terms_number
+        response.borrow_lender_name = view.parties.name_of(funding.lender)
     if status is not OK:
         add_limit(response, view.store.columns[order.payer_account], view.store.tiers, now_ns)
         if possible_minor := _possible_minor(view, order, status, now_ns):

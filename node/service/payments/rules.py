@@ -50,6 +50,10 @@ class Funding(Struct, frozen=True, gc=False):
     amount_minor: int
     cost_minor: int
     daily_cost_minor: int
+    costs_max_minor: int  # The cap on all costs of the debt.
+    lender: int
+    due_ns: int
+    terms_number: int
     transfers: bytes  # See plan.pack_funding.
     command: raft_pb2.Command | None  # It is logged with the legs, which only the staged path can do.
 

@@ -7,12 +7,14 @@ from click.testing import CliRunner
 
 from cluster.commands import overdraft as command
 from cluster.commands import shared_options
+from cluster.commands.pay import pay
 from cluster.setup import overdraft as demo
 from cluster.setup.demo import CUSTOMERS
 from console.business import accounts
 from console.overdrafts import overdraft_pages
 from node.ledger.columns import AccountKind
 from tests.console.office import Office, _Caller
+from tests.service.one_node import PIN
 from tests.service.operations.shop import put_key
 from tests.service.products.overdraft.lending import Lending
 
@@ -46,11 +48,19 @@ def test_care_and_finance_see_the_overdue_debt(office, world):
     assert "no overdraft" in care.get(f"/accounts/{world.lender.account}/overdraft")
 
 
-def test_finance_downloads_the_report(office, world):
+def test_finance_downloads_the_reports_and_proposes_a_write_off(office, world):
     finance = office.user("juma", "finance")
     assert "50.50" in finance.get("/overdrafts")
     finance.get("/overdrafts?as=csv")
     assert "2000.00,50.00,0.50,50.50,50.50" in finance.last.text
+    assert "1-30 1 KES 50.50 31-60 0" in finance.get("/overdrafts/loan-book")
+    page = f"/accounts/{world.me.account}/overdraft"
+    assert "Propose a write-off" in finance.get(page)
+    assert "the customer has died" in finance.post(page, cause="CAUSE_DEATH")
+    assert office.run(world.approve(finance.last.url.path.rpartition("/")[2])) == "ok"
+    assert all("Written off KES 50.50" in finance.get(one) for one in (page, "/overdrafts"))
+    finance.get("/overdrafts/loan-book?as=csv")
+    assert "50.50,0.00,0.00,0.00,50.50,0.00,0.00,0" in finance.last.text
 
 
 def test_lender_uploads_limits_and_a_file_with_an_error_changes_none(office, world, monkeypatch):
@@ -65,6 +75,12 @@ def test_lender_uploads_limits_and_a_file_with_an_error_changes_none(office, wor
     assert office.run(world.of(world.me)).limit_minor == 200_000
     assert "Limits changed: 1." in lender.post(page, files={"file": ("limits.csv", good.encode())})
     assert office.run(world.of(world.me)).limit_minor == 300_000
+    for customer_id, answer in (("x", "line 2, wallet customer ID"), (world.me.account, "Limits changed: 1.")):
+        by_id = f"phone,limit,Wallet customer ID,Customer ID\n,1,{customer_id},77\n"
+        assert answer in lender.post(page, files={"file": ("limits.csv", by_id.encode())})
+    lender.get(f"{page}?as=csv")
+    assert "Limits changed: 0." in lender.post(page, files={"file": ("report.csv", lender.last.content)})
+    assert "Opening KES 50.50" in lender.get(f"{page}/loan-book")
 
 
 def test_command_sets_limits_and_reports_debts(office, world, tmp_path, monkeypatch):
@@ -78,6 +94,20 @@ def test_command_sets_limits_and_reports_debts(office, world, tmp_path, monkeypa
     assert "1 of 1 limits changed" in run("limits", file, "--yes", "--errors", tmp_path / "errors.csv")
     assert office.run(world.of(world.me)).limit_minor == 0
     assert "outstanding KES 50.50, of which overdue KES 50.50" in run("report")
+    book = " ".join(run("loan-book", "--from", "2026-11-01", "--to", "2026-12-31").split())
+    assert all(text in book for text in ("fees KES 0.50", "1-30 days overdue KES 50.50"))
+    words = ["write-off", f"#{world.me.account}", "--cause", "fraud"]
+    assert "proposal approve" in CliRunner().invoke(command.overdraft, words).output
+
+    phone = office.run(world.borrower()).phone
+    assert "pin_wrong" in run("show", phone, "--pin", "1357")
+    assert "opted out" in run("opt-out", phone, "--pin", PIN)
+    assert "available KES 2,000.00" in run("opt-in", phone, "--pin", PIN, "--yes")
+    words = ["till", phone, office.bank.shop.number, "700", "--pin", PIN, "--yes", "--currency", "KES"]
+    for more, result in (([], "insufficient_funds"), (["--borrow"], "borrowed 600.00")):
+        shown = CliRunner().invoke(pay, [*words, *more]).output
+        assert all(text in shown for text in ("600.00 for 6.00 plus up to 6.00 a day", "due 2027-01-24", result)), shown
+    assert "owes KES 606.00" in run("show", phone, "--pin", PIN)
 
 
 def test_demo_gets_a_lender_and_limits_once(office):

@@ -11,6 +11,7 @@ from kibubu.bulk.v1 import bulk_pb2
 from kibubu.business.v1 import operations_pb2
 from kibubu.config.v1 import config_pb2 as pb
 from kibubu.customers.v1 import personal_data_pb2
+from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.rails.v1 import rails_pb2
 from kibubu.review.v1 import review_pb2
 
@@ -21,6 +22,7 @@ from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
 from node.service.products.customers.personal_data_servicer import PersonalDataServicer
+from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.products.rails.bank_accounts import BANK_ACCOUNT
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.staff_servicer import RailsServicer
@@ -37,6 +39,7 @@ from tests.service.leader import holding
 from tests.service.one_node import PIN
 from tests.service.operations.shop import pay
 from tests.service.products.customers.counter import SETTINGS
+from tests.service.products.overdraft.lending import Lending
 from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
 from tests.service.staff.desk import DAY_S, Desk
 from tests.service.street import AbortedError
@@ -63,6 +66,7 @@ SUMMARIES = {
     "allocation": "Move KES 0.01 from the suspense account to Customer",
     "bank-account": "Till ",
     "erasure": "Erase the personal data of account #",
+    "overdraft-write-off": "Write off the overdraft of Customer",
 }
 each_policy = pytest.mark.parametrize("policy", SUMMARIES)
 
@@ -76,6 +80,7 @@ class Bank(Desk):
         parts = leader.admission, ReadBarrier(node, str), Guard(node, leader.metrics, str)
         self.business = BusinessApi(leader.view, leader.pipeline, *parts)
         self._servicers[operations_pb2] = self.business.servicer
+        self._servicers[overdraft_pb2] = OverdraftServicer(self.business.parts)
         self._servicers[rails_pb2] = RailsServicer(self.business.parts)
         self._servicers[personal_data_pb2] = PersonalDataServicer(self.business.parts)
         self._servicers[pb] = ConfigServicer(
@@ -84,6 +89,10 @@ class Bank(Desk):
         )  # fmt: skip
 
     async def request(self, policy: str) -> None:
+        if policy == "overdraft-write-off":
+            lending = Lending(self)
+            self.debtor = await lending.borrower()
+            await lending.pay(self.debtor, 20_000)
         self.ask_for_two('documents = ["rates"]\ntransfers = ["other"]')
         if policy == "reversal":
             self.receipt = (await self.pay()).receipt
@@ -100,6 +109,11 @@ class Bank(Desk):
 
     async def _request_configuration(self) -> None:
         await self.put("rates", "KES/UGX", 'rate = "28"', MAKER)
+
+    async def _request_overdraft_write_off(self) -> None:
+        await self.call(
+            "ProposeWriteOff", MAKER, request_id=self.new_id(), account_number=self.debtor.account, cause="CAUSE_DEATH"
+        )
 
     async def _request_float(self) -> None:
         await self.move(50_000, MAKER)

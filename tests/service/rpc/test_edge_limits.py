@@ -182,9 +182,11 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
         # No edge may call these.
         standing_orders_pb2.GetAccountOrdersRequest, standing_orders_pb2.ListRunsRequest,
         overdraft_pb2.GetOverdraftRequest, overdraft_pb2.ListOverdraftsRequest, overdraft_pb2.SetOverdraftLimitsRequest,
+        overdraft_pb2.GetLoanBookRequest, overdraft_pb2.ProposeWriteOffRequest,
         customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest, customers_pb2.LookupIdNumberRequest,
     }  # fmt: skip
     harmless = {*harmless, savings_pb2.GetSavingsTermsRequest, savings_pb2.GetSavingsRequest}  # public, and for staff
+    harmless.add(overdraft_pb2.GetOverdraftTermsRequest)  # public
     assert asked == {*edge_limits._PHONES_OF, *edge_limits._TRIED, *harmless}
 
 

@@ -41,11 +41,12 @@ RIGHTS = {
     "auditor": "LookupAccounts GetCustomerStatement LookupPayment Follow GetOverdraft ListAuditRecords",
     "compliance": "LookupAccounts GetCustomerStatement LookupPayment GetOverdraft ListAccountHolders GetOutsidePayment "
     "GetTrialBalance",
-    "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest ListOverdrafts",
+    "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest ListOverdrafts "
+    "GetLoanBook ProposeWriteOff",
     "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys GetQrCode",
     "business": "PutKey ListKeys CheckCredential GetAccount SubmitOperations GetOperations ListOperations "
     "DecideOperation ListDeliveries GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn GetBankAccount "
-    "GetEntry ListOverdrafts SetOverdraftLimits ListStatementLines GetPayoutBatch GetQrCode",
+    "GetEntry GetLoanBook ListOverdrafts SetOverdraftLimits ListStatementLines GetPayoutBatch GetQrCode",
 }
 
 

@@ -34,12 +34,15 @@ FAULTS = {
     "lock_released_early": ("products.savings.daily:_OneDay._state", "<= self._day", "<= self._day + 1"),
     "interest_on_later_deposits": ("products.savings.day_end:DayEnd.read", " - self._gained_minor[accounts]", ""),
     "largest_balance_ignored": ("products.savings.orders:_check_deposits", " - saved_minor", ""),
-    "draw_exceeds_agreed_amount": (
-        "products.overdraft.drawing:_lend", "request.borrow_max_minor", "2 * request.borrow_max_minor",
-    ),
+    "draw_exceeds_agreed_amount": ("products.overdraft.drawing:_is_agreed", "<= most_minor", "<= 2 * most_minor"),
     "limit_ignores_debt": ("products.overdraft.customers:overdrafts_of", " - debt.owed_minor", ""),
     "opt_out_ignored": ("products.overdraft.customers:overdrafts_of", "not has_opted_in or ", ""),
     "first_daily_fee_skipped": ("products.overdraft.debts:Debt.fees_due", ">= band.free_days", "> band.free_days"),
+    "new_terms_reprice_debt": (
+        "products.overdraft.collecting:Collector._charge", "debt.agreed(versions, currency).terms",
+        "terms_now(self._view, currency)",
+    ),
+    "write_off_keeps_limit": ("products.overdraft.write_offs:proposed_commands", "Limit(", "Limit(limit_minor=1, "),
     "repayment_leaves_a_cent": (
         "products.overdraft.collecting:Collector._repayment", "control, amount_minor,",
         "control, amount_minor - 1,",

@@ -22,7 +22,7 @@ EVENTS = {
     "operation completed", "operation failed", "registration ok", "number changed", "closing refused",
     "customer erased", "legal freeze lifted", "mandate debited", "bill paid", "code paid", "remittance ok",
     "float moved", "trust interest shared", "airtime posted", "airtime voided",
-    "backup restored", "backup restored in a daily run",
+    "backup restored", "backup restored in a daily run", "overdraft written off",
     *(f"partner reported {fate.lower()}" for fate in FATES),
 }  # fmt: skip
 

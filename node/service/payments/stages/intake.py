@@ -67,7 +67,10 @@ def with_conditions(order: Order, payment: payments_pb2.Payment) -> Order:
     if payment.HasField("quoted_fee_minor"):
         order = replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
     if payment.borrow_max_minor:
-        borrowing = payment.borrow_max_minor, payment.borrow_fee_max_minor
+        borrowing = (
+            payment.borrow_max_minor, payment.borrow_fee_max_minor, payment.borrow_daily_fee_max_minor,
+            payment.borrow_terms_number,
+        )  # fmt: skip
         order = replace(order, promise=replace(order.promise, borrowing=borrowing))
     if payment.quoted_payee_account not in (0, order.payee_account):  # The number has changed hands since the quote.
         order = order.refused(PaymentStatus.QUOTE_HAS_EXPIRED)

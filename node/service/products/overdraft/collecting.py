@@ -32,7 +32,7 @@ from node.service.payments.view import LedgerView
 from node.service.products.overdraft.debts import Debt, each_owed_minor, read_debt
 from node.service.products.overdraft.drawing import SHUT
 from node.service.products.overdraft.notices import OverdraftNotice, notice_command
-from node.service.products.overdraft.terms import CONTROL, TERMS, OverdraftTerms, lender_of, terms_now
+from node.service.products.overdraft.terms import CONTROL, TERMS, TermsVersions, lender_of, terms_now
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
 from node.storage.archive.catalog import ArchiveError
@@ -78,7 +78,8 @@ class Collector:
         store, clock, entries = self._store, clock_of(currency), 0
         self._daily.job.require_running()
         for account in accounts:
-            if (debt := self._daily.job.attempt(f"debt account {account}", read_debt, store, account, clock)) is None:
+            debt = self._daily.job.attempt(f"debt account {account}", read_debt, store, account, clock)
+            if debt is None or not debt.entries:
                 continue
             lender = debt.lender or lender_of(store, terms_now(self._view, currency))
             if 0 < lender <= store.accounts_total and not store.columns.item(lender, Column.FLAGS) & SHUT:
@@ -99,19 +100,15 @@ class Collector:
 
     async def _charge(self, currency: str, accounts: list[int], after_day: int, last_day: int, term: int) -> None:
         """Post each fee as a chain of its own, so that a refused one stops no other."""
-        ledger, clock = CURRENCIES[currency].number, clock_of(currency)
+        ledger, versions = CURRENCIES[currency].number, self._view.cached(TermsVersions)
         control = self._view.parties.system(ledger, CONTROL)
-
-        def terms_of(day: int) -> OverdraftTerms | None:
-            return self._timeline.in_force(currency, clock.day_start_ns(day + 1) - 1)
-
         chains = [
             pack_chain(
                 derived_id(account, "overdraft fee", fee.reference),
                 [Leg(control, account, fee.amount_minor, TransferCode.DEBT_FEE, ledger, reference=fee.reference)],
             )
             async for account, debt, _ in self._debts(currency, accounts)
-            for fee in debt.fees_due(after_day, last_day, terms_of)
+            for fee in debt.fees_due(after_day, last_day, debt.agreed(versions, currency).terms)
         ]
         for first in range(0, len(chains), BATCH_TRANSFERS_MAX):
             packed = b"".join(chains[first : first + BATCH_TRANSFERS_MAX])

@@ -2,12 +2,13 @@
 
 A debt begins with a draw and ends when the balance of the wallet's DEBT sub-account is zero again. That account is the
 only record of it, so no other record can disagree with the ledger. A transfer's `reference` holds the lender's account
-for a draw, and the day for a daily fee.
+for a draw, and the day for a daily fee. A draw's narrative holds the number of the terms that the customer approved.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import re
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from kibubu_client.country_clock import Clock
@@ -15,11 +16,12 @@ from node.ledger.columns import Column
 from node.ledger.history import Int64s
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
-from node.service.products.overdraft.terms import WHOLE_BPS, OverdraftTerms
+from node.service.products.overdraft.terms import NumberedTerms, OverdraftTerms, TermsVersions
 from node.storage.books.ledger_store import LedgerStore
 
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
 _OWN_CODES = (TransferCode.DEBT, TransferCode.DEBT_FEE)
+TERMS_NARRATIVE, _TERMS_NUMBER = b"Terms %d", re.compile(rb"Terms (\d+)")
 ENTRIES_MAX = 400  # A debt is read on the event loop, so beyond this it grows by only a fee and a repayment a day.
 
 
@@ -30,6 +32,9 @@ class DebtChange(NamedTuple):
     amount_minor: int  # negative for a repayment
     is_fee: bool
     reference: int
+    code: int = TransferCode.DEBT_FEE
+    time_ns: int = 0  # when it was posted
+    narrative: bytes = b""  # only of a debt's first change
 
 
 class Debt(NamedTuple):
@@ -62,29 +67,48 @@ class Debt(NamedTuple):
     def was_repaid_on(self, day: int) -> bool:
         return any(one.day == day and one.amount_minor < 0 for one in self.entries)
 
-    def due_ns(self, clock: Clock, terms_at: Callable[[int], OverdraftTerms | None], today: int) -> int:
-        """Return the midnight from which the debt is overdue. Without a debt, answer for one that begins today."""
-        first_day = self.entries[0].day if self.entries else today
-        terms = terms_at(clock.day_start_ns(first_day + 1) - 1)
-        return clock.day_start_ns(first_day + 1 + (terms.due_days if terms else 0))
+    @property
+    def drawn_ns(self) -> int:
+        """The time of the latest draw, or 0 if nothing is owed."""
+        return self._after_latest_draw().entries[-1].time_ns if self.entries else 0
 
-    def fees_due(
-        self, after_day: int, last_day: int, terms_of: Callable[[int], OverdraftTerms | None]
-    ) -> Iterator[DebtChange]:
-        """Yield the daily fees that are still to be charged for the days after `after_day`, up to `last_day`."""
-        if not self.entries:
+    def _after_latest_draw(self) -> Debt:
+        """Return the debt as the latest draw and its access fee left it."""
+        grown = (
+            at for at, one in enumerate(self.entries) if one.amount_minor > 0 and not (one.is_fee and one.reference)
+        )
+        return Debt(self.entries[: max(grown, default=0) + 1])
+
+    def agreed(self, versions: TermsVersions, currency: str) -> NumberedTerms:
+        """Return the terms of the first draw. A draw of release 0.3.0 does not name them, so its time decides."""
+        first = self.entries[0]
+        named = _TERMS_NUMBER.match(first.narrative) if first.code == TransferCode.DEBT else None
+        found = versions.numbered(int(named[1])) if named else None
+        return found or versions.in_force(currency, first.time_ns, as_known_then=True)
+
+    def fees_due(self, after_day: int, last_day: int, terms: OverdraftTerms | None) -> Iterator[DebtChange]:
+        """Yield the daily fees that are still to be charged for the days after `after_day`, up to `last_day`.
+
+        No fee exceeds the one that the quote of the latest draw showed.
+        """
+        if terms is None:
             return
         entries, first_day = list(self.entries), self.entries[0].day
         charged_to = max((one.reference for one in entries if one.is_fee), default=0)
         for day in range(max(after_day + 1, charged_to + 1, first_day), last_day + 1):
-            terms, at_midnight = terms_of(day), Debt([one for one in entries if one.day <= day])
-            if terms is None:
-                continue
-            band = terms.band(at_midnight.owed_minor)
-            room_minor = at_midnight.borrowed_minor * terms.cost_max_bps // WHOLE_BPS - at_midnight.fees_minor
-            if day - first_day >= band.free_days and (fee_minor := min(band.fee_minor, room_minor)) > 0:
+            at_midnight = Debt([one for one in entries if one.day <= day])
+            quoted_minor = at_midnight._after_latest_draw().owed_minor
+            band = terms.band(min(at_midnight.owed_minor, quoted_minor))
+            room_minor = terms.fees_max_minor(at_midnight.borrowed_minor) - at_midnight.fees_minor
+            fee_minor = min(band.fee_minor, terms.band(quoted_minor).fee_minor, room_minor)
+            if day - first_day >= band.free_days and fee_minor > 0:
                 entries.append(DebtChange(day + 1, fee_minor, True, day))
                 yield entries[-1]
+
+
+def days_overdue(clock: Clock, due_ns: int, time_ns: int) -> int:
+    """Return 1 on the day after the due date, and 0 before."""
+    return max(clock.day_number(time_ns) - clock.day_number(due_ns - 1), 0)
 
 
 def owed_minor(store: LedgerStore, debt_account: int) -> int:
@@ -99,9 +123,20 @@ def each_owed_minor(store: LedgerStore, debt_accounts: Int64s) -> Int64s:
 
 
 def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
-    left_minor, newest = store.newest_move(debt_account)
     entries = []
-    for transfer in store.history(debt_account, newest) if left_minor else ():
+    for change, before_minor in changes_of(store, debt_account, clock):
+        if not before_minor + change.amount_minor:
+            break
+        entries.append(change)
+        if not before_minor:
+            break
+    return Debt(entries[::-1])
+
+
+def changes_of(store: LedgerStore, debt_account: int, clock: Clock) -> Iterator[tuple[DebtChange, int]]:
+    """Yield all changes of a debt account, newest first, each with what was owed before it."""
+    left_minor, newest = store.newest_move(debt_account)
+    for transfer in store.history(debt_account, newest):
         record = transfer.record
         if int(record["flags"]) & _NOT_MOVED:
             continue
@@ -110,7 +145,6 @@ def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
         amount_minor *= 1 if int(record["credit_account"]) == debt_account else -1
         is_fee = amount_minor > 0 and code == TransferCode.DEBT_FEE
         day = reference + 1 if is_fee and reference else clock.day_number(transfer.timestamp_ns)
-        entries.append(DebtChange(day, amount_minor, is_fee, reference))
-        if not (left_minor := left_minor - amount_minor):
-            break
-    return Debt(entries[::-1])
+        left_minor -= amount_minor
+        narrative = b"" if left_minor else bytes(record["narrative"])
+        yield DebtChange(day, amount_minor, is_fee, reference, code, transfer.timestamp_ns, narrative), left_minor

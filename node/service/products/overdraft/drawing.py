@@ -21,7 +21,7 @@ from node.service.payments.order import OK
 from node.service.payments.rules import Context, FastRows, Funding, PaymentRule, Phase, StagedPayment
 from node.service.payments.view import LedgerView
 from node.service.products.overdraft.customers import overdrafts_of
-from node.service.products.overdraft.debts import each_owed_minor, owed_minor
+from node.service.products.overdraft.debts import TERMS_NARRATIVE, each_owed_minor, owed_minor
 from node.service.products.overdraft.notices import OverdraftNotice, notice_command
 from node.service.products.overdraft.terms import CONTROL
 from node.storage.archive.catalog import ArchiveError
@@ -50,14 +50,20 @@ def _check(view: LedgerView, payment: StagedPayment, context: Context) -> Paymen
     own_minor = available_minor(context.payer) - owed_minor(view.store, debt_account)
     if own_minor >= order.amount_minor + payment.fee.fee_minor:
         return OK
-    borrow_max_minor, cost_max_minor = order.promise.borrowing
-    is_confirmed = borrow_max_minor > 0 and not order.signing.is_authorised
+    is_confirmed = order.promise.borrowing[0] > 0 and not order.signing.is_authorised
     if not is_confirmed or (funding := _offer(view, payment, context)) is None:
         return order.terms.too_little
-    if funding.amount_minor > borrow_max_minor or funding.cost_minor > cost_max_minor:
+    if not _is_agreed(funding, *order.promise.borrowing):
         return PaymentStatus.PRICE_HAS_CHANGED
     payment.funding = funding
     return OK
+
+
+def _is_agreed(offer: Funding, most_minor: int, fee_max_minor: int, daily_max_minor: int, terms_number: int) -> bool:
+    """Return whether a draw is no worse than its quote. A client of release 0.3.0 confirms only two amounts."""
+    if terms_number and (offer.terms_number != terms_number or offer.daily_cost_minor > daily_max_minor):
+        return False
+    return offer.amount_minor <= most_minor and offer.cost_minor <= fee_max_minor
 
 
 def _comes_before_debt(terms: KindTerms, payer_flags: int) -> bool:
@@ -102,23 +108,35 @@ def _offers(view: LedgerView, ledger: int, shortfalls: Sequence[_Shortfall], now
     kinds, funds_minor = {PaymentKind[name.upper()] for name in terms.kinds}, view.past.available_minor(lender)
     control, needs_notice = view.parties.system(ledger, CONTROL), view.store.rules < ATOMIC_GROUPS
     for at, (one, own) in enumerate(zip(shortfalls, overdrafts, strict=True)):
-        draw_minor, owed = one.amount_minor, own.debt.owed_minor
-        if one.kind not in kinds or not 0 < draw_minor <= min(own.available_minor, funds_minor):
+        draw_minor, owed, (number, price) = one.amount_minor, own.debt.owed_minor if own.debt.entries else 0, own.agreed
+        if price is None or one.kind not in kinds or not 0 < draw_minor <= min(own.available_minor, funds_minor):
             continue
         if (owed and one.has_minor) or lender == one.payee:  # Money in a debtor's wallet is about to be repaid.
             continue
         legs = [
             Leg(lender, own.wallet, draw_minor, _DRAW, ledger, reference=0 if needs_notice else own.due_ns),
-            Leg(control, own.debt_account, draw_minor, _OWED, ledger, reference=lender),
+            Leg(
+                control,
+                own.debt_account,
+                draw_minor,
+                _OWED,
+                ledger,
+                reference=lender,
+                narrative=TERMS_NARRATIVE % number,
+            ),
         ]
-        if fee_minor := terms.access_fee_minor(draw_minor):
+        if fee_minor := price.access_fee_minor(draw_minor):
             legs.append(Leg(control, own.debt_account, fee_minor, _FEE, ledger))
         command = None
         if needs_notice:  # A node of release 0.3.0 cannot derive the feed event from the legs.
             notice = OverdraftNotice(change=pb.CHANGE_DRAWN, lender=lender, fee_minor=fee_minor, due_ns=own.due_ns)
             command = notice_command(one.payment_id, notice)
-        daily_minor = terms.band(owed + draw_minor + fee_minor).fee_minor
-        offers[at] = Funding(draw_minor, fee_minor, daily_minor, pack_funding(one.payment_id, legs), command)
+        daily_minor = price.band(owed + draw_minor + fee_minor).fee_minor
+        cap_minor = price.fees_max_minor(draw_minor + (own.debt.borrowed_minor if owed else 0))
+        transfers = pack_funding(one.payment_id, legs)
+        offers[at] = Funding(
+            draw_minor, fee_minor, daily_minor, cap_minor, lender, own.due_ns, number, transfers, command
+        )
     return offers
 
 
@@ -143,11 +161,10 @@ def _lend(view: LedgerView, batch: FastRows, ledger: int, numbers: list[int]) ->
         draw_minor = row[c.AMOUNT] + row[c.FEE] - has_minor
         shortfalls.append(_Shortfall(payment_id, request.kind, row[c.PAYER], row[c.PAYEE], has_minor, draw_minor))
     for at, request, offer in zip(numbers, requests, _offers(view, ledger, shortfalls, batch.now_ns), strict=True):
-        if (
-            offer
-            and offer.amount_minor <= request.borrow_max_minor
-            and offer.cost_minor <= request.borrow_fee_max_minor
-        ):
+        if offer and _is_agreed(
+            offer, request.borrow_max_minor, request.borrow_fee_max_minor, request.borrow_daily_fee_max_minor,
+            request.borrow_terms_number,
+        ):  # fmt: skip
             batch.fundings[at] = offer
 
 

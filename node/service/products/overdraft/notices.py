@@ -12,9 +12,9 @@ from node.ledger.records import AMOUNT_MINOR_MAX
 from node.payments.plan import derived_id, funding_id
 from node.service.payments.history import receipt_text
 from node.service.payments.view import LedgerView
-from node.service.products.overdraft.customers import CONSENT
-from node.service.records.codecs import ID_KEY, JsonRecord, versioned_json
-from node.service.records.record_type import RecordType, always
+from node.service.products.overdraft.customers import CONSENT, WRITE_OFF
+from node.service.records.codecs import ID_KEY, NUMBER_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType, always, never
 from node.storage.batch_codec import OpenBatch
 
 
@@ -27,6 +27,15 @@ class OverdraftNotice(JsonRecord, frozen=True, kw_only=True):
     due_ns: int = 0
 
 
+class Reminder(JsonRecord, frozen=True, kw_only=True):
+    lender: int = 0
+    due_ns: int = 0
+    day: int = 0  # which of the debt's reminders it is, in days after the due date
+    owed_minor: int = 0
+    fees_minor: int = 0
+
+
+REMINDER = RecordType("overdraft-reminder", NUMBER_KEY, versioned_json(Reminder), is_finished=never)  # by wallet
 # by payment
 NOTICE = RecordType("overdraft-notice", ID_KEY, versioned_json(OverdraftNotice), is_finished=always)
 
@@ -79,6 +88,20 @@ def consent_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event
     consent = CONSENT.decode(put.body)
     change = pb.CHANGE_OPTED_IN if consent.has_opted_in else pb.CHANGE_OPTED_OUT
     return feed_pb2.Event(overdraft=_event(view, change, int(put.key), consent.lender))
+
+
+def reminder_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
+    reminder = REMINDER.decode(put.body)
+    event = _event(view, pb.CHANGE_OVERDUE if reminder.day > 0 else pb.CHANGE_DUE, int(put.key), reminder.lender)
+    event.owed_minor, event.fee_minor, event.due_time_ns = reminder.owed_minor, reminder.fees_minor, reminder.due_ns
+    return feed_pb2.Event(overdraft=event)
+
+
+def write_off_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
+    write_off = WRITE_OFF.decode(put.body)
+    event = _event(view, pb.CHANGE_WRITTEN_OFF, int(put.key), write_off.lender)
+    event.amount_minor = write_off.amount_minor
+    return feed_pb2.Event(overdraft=event)
 
 
 def _event(view: LedgerView, change: int, wallet: int, lender: int) -> pb.OverdraftEvent:

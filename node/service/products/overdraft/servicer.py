@@ -1,4 +1,4 @@
-"""Implements OverdraftService: customers opt in and out, and the lender sets limits and reads its report."""
+"""Implements OverdraftService: customers opt in and out, the lender sets limits, and staff write debts off."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, RIGHT_READ, Key, Right
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.overdraft.v1 import overdraft_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
@@ -21,14 +22,17 @@ from node.payments.plan import derived_id
 from node.service.accounts.blocks import is_locked
 from node.service.accounts.sub_accounts import SubAccounts, opening
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
+from node.service.approvals.proposals import Proposals
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.payments.order import OK, Order
 from node.service.product import NodeParts
+from node.service.products.overdraft import write_offs
 from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, CustomerOverdraft, Limit, overdraft_of
 from node.service.products.overdraft.debts import owed_minor
 from node.service.products.overdraft.drawing import SHUT
-from node.service.products.overdraft.terms import CONTROL, lender_of, terms_now
+from node.service.products.overdraft.loan_book import LoanBookPage
+from node.service.products.overdraft.terms import CONTROL, TermsVersions, lender_of, terms_now
 from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes
@@ -46,6 +50,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
         self._view, self._store, self._guard, self._barrier = parts.view, parts.view.store, parts.guard, parts.barrier
         self._pipeline, self._admission, self._keys = parts.pipeline, parts.admission, parts.keys
         self._maker_checker = MakerCheckerRules(self._store)
+        self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
 
     def _overdraft(self, wallet: int) -> CustomerOverdraft:
         return overdraft_of(self._view, wallet, self._view.time_ns())
@@ -104,6 +109,51 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             is_known = own is not None and (own.debt_account or own.limit_minor)
             return pb.GetOverdraftResponse(overdraft=own.described(self._view.parties) if own and is_known else None)
 
+    async def GetOverdraftTerms(
+        self, request: pb.GetOverdraftTermsRequest, context: Any
+    ) -> pb.GetOverdraftTermsResponse:
+        async with self._guard.call("GetOverdraftTerms", context):
+            await self._barrier()
+            terms = terms_now(self._view, request.currency)
+            if terms is None or not (lender := lender_of(self._store, terms)):
+                return pb.GetOverdraftTermsResponse()
+            return pb.GetOverdraftTermsResponse(
+                lender_name=self._view.parties.name_of(lender), due_days=terms.due_days, cost_max_bps=terms.cost_max_bps
+            )
+
+    async def ProposeWriteOff(self, request: pb.ProposeWriteOffRequest, context: Any) -> pb.ProposeWriteOffResponse:
+        async with self._guard.call("ProposeWriteOff", context, leader_only=True):
+            request_id, maker = id_from_bytes(request.request_id, "request_id"), person_of(context.auth_context())
+            await self._barrier()
+            if not self._is_customer(request.account_number):
+                raise InvalidRequestError("account_number: must be a customer's wallet")
+            own = self._overdraft(request.account_number)
+            commands = write_offs.proposed_commands(self._store, own, request_id, request.cause, maker)
+            proposal = await self._proposals.propose(write_offs.POLICY, maker, commands)
+            return pb.ProposeWriteOffResponse(proposal_id=proposal.request_id)
+
+    async def GetLoanBook(self, request: pb.GetLoanBookRequest, context: Any) -> pb.GetLoanBookResponse:
+        async with self._guard.call("GetLoanBook", context):
+            if request.currency not in CURRENCIES:
+                raise InvalidRequestError("currency: must be a known currency code")
+            if not 0 <= request.from_time_ns < request.to_time_ns:
+                raise InvalidRequestError("to_time_ns: must be later than from_time_ns, which must not be negative")
+            await self._barrier()
+            try:
+                lenders = set() if _is_staff(request, context) else self._own_lenders(request)
+            except RefusedError as error:
+                return pb.GetLoanBookResponse(refusal=error.refusal)
+            return await LoanBookPage(self._view, request, lenders).read()
+
+    def _own_lenders(self, request: pb.GetLoanBookRequest) -> set[int]:
+        """Return the API key's accounts that any terms have named as the lender. Raises RefusedError if none."""
+        key = parties.key_of(self._keys, request.credential)
+        parties.require(key, RIGHT_READ)
+        lenders = self._view.cached(TermsVersions).lenders(request.currency)
+        if not (own := {one for one in lenders if parties.own_account(key, one) is not None}):
+            raise RefusedError(REASON_FORBIDDEN, parties.CREDENTIAL, "this API key does not have a lender's account")
+        return own
+
     def _lenders_key(self, credential: Credential, lender: int, right: Right.ValueType) -> Key:
         """Raises RefusedError."""
         key = parties.key_of(self._keys, credential)
@@ -159,13 +209,18 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
     def _checked(
         self, request: pb.SetOverdraftLimitsRequest, limit_max_minor: int
     ) -> tuple[dict[int, int], list[pb.LimitProblem]]:
-        limits, problems = dict[int, int](), []
+        limits, problems, ledger = dict[int, int](), [], CURRENCIES[request.currency].number
         for index, row in enumerate(request.limits):
-            wallet = self._view.parties.customer(request.currency, row.msisdn)
-            if not self._is_customer(wallet):
-                problems.append(pb.LimitProblem(index=index, field="msisdn", rule="must be a customer's phone number"))
+            by_phone = self._view.parties.customer(request.currency, row.msisdn) if row.msisdn else 0
+            wallet, field = (row.account_number, "account_number") if row.account_number else (by_phone, "msisdn")
+            if not self._is_customer(wallet) or self._store.columns.item(wallet, Column.LEDGER) != ledger:
+                rule = f"must be a customer's {'ID' if row.account_number else 'phone number'}"
+                problems.append(pb.LimitProblem(index=index, field=field, rule=rule))
+            elif row.msisdn and by_phone != wallet:
+                rule = "must be the present number of the customer with this ID, or be left out"
+                problems.append(pb.LimitProblem(index=index, field="msisdn", rule=rule))
             elif wallet in limits:
-                problems.append(pb.LimitProblem(index=index, field="msisdn", rule="must not be listed twice"))
+                problems.append(pb.LimitProblem(index=index, field=field, rule="must not be listed twice"))
             elif not 0 <= row.limit_minor <= limit_max_minor:
                 rule = f"must be from 0 to {CURRENCIES[request.currency].text(limit_max_minor)}"
                 problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
@@ -179,7 +234,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             await self._barrier()
             terms = terms_now(self._view, request.currency)
             lender = lender_of(self._store, terms)
-            is_staff = not request.HasField("credential") and role_of(context.auth_context()) in ("operator", FINANCE)
+            is_staff = _is_staff(request, context)
             try:
                 if not is_staff:
                     self._lenders_key(request.credential, lender, RIGHT_READ)
@@ -202,10 +257,19 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             if request.only_debts and not owed_minor(self._store, account):
                 continue
             own = self._overdraft(wallet)
-            if (own.debt.entries or own.has_opted_in) and only_lender in (0, own.debt.lender or own.lender):
+            if own.write_off and only_lender not in (0, own.write_off.value.lender):
+                own = replace(own, write_off=None)
+            if (own.debt.entries or own.has_opted_in or own.write_off) and only_lender in (
+                0,
+                own.debt.lender or own.lender,
+            ):
                 response.overdrafts.append(own.described(self._view.parties))
             await asyncio.sleep(0)  # Payments must not wait for a page of histories.
         return response
+
+
+def _is_staff(request: pb.ListOverdraftsRequest | pb.GetLoanBookRequest, context: Any) -> bool:
+    return not request.HasField("credential") and role_of(context.auth_context()) in ("operator", FINANCE)
 
 
 def _control_account(currency: str) -> raft_pb2.Command:

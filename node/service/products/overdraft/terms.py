@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 from kibubu.raft.v1 import raft_pb2
 from msgspec import Meta, Struct
 
-from kibubu_client.country_clock import clock_of
+from kibubu_client.country_clock import Clock, clock_of
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
 from node.ledger.ruleset import SAFEGUARDS
@@ -51,6 +51,9 @@ class OverdraftTerms(Dated, frozen=True, kw_only=True):
     def access_fee_minor(self, draw_minor: int) -> int:
         return draw_minor * self.access_fee_bps // WHOLE_BPS
 
+    def fees_max_minor(self, borrowed_minor: int) -> int:
+        return borrowed_minor * self.cost_max_bps // WHOLE_BPS
+
     def band(self, owed_minor: int) -> FeeBand:
         """Return the band of a debt. Fees can take a debt beyond the last band, which then still applies."""
         band = FeeBand(0, 0)
@@ -69,6 +72,48 @@ def _check(terms: OverdraftTerms) -> None:
 
 DOCUMENT = RecordType("overdraft", TEXT_KEY, BYTES)
 TERMS = DatedSetting(DOCUMENT, OverdraftTerms, _check)
+
+
+class NumberedTerms(NamedTuple):
+    number: int = 0
+    terms: OverdraftTerms | None = None
+
+    def due_ns(self, clock: Clock, first_day: int) -> int:
+        """Return the midnight from which a debt that began on this day is overdue."""
+        return clock.day_start_ns(first_day + 1 + (self.terms.due_days if self.terms else 0))
+
+
+class TermsVersions:
+    """Numbers all terms in the order of their writing, from 1. Replaced ones count too, because debts keep them."""
+
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._cached: tuple[int, list[tuple[int, int, OverdraftTerms]]] = -1, []
+
+    def _all(self) -> list[tuple[int, int, OverdraftTerms]]:
+        """Return each version with the times at which it takes effect and was written."""
+        store = self._store
+        if self._cached[0] != (version := store.kind_version(DOCUMENT.name)):
+            newest = [one for page in DOCUMENT.pages(store) for one in page]
+            found = [DOCUMENT.at(store, one.key, at + 1) for one in newest for at in range(one.version)]
+            parsed = [(one.timestamp_ns, TERMS.parse(one.body)) for one in sorted(found, key=lambda one: one.position)]
+            self._cached = version, [(terms.effective_ns, written_ns, terms) for written_ns, terms in parsed]
+        return self._cached[1]
+
+    def lenders(self, currency: str) -> set[int]:
+        return {lender_of(self._store, terms) for _, _, terms in self._all() if terms.currency == currency} - {0}
+
+    def numbered(self, number: int) -> NumberedTerms | None:
+        found = self._all()
+        return NumberedTerms(number, found[number - 1][2]) if 0 < number <= len(found) else None
+
+    def in_force(self, currency: str, time_ns: int, *, as_known_then: bool = False) -> NumberedTerms:
+        found, from_ns = NumberedTerms(), 0
+        for number, (effective_ns, written_ns, terms) in enumerate(self._all(), 1):
+            is_known = not as_known_then or written_ns <= time_ns
+            if is_known and terms.currency == currency and from_ns <= effective_ns <= time_ns:
+                found, from_ns = NumberedTerms(number, terms), effective_ns
+        return found
 
 
 def terms_now(view: LedgerView, currency: str) -> OverdraftTerms | None:

@@ -231,7 +231,9 @@ async def outgoing_payments(bank: Watched) -> None:
 
 
 async def overdrafts(bank: Watched) -> None:
-    Lending(bank)
+    lending = Lending(bank)
+    await lending.pay(debtor := await lending.borrower(), 20_000)
+    await bank.write("ProposeWriteOff", request_id=bank.new_id(), account_number=debtor.account, cause="CAUSE_DEATH")
     await bank.write("SetOverdraftLimits", currency="KES", limits=[{"msisdn": bank.me.phone, "limit_minor": 1}])
     await bank.write("ManageOverdraft", request_id=bank.new_id(), msisdn=bank.me.phone, currency="KES", pin=PIN)
 

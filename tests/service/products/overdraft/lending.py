@@ -9,6 +9,7 @@ from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 
 from cluster.setup.system_accounts import TIERS_FILE
+from kibubu_client.overdrafts import agree_to_borrow
 from node.ledger.columns import AccountKind
 from node.service.payments.quotes import quote_of
 from node.service.products.overdraft.collecting import Collector
@@ -70,8 +71,7 @@ class Lending:
             payment_id=self.bank.new_id(), payer_msisdn=payer.phone, amount_minor=amount_minor, currency="KES",
             **usual | changes,
         )  # fmt: skip
-        quote = quote_of(self.view, payment)
-        payment.borrow_max_minor, payment.borrow_fee_max_minor = quote.borrow_minor, quote.borrow_fee_minor
+        agree_to_borrow(payment, quote_of(self.view, payment))
         return payment
 
     async def make(self, payment: payments_pb2.Payment, pin: str = PIN, answer: str = "") -> Any:
@@ -79,6 +79,15 @@ class Lending:
 
     async def pay(self, payer: Party, amount_minor: int, **changes: Any) -> Any:
         return await self.make(self.confirmed(payer, amount_minor, **changes))
+
+    async def propose_write_off(self, party: Party, cause: int = pb.CAUSE_UNRECOVERABLE) -> Any:
+        fields = {"request_id": self.bank.new_id(), "account_number": party.account, "cause": cause}
+        return (await self.bank.call("ProposeWriteOff", "finance/juma", **fields)).proposal_id
+
+    async def approve(self, proposal_id: str, who: str = "finance/zawadi") -> Any:
+        digest = (await self.bank.call("GetProposal", who, proposal_id=proposal_id)).proposal.digest
+        decided = await self.bank.call("DecideProposal", who, proposal_id=proposal_id, digest=digest, approve=True)
+        return decided.proposal.outcome
 
     async def days_pass(self, days: float) -> None:
         await self.collect()

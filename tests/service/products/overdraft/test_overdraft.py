@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -33,19 +31,6 @@ from tests.service.street import AbortedError
 from tests.service.town import Party
 
 SHORT = "insufficient_funds"
-
-
-@pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[Lending]:
-    made = Lending.begin(tmp_path)
-    yield made
-    made.town.node.assert_balanced()
-    made.bank.close()
-
-
-@pytest.fixture
-async def me(world: Lending) -> Party:
-    return await world.borrower()
 
 
 def send(to: Party) -> dict[str, object]:
@@ -240,7 +225,7 @@ async def test_frozen_debtor_neither_borrows_nor_repays_and_cannot_be_closed(wor
     assert await owed(world, me) == 121_200 + 2_160 - 1_000
 
 
-async def test_operator_writes_off_a_debt_by_a_transfer_to_the_control_account(world, me):
+async def test_operator_corrects_a_debt_by_a_transfer_to_the_control_account(world, me):
     await world.pay(me, 60_000)
     sides = {"debit_account": (await world.of(me)).debt_account_number}
     await world.bank.debit(amount_minor=50_500, credit_account=world.view.parties.system(404, "overdrafts"), **sides)

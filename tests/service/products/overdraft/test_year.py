@@ -36,13 +36,17 @@ class Customer:
     fees: int = 0
     midnights: int = 0
     fees_ever: int = 0
+    quoted: int = 0  # the debt after its latest draw
+    first_day: int = 0
 
-    def pay(self, amount: int) -> bool:
+    def pay(self, amount: int, day: int) -> bool:
         draw = max(amount - self.wallet, 0)
         if draw and (self.owed + draw > LIMIT_MINOR or self.midnights > 30):
             return False
+        self.first_day = self.first_day if self.owed else day
         self.wallet, self.owed, self.borrowed = self.wallet + draw - amount, self.owed + draw, self.borrowed + draw
         self.charge(draw // 100)
+        self.quoted = self.owed if draw else self.quoted
         return True
 
     def receive(self, amount: int) -> None:
@@ -51,10 +55,10 @@ class Customer:
         if not self.owed:
             self.borrowed = self.fees = self.midnights = 0
 
-    def midnight(self, day: int) -> None:
+    def midnight(self) -> None:
         if self.owed:
-            fee, free = next((fee, free) for most, fee, free in BANDS if self.owed <= most * 100)
-            fee = 3_333 if fee == 3_000 and day >= DEARER_FROM_DAY else fee
+            fee, free = next((fee, free) for most, fee, free in BANDS if min(self.owed, self.quoted) <= most * 100)
+            fee = 3_333 if fee == 3_000 and self.first_day >= DEARER_FROM_DAY else fee
             self.midnights += 1
             self.charge(min(fee, self.borrowed // 2 - self.fees) if self.midnights > free else 0)
 
@@ -116,13 +120,13 @@ async def test_every_fee_and_debt_matches_a_plain_calculation(tmp_path: Path, co
             ]  # fmt: skip
             orders = [(order_of(leader.view, next(town.ids), payment), PIN) for payment in payments]
             paid = [not outcome.status for outcome in await leader.pipeline.decide_all(orders)]
-            assert paid == [people[party].pay(minor) for party, minor in spent.items()], f"day {day}"
+            assert paid == [people[party].pay(minor, day) for party, minor in spent.items()], f"day {day}"
             owed = store.columns[debts, Column.CREDITS_POSTED] - store.columns[debts, Column.DEBITS_POSTED]
             assert owed.tolist() == [one.owed for one in people.values()], f"day {day}"
         if day < days - 1:
             town.now_ns += DAY_S * 10**9
             for one in people.values():
-                one.midnight(day)
+                one.midnight()
 
     assert [town.available(party.account) for party in people] == [one.wallet for one in people.values()]
     earned = sum(one.fees_ever - one.owed for one in people.values())

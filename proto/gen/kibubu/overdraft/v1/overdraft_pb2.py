@@ -25,41 +25,57 @@ _sym_db = _symbol_database.Default()
 from kibubu.business.v1 import common_pb2 as kibubu_dot_business_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#kibubu/overdraft/v1/overdraft.proto\x12\x13kibubu.overdraft.v1\x1a\x1fkibubu/business/v1/common.proto\"\xb2\x02\n\tOverdraft\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x10\n\x08\x63urrency\x18\x04 \x01(\t\x12\x13\n\x0blender_name\x18\x05 \x01(\t\x12\x14\n\x0chas_opted_in\x18\x06 \x01(\x08\x12\x13\n\x0blimit_minor\x18\x07 \x01(\x03\x12\x17\n\x0f\x61vailable_minor\x18\x08 \x01(\x03\x12\x12\n\nowed_minor\x18\t \x01(\x03\x12\x16\n\x0e\x62orrowed_minor\x18\n \x01(\x03\x12\x12\n\nfees_minor\x18\x0b \x01(\x03\x12\x13\n\x0b\x64ue_time_ns\x18\x0c \x01(\x03\x12\x12\n\nis_overdue\x18\r \x01(\x08\x12\x1b\n\x13\x64\x65\x62t_account_number\x18\x0e \x01(\x04\"\x88\x01\n\x16ManageOverdraftRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0b\n\x03pin\x18\x04 \x01(\t\x12+\n\x06\x61\x63tion\x18\x05 \x01(\x0e\x32\x1b.kibubu.overdraft.v1.Action\"\x89\x01\n\x17ManageOverdraftResponse\x12\x0e\n\x06status\x18\x01 \x01(\r\x12\x13\n\x0bstatus_name\x18\x02 \x01(\t\x12\x16\n\x0epin_tries_left\x18\x03 \x01(\r\x12\x31\n\toverdraft\x18\x04 \x01(\x0b\x32\x1e.kibubu.overdraft.v1.Overdraft\"-\n\x13GetOverdraftRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"I\n\x14GetOverdraftResponse\x12\x31\n\toverdraft\x18\x01 \x01(\x0b\x32\x1e.kibubu.overdraft.v1.Overdraft\",\n\x05Limit\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x13\n\x0blimit_minor\x18\x02 \x01(\x03\":\n\x0cLimitProblem\x12\r\n\x05index\x18\x01 \x01(\r\x12\r\n\x05\x66ield\x18\x02 \x01(\t\x12\x0c\n\x04rule\x18\x03 \x01(\t\"\xa4\x01\n\x19SetOverdraftLimitsRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12*\n\x06limits\x18\x03 \x03(\x0b\x32\x1a.kibubu.overdraft.v1.Limit\x12\x15\n\rvalidate_only\x18\x04 \x01(\x08\"\x90\x01\n\x1aSetOverdraftLimitsResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x33\n\x08problems\x18\x02 \x03(\x0b\x32!.kibubu.overdraft.v1.LimitProblem\x12\x0f\n\x07\x63hanged\x18\x03 \x01(\r\"\x8f\x01\n\x15ListOverdraftsRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x1c\n\x14\x61\x66ter_account_number\x18\x03 \x01(\x04\x12\x12\n\nonly_debts\x18\x04 \x01(\x08\"\xeb\x01\n\x16ListOverdraftsResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x32\n\noverdrafts\x18\x02 \x03(\x0b\x32\x1e.kibubu.overdraft.v1.Overdraft\x12!\n\x19next_after_account_number\x18\x03 \x01(\x04\x12\x17\n\x0flimit_max_minor\x18\x04 \x01(\x03\x12\x13\n\x0blender_name\x18\x05 \x01(\t\x12\x1e\n\x16lender_available_minor\x18\x06 \x01(\x03\"\xa1\x02\n\x0eOverdraftEvent\x12+\n\x06\x63hange\x18\x01 \x01(\x0e\x32\x1b.kibubu.overdraft.v1.Change\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\x12\x10\n\x08language\x18\x04 \x01(\t\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x13\n\x0blender_name\x18\x06 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x07 \x01(\x03\x12\x11\n\tfee_minor\x18\x08 \x01(\x03\x12\x12\n\nowed_minor\x18\t \x01(\x03\x12\x13\n\x0b\x64ue_time_ns\x18\n \x01(\x03\x12\x0f\n\x07receipt\x18\x0b \x01(\t\x12\x1e\n\x16wallet_available_minor\x18\x0c \x01(\x03*G\n\x06\x41\x63tion\x12\x16\n\x12\x41\x43TION_UNSPECIFIED\x10\x00\x12\x11\n\rACTION_OPT_IN\x10\x01\x12\x12\n\x0e\x41\x43TION_OPT_OUT\x10\x02*p\n\x06\x43hange\x12\x16\n\x12\x43HANGE_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x43HANGE_OPTED_IN\x10\x01\x12\x14\n\x10\x43HANGE_OPTED_OUT\x10\x02\x12\x10\n\x0c\x43HANGE_DRAWN\x10\x03\x12\x11\n\rCHANGE_REPAID\x10\x04\x32\xc7\x03\n\x10OverdraftService\x12l\n\x0fManageOverdraft\x12+.kibubu.overdraft.v1.ManageOverdraftRequest\x1a,.kibubu.overdraft.v1.ManageOverdraftResponse\x12\x63\n\x0cGetOverdraft\x12(.kibubu.overdraft.v1.GetOverdraftRequest\x1a).kibubu.overdraft.v1.GetOverdraftResponse\x12u\n\x12SetOverdraftLimits\x12..kibubu.overdraft.v1.SetOverdraftLimitsRequest\x1a/.kibubu.overdraft.v1.SetOverdraftLimitsResponse\x12i\n\x0eListOverdrafts\x12*.kibubu.overdraft.v1.ListOverdraftsRequest\x1a+.kibubu.overdraft.v1.ListOverdraftsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#kibubu/overdraft/v1/overdraft.proto\x12\x13kibubu.overdraft.v1\x1a\x1fkibubu/business/v1/common.proto\"\xfe\x02\n\tOverdraft\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x10\n\x08\x63urrency\x18\x04 \x01(\t\x12\x13\n\x0blender_name\x18\x05 \x01(\t\x12\x14\n\x0chas_opted_in\x18\x06 \x01(\x08\x12\x13\n\x0blimit_minor\x18\x07 \x01(\x03\x12\x17\n\x0f\x61vailable_minor\x18\x08 \x01(\x03\x12\x12\n\nowed_minor\x18\t \x01(\x03\x12\x16\n\x0e\x62orrowed_minor\x18\n \x01(\x03\x12\x12\n\nfees_minor\x18\x0b \x01(\x03\x12\x13\n\x0b\x64ue_time_ns\x18\x0c \x01(\x03\x12\x12\n\nis_overdue\x18\r \x01(\x08\x12\x1b\n\x13\x64\x65\x62t_account_number\x18\x0e \x01(\x04\x12\x14\n\x0c\x64\x61ys_overdue\x18\x0f \x01(\r\x12\x19\n\x11written_off_minor\x18\x10 \x01(\x03\x12\x19\n\x11write_off_time_ns\x18\x11 \x01(\x03\"\x88\x01\n\x16ManageOverdraftRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0b\n\x03pin\x18\x04 \x01(\t\x12+\n\x06\x61\x63tion\x18\x05 \x01(\x0e\x32\x1b.kibubu.overdraft.v1.Action\"\x89\x01\n\x17ManageOverdraftResponse\x12\x0e\n\x06status\x18\x01 \x01(\r\x12\x13\n\x0bstatus_name\x18\x02 \x01(\t\x12\x16\n\x0epin_tries_left\x18\x03 \x01(\r\x12\x31\n\toverdraft\x18\x04 \x01(\x0b\x32\x1e.kibubu.overdraft.v1.Overdraft\"-\n\x13GetOverdraftRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"I\n\x14GetOverdraftResponse\x12\x31\n\toverdraft\x18\x01 \x01(\x0b\x32\x1e.kibubu.overdraft.v1.Overdraft\"D\n\x05Limit\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x13\n\x0blimit_minor\x18\x02 \x01(\x03\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x03 \x01(\x04\":\n\x0cLimitProblem\x12\r\n\x05index\x18\x01 \x01(\r\x12\r\n\x05\x66ield\x18\x02 \x01(\t\x12\x0c\n\x04rule\x18\x03 \x01(\t\"\xa4\x01\n\x19SetOverdraftLimitsRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12*\n\x06limits\x18\x03 \x03(\x0b\x32\x1a.kibubu.overdraft.v1.Limit\x12\x15\n\rvalidate_only\x18\x04 \x01(\x08\"\x90\x01\n\x1aSetOverdraftLimitsResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x33\n\x08problems\x18\x02 \x03(\x0b\x32!.kibubu.overdraft.v1.LimitProblem\x12\x0f\n\x07\x63hanged\x18\x03 \x01(\r\"\x8f\x01\n\x15ListOverdraftsRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x1c\n\x14\x61\x66ter_account_number\x18\x03 \x01(\x04\x12\x12\n\nonly_debts\x18\x04 \x01(\x08\"\xeb\x01\n\x16ListOverdraftsResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x32\n\noverdrafts\x18\x02 \x03(\x0b\x32\x1e.kibubu.overdraft.v1.Overdraft\x12!\n\x19next_after_account_number\x18\x03 \x01(\x04\x12\x17\n\x0flimit_max_minor\x18\x04 \x01(\x03\x12\x13\n\x0blender_name\x18\x05 \x01(\t\x12\x1e\n\x16lender_available_minor\x18\x06 \x01(\x03\",\n\x18GetOverdraftTermsRequest\x12\x10\n\x08\x63urrency\x18\x01 \x01(\t\"X\n\x19GetOverdraftTermsResponse\x12\x13\n\x0blender_name\x18\x01 \x01(\t\x12\x10\n\x08\x64ue_days\x18\x02 \x01(\r\x12\x14\n\x0c\x63ost_max_bps\x18\x03 \x01(\r\"\x92\x02\n\x0cLoanBookLine\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0blender_name\x18\x04 \x01(\t\x12\x15\n\ropening_minor\x18\x05 \x01(\x03\x12\x16\n\x0e\x62orrowed_minor\x18\x06 \x01(\x03\x12\x12\n\nfees_minor\x18\x07 \x01(\x03\x12\x14\n\x0crepaid_minor\x18\x08 \x01(\x03\x12\x19\n\x11written_off_minor\x18\t \x01(\x03\x12\x16\n\x0e\x61\x64justed_minor\x18\n \x01(\x03\x12\x15\n\rclosing_minor\x18\x0b \x01(\x03\x12\x14\n\x0c\x64\x61ys_overdue\x18\x0c \x01(\r\"\xa2\x01\n\x12GetLoanBookRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x14\n\x0c\x66rom_time_ns\x18\x03 \x01(\x03\x12\x12\n\nto_time_ns\x18\x04 \x01(\x03\x12\x1c\n\x14\x61\x66ter_account_number\x18\x05 \x01(\x04\"\x98\x01\n\x13GetLoanBookResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x30\n\x05lines\x18\x02 \x03(\x0b\x32!.kibubu.overdraft.v1.LoanBookLine\x12!\n\x19next_after_account_number\x18\x03 \x01(\x04\"o\n\x16ProposeWriteOffRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12)\n\x05\x63\x61use\x18\x03 \x01(\x0e\x32\x1a.kibubu.overdraft.v1.Cause\".\n\x17ProposeWriteOffResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\"\xa1\x02\n\x0eOverdraftEvent\x12+\n\x06\x63hange\x18\x01 \x01(\x0e\x32\x1b.kibubu.overdraft.v1.Change\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\x12\x10\n\x08language\x18\x04 \x01(\t\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x13\n\x0blender_name\x18\x06 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x07 \x01(\x03\x12\x11\n\tfee_minor\x18\x08 \x01(\x03\x12\x12\n\nowed_minor\x18\t \x01(\x03\x12\x13\n\x0b\x64ue_time_ns\x18\n \x01(\x03\x12\x0f\n\x07receipt\x18\x0b \x01(\t\x12\x1e\n\x16wallet_available_minor\x18\x0c \x01(\x03*G\n\x06\x41\x63tion\x12\x16\n\x12\x41\x43TION_UNSPECIFIED\x10\x00\x12\x11\n\rACTION_OPT_IN\x10\x01\x12\x12\n\x0e\x41\x43TION_OPT_OUT\x10\x02*Y\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x17\n\x13\x43\x41USE_UNRECOVERABLE\x10\x01\x12\x0f\n\x0b\x43\x41USE_DEATH\x10\x02\x12\x0f\n\x0b\x43\x41USE_FRAUD\x10\x03*\xac\x01\n\x06\x43hange\x12\x16\n\x12\x43HANGE_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x43HANGE_OPTED_IN\x10\x01\x12\x14\n\x10\x43HANGE_OPTED_OUT\x10\x02\x12\x10\n\x0c\x43HANGE_DRAWN\x10\x03\x12\x11\n\rCHANGE_REPAID\x10\x04\x12\x0e\n\nCHANGE_DUE\x10\x05\x12\x12\n\x0e\x43HANGE_OVERDUE\x10\x06\x12\x16\n\x12\x43HANGE_WRITTEN_OFF\x10\x07\x32\x8b\x06\n\x10OverdraftService\x12l\n\x0fManageOverdraft\x12+.kibubu.overdraft.v1.ManageOverdraftRequest\x1a,.kibubu.overdraft.v1.ManageOverdraftResponse\x12\x63\n\x0cGetOverdraft\x12(.kibubu.overdraft.v1.GetOverdraftRequest\x1a).kibubu.overdraft.v1.GetOverdraftResponse\x12u\n\x12SetOverdraftLimits\x12..kibubu.overdraft.v1.SetOverdraftLimitsRequest\x1a/.kibubu.overdraft.v1.SetOverdraftLimitsResponse\x12i\n\x0eListOverdrafts\x12*.kibubu.overdraft.v1.ListOverdraftsRequest\x1a+.kibubu.overdraft.v1.ListOverdraftsResponse\x12r\n\x11GetOverdraftTerms\x12-.kibubu.overdraft.v1.GetOverdraftTermsRequest\x1a..kibubu.overdraft.v1.GetOverdraftTermsResponse\x12`\n\x0bGetLoanBook\x12\'.kibubu.overdraft.v1.GetLoanBookRequest\x1a(.kibubu.overdraft.v1.GetLoanBookResponse\x12l\n\x0fProposeWriteOff\x12+.kibubu.overdraft.v1.ProposeWriteOffRequest\x1a,.kibubu.overdraft.v1.ProposeWriteOffResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.overdraft.v1.overdraft_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ACTION']._serialized_start=1899
-  _globals['_ACTION']._serialized_end=1970
-  _globals['_CHANGE']._serialized_start=1972
-  _globals['_CHANGE']._serialized_end=2084
+  _globals['_ACTION']._serialized_start=2893
+  _globals['_ACTION']._serialized_end=2964
+  _globals['_CAUSE']._serialized_start=2966
+  _globals['_CAUSE']._serialized_end=3055
+  _globals['_CHANGE']._serialized_start=3058
+  _globals['_CHANGE']._serialized_end=3230
   _globals['_OVERDRAFT']._serialized_start=94
-  _globals['_OVERDRAFT']._serialized_end=400
-  _globals['_MANAGEOVERDRAFTREQUEST']._serialized_start=403
-  _globals['_MANAGEOVERDRAFTREQUEST']._serialized_end=539
-  _globals['_MANAGEOVERDRAFTRESPONSE']._serialized_start=542
-  _globals['_MANAGEOVERDRAFTRESPONSE']._serialized_end=679
-  _globals['_GETOVERDRAFTREQUEST']._serialized_start=681
-  _globals['_GETOVERDRAFTREQUEST']._serialized_end=726
-  _globals['_GETOVERDRAFTRESPONSE']._serialized_start=728
-  _globals['_GETOVERDRAFTRESPONSE']._serialized_end=801
-  _globals['_LIMIT']._serialized_start=803
-  _globals['_LIMIT']._serialized_end=847
-  _globals['_LIMITPROBLEM']._serialized_start=849
-  _globals['_LIMITPROBLEM']._serialized_end=907
-  _globals['_SETOVERDRAFTLIMITSREQUEST']._serialized_start=910
-  _globals['_SETOVERDRAFTLIMITSREQUEST']._serialized_end=1074
-  _globals['_SETOVERDRAFTLIMITSRESPONSE']._serialized_start=1077
-  _globals['_SETOVERDRAFTLIMITSRESPONSE']._serialized_end=1221
-  _globals['_LISTOVERDRAFTSREQUEST']._serialized_start=1224
-  _globals['_LISTOVERDRAFTSREQUEST']._serialized_end=1367
-  _globals['_LISTOVERDRAFTSRESPONSE']._serialized_start=1370
-  _globals['_LISTOVERDRAFTSRESPONSE']._serialized_end=1605
-  _globals['_OVERDRAFTEVENT']._serialized_start=1608
-  _globals['_OVERDRAFTEVENT']._serialized_end=1897
-  _globals['_OVERDRAFTSERVICE']._serialized_start=2087
-  _globals['_OVERDRAFTSERVICE']._serialized_end=2542
+  _globals['_OVERDRAFT']._serialized_end=476
+  _globals['_MANAGEOVERDRAFTREQUEST']._serialized_start=479
+  _globals['_MANAGEOVERDRAFTREQUEST']._serialized_end=615
+  _globals['_MANAGEOVERDRAFTRESPONSE']._serialized_start=618
+  _globals['_MANAGEOVERDRAFTRESPONSE']._serialized_end=755
+  _globals['_GETOVERDRAFTREQUEST']._serialized_start=757
+  _globals['_GETOVERDRAFTREQUEST']._serialized_end=802
+  _globals['_GETOVERDRAFTRESPONSE']._serialized_start=804
+  _globals['_GETOVERDRAFTRESPONSE']._serialized_end=877
+  _globals['_LIMIT']._serialized_start=879
+  _globals['_LIMIT']._serialized_end=947
+  _globals['_LIMITPROBLEM']._serialized_start=949
+  _globals['_LIMITPROBLEM']._serialized_end=1007
+  _globals['_SETOVERDRAFTLIMITSREQUEST']._serialized_start=1010
+  _globals['_SETOVERDRAFTLIMITSREQUEST']._serialized_end=1174
+  _globals['_SETOVERDRAFTLIMITSRESPONSE']._serialized_start=1177
+  _globals['_SETOVERDRAFTLIMITSRESPONSE']._serialized_end=1321
+  _globals['_LISTOVERDRAFTSREQUEST']._serialized_start=1324
+  _globals['_LISTOVERDRAFTSREQUEST']._serialized_end=1467
+  _globals['_LISTOVERDRAFTSRESPONSE']._serialized_start=1470
+  _globals['_LISTOVERDRAFTSRESPONSE']._serialized_end=1705
+  _globals['_GETOVERDRAFTTERMSREQUEST']._serialized_start=1707
+  _globals['_GETOVERDRAFTTERMSREQUEST']._serialized_end=1751
+  _globals['_GETOVERDRAFTTERMSRESPONSE']._serialized_start=1753
+  _globals['_GETOVERDRAFTTERMSRESPONSE']._serialized_end=1841
+  _globals['_LOANBOOKLINE']._serialized_start=1844
+  _globals['_LOANBOOKLINE']._serialized_end=2118
+  _globals['_GETLOANBOOKREQUEST']._serialized_start=2121
+  _globals['_GETLOANBOOKREQUEST']._serialized_end=2283
+  _globals['_GETLOANBOOKRESPONSE']._serialized_start=2286
+  _globals['_GETLOANBOOKRESPONSE']._serialized_end=2438
+  _globals['_PROPOSEWRITEOFFREQUEST']._serialized_start=2440
+  _globals['_PROPOSEWRITEOFFREQUEST']._serialized_end=2551
+  _globals['_PROPOSEWRITEOFFRESPONSE']._serialized_start=2553
+  _globals['_PROPOSEWRITEOFFRESPONSE']._serialized_end=2599
+  _globals['_OVERDRAFTEVENT']._serialized_start=2602
+  _globals['_OVERDRAFTEVENT']._serialized_end=2891
+  _globals['_OVERDRAFTSERVICE']._serialized_start=3233
+  _globals['_OVERDRAFTSERVICE']._serialized_end=4012
 # @@protoc_insertion_point(module_scope)

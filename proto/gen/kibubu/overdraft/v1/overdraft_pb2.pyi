@@ -42,6 +42,26 @@ ACTION_OPT_OUT: Action.ValueType  # 2
 """an open debt is still collected"""
 Global___Action: _TypeAlias = Action  # noqa: Y015
 
+class _Cause:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _CauseEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Cause.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    CAUSE_UNSPECIFIED: _Cause.ValueType  # 0
+    CAUSE_UNRECOVERABLE: _Cause.ValueType  # 1
+    CAUSE_DEATH: _Cause.ValueType  # 2
+    CAUSE_FRAUD: _Cause.ValueType  # 3
+
+class Cause(_Cause, metaclass=_CauseEnumTypeWrapper):
+    """Why a debt is written off."""
+
+CAUSE_UNSPECIFIED: Cause.ValueType  # 0
+CAUSE_UNRECOVERABLE: Cause.ValueType  # 1
+CAUSE_DEATH: Cause.ValueType  # 2
+CAUSE_FRAUD: Cause.ValueType  # 3
+Global___Cause: _TypeAlias = Cause  # noqa: Y015
+
 class _Change:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -53,6 +73,10 @@ class _ChangeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Change.ValueTy
     CHANGE_OPTED_OUT: _Change.ValueType  # 2
     CHANGE_DRAWN: _Change.ValueType  # 3
     CHANGE_REPAID: _Change.ValueType  # 4
+    CHANGE_DUE: _Change.ValueType  # 5
+    """a reminder before or on the due date"""
+    CHANGE_OVERDUE: _Change.ValueType  # 6
+    CHANGE_WRITTEN_OFF: _Change.ValueType  # 7
 
 class Change(_Change, metaclass=_ChangeEnumTypeWrapper):
     """What a feed event reports."""
@@ -62,6 +86,10 @@ CHANGE_OPTED_IN: Change.ValueType  # 1
 CHANGE_OPTED_OUT: Change.ValueType  # 2
 CHANGE_DRAWN: Change.ValueType  # 3
 CHANGE_REPAID: Change.ValueType  # 4
+CHANGE_DUE: Change.ValueType  # 5
+"""a reminder before or on the due date"""
+CHANGE_OVERDUE: Change.ValueType  # 6
+CHANGE_WRITTEN_OFF: Change.ValueType  # 7
 Global___Change: _TypeAlias = Change  # noqa: Y015
 
 @_typing.final
@@ -84,8 +112,11 @@ class Overdraft(_message.Message):
     DUE_TIME_NS_FIELD_NUMBER: _builtins.int
     IS_OVERDUE_FIELD_NUMBER: _builtins.int
     DEBT_ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    DAYS_OVERDUE_FIELD_NUMBER: _builtins.int
+    WRITTEN_OFF_MINOR_FIELD_NUMBER: _builtins.int
+    WRITE_OFF_TIME_NS_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
-    """the wallet"""
+    """the wallet; the lender knows it as the customer ID"""
     msisdn: _builtins.str
     name: _builtins.str
     currency: _builtins.str
@@ -105,6 +136,11 @@ class Overdraft(_message.Message):
     is_overdue: _builtins.bool
     debt_account_number: _builtins.int
     """its statement lists every draw, fee and repayment"""
+    days_overdue: _builtins.int
+    """1 on the day after the due date"""
+    written_off_minor: _builtins.int
+    """by the latest write-off"""
+    write_off_time_ns: _builtins.int
     def __init__(
         self,
         *,
@@ -122,10 +158,13 @@ class Overdraft(_message.Message):
         due_time_ns: _builtins.int = ...,
         is_overdue: _builtins.bool = ...,
         debt_account_number: _builtins.int = ...,
+        days_overdue: _builtins.int = ...,
+        written_off_minor: _builtins.int = ...,
+        write_off_time_ns: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "available_minor", b"available_minor", "borrowed_minor", b"borrowed_minor", "currency", b"currency", "debt_account_number", b"debt_account_number", "due_time_ns", b"due_time_ns", "fees_minor", b"fees_minor", "has_opted_in", b"has_opted_in", "is_overdue", b"is_overdue", "lender_name", b"lender_name", "limit_minor", b"limit_minor", "msisdn", b"msisdn", "name", b"name", "owed_minor", b"owed_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "available_minor", b"available_minor", "borrowed_minor", b"borrowed_minor", "currency", b"currency", "days_overdue", b"days_overdue", "debt_account_number", b"debt_account_number", "due_time_ns", b"due_time_ns", "fees_minor", b"fees_minor", "has_opted_in", b"has_opted_in", "is_overdue", b"is_overdue", "lender_name", b"lender_name", "limit_minor", b"limit_minor", "msisdn", b"msisdn", "name", b"name", "owed_minor", b"owed_minor", "write_off_time_ns", b"write_off_time_ns", "written_off_minor", b"written_off_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -244,17 +283,21 @@ class Limit(_message.Message):
 
     MSISDN_FIELD_NUMBER: _builtins.int
     LIMIT_MINOR_FIELD_NUMBER: _builtins.int
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     msisdn: _builtins.str
     limit_minor: _builtins.int
+    account_number: _builtins.int
+    """instead of `msisdn`; if both are set, they must name the same customer"""
     def __init__(
         self,
         *,
         msisdn: _builtins.str = ...,
         limit_minor: _builtins.int = ...,
+        account_number: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["limit_minor", b"limit_minor", "msisdn", b"msisdn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "limit_minor", b"limit_minor", "msisdn", b"msisdn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -420,6 +463,219 @@ class ListOverdraftsResponse(_message.Message):
 Global___ListOverdraftsResponse: _TypeAlias = ListOverdraftsResponse  # noqa: Y015
 
 @_typing.final
+class GetOverdraftTermsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    currency: _builtins.str
+    def __init__(
+        self,
+        *,
+        currency: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetOverdraftTermsRequest: _TypeAlias = GetOverdraftTermsRequest  # noqa: Y015
+
+@_typing.final
+class GetOverdraftTermsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LENDER_NAME_FIELD_NUMBER: _builtins.int
+    DUE_DAYS_FIELD_NUMBER: _builtins.int
+    COST_MAX_BPS_FIELD_NUMBER: _builtins.int
+    lender_name: _builtins.str
+    due_days: _builtins.int
+    """0 if no overdraft is offered"""
+    cost_max_bps: _builtins.int
+    """the cap on all fees of a debt, as a share of its draws"""
+    def __init__(
+        self,
+        *,
+        lender_name: _builtins.str = ...,
+        due_days: _builtins.int = ...,
+        cost_max_bps: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cost_max_bps", b"cost_max_bps", "due_days", b"due_days", "lender_name", b"lender_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetOverdraftTermsResponse: _TypeAlias = GetOverdraftTermsResponse  # noqa: Y015
+
+@_typing.final
+class LoanBookLine(_message.Message):
+    """What one customer owed one lender in a period. Closing = opening + borrowed + fees - repaid - written off + adjusted."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    MSISDN_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    LENDER_NAME_FIELD_NUMBER: _builtins.int
+    OPENING_MINOR_FIELD_NUMBER: _builtins.int
+    BORROWED_MINOR_FIELD_NUMBER: _builtins.int
+    FEES_MINOR_FIELD_NUMBER: _builtins.int
+    REPAID_MINOR_FIELD_NUMBER: _builtins.int
+    WRITTEN_OFF_MINOR_FIELD_NUMBER: _builtins.int
+    ADJUSTED_MINOR_FIELD_NUMBER: _builtins.int
+    CLOSING_MINOR_FIELD_NUMBER: _builtins.int
+    DAYS_OVERDUE_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    """the wallet"""
+    msisdn: _builtins.str
+    """the present one"""
+    name: _builtins.str
+    lender_name: _builtins.str
+    opening_minor: _builtins.int
+    borrowed_minor: _builtins.int
+    fees_minor: _builtins.int
+    repaid_minor: _builtins.int
+    written_off_minor: _builtins.int
+    adjusted_minor: _builtins.int
+    """by operators' transfers; negative if they lowered the debt"""
+    closing_minor: _builtins.int
+    days_overdue: _builtins.int
+    """at the end of the period, or now if that is earlier"""
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+        msisdn: _builtins.str = ...,
+        name: _builtins.str = ...,
+        lender_name: _builtins.str = ...,
+        opening_minor: _builtins.int = ...,
+        borrowed_minor: _builtins.int = ...,
+        fees_minor: _builtins.int = ...,
+        repaid_minor: _builtins.int = ...,
+        written_off_minor: _builtins.int = ...,
+        adjusted_minor: _builtins.int = ...,
+        closing_minor: _builtins.int = ...,
+        days_overdue: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "adjusted_minor", b"adjusted_minor", "borrowed_minor", b"borrowed_minor", "closing_minor", b"closing_minor", "days_overdue", b"days_overdue", "fees_minor", b"fees_minor", "lender_name", b"lender_name", "msisdn", b"msisdn", "name", b"name", "opening_minor", b"opening_minor", "repaid_minor", b"repaid_minor", "written_off_minor", b"written_off_minor"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LoanBookLine: _TypeAlias = LoanBookLine  # noqa: Y015
+
+@_typing.final
+class GetLoanBookRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CREDENTIAL_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    FROM_TIME_NS_FIELD_NUMBER: _builtins.int
+    TO_TIME_NS_FIELD_NUMBER: _builtins.int
+    AFTER_ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    currency: _builtins.str
+    from_time_ns: _builtins.int
+    to_time_ns: _builtins.int
+    """exclusive"""
+    after_account_number: _builtins.int
+    @_builtins.property
+    def credential(self) -> _common_pb2.Credential:
+        """The API key of a present or former lender, with the right to read. Staff leave it unset, and see all lenders."""
+
+    def __init__(
+        self,
+        *,
+        credential: _common_pb2.Credential | None = ...,
+        currency: _builtins.str = ...,
+        from_time_ns: _builtins.int = ...,
+        to_time_ns: _builtins.int = ...,
+        after_account_number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_account_number", b"after_account_number", "credential", b"credential", "currency", b"currency", "from_time_ns", b"from_time_ns", "to_time_ns", b"to_time_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetLoanBookRequest: _TypeAlias = GetLoanBookRequest  # noqa: Y015
+
+@_typing.final
+class GetLoanBookResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REFUSAL_FIELD_NUMBER: _builtins.int
+    LINES_FIELD_NUMBER: _builtins.int
+    NEXT_AFTER_ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    next_after_account_number: _builtins.int
+    """0 on the last page; any page may be empty"""
+    @_builtins.property
+    def refusal(self) -> _common_pb2.Refusal: ...
+    @_builtins.property
+    def lines(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoanBookLine]: ...
+    def __init__(
+        self,
+        *,
+        refusal: _common_pb2.Refusal | None = ...,
+        lines: _abc.Iterable[Global___LoanBookLine] | None = ...,
+        next_after_account_number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["refusal", b"refusal"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lines", b"lines", "next_after_account_number", b"next_after_account_number", "refusal", b"refusal"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetLoanBookResponse: _TypeAlias = GetLoanBookResponse  # noqa: Y015
+
+@_typing.final
+class ProposeWriteOffRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
+    request_id: _builtins.bytes
+    """16 bytes; a retry returns the same proposal while the debt is unchanged"""
+    account_number: _builtins.int
+    """the wallet"""
+    cause: Global___Cause.ValueType
+    def __init__(
+        self,
+        *,
+        request_id: _builtins.bytes = ...,
+        account_number: _builtins.int = ...,
+        cause: Global___Cause.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "cause", b"cause", "request_id", b"request_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeWriteOffRequest: _TypeAlias = ProposeWriteOffRequest  # noqa: Y015
+
+@_typing.final
+class ProposeWriteOffResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROPOSAL_ID_FIELD_NUMBER: _builtins.int
+    proposal_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        proposal_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeWriteOffResponse: _TypeAlias = ProposeWriteOffResponse  # noqa: Y015
+
+@_typing.final
 class OverdraftEvent(_message.Message):
     """A notice in the change feed, with the phone number and language needed to send it."""
 
@@ -444,13 +700,13 @@ class OverdraftEvent(_message.Message):
     currency: _builtins.str
     lender_name: _builtins.str
     amount_minor: _builtins.int
-    """drawn or repaid"""
+    """drawn, repaid or written off"""
     fee_minor: _builtins.int
-    """the access fee of a draw"""
+    """the access fee of a draw, or in a reminder all fees of the debt"""
     owed_minor: _builtins.int
     """afterwards"""
     due_time_ns: _builtins.int
-    """of a draw"""
+    """of a draw or a reminder"""
     receipt: _builtins.str
     """of the overdrawn payment, or of the repayment"""
     wallet_available_minor: _builtins.int

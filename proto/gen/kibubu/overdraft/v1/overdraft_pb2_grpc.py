@@ -55,6 +55,21 @@ class OverdraftServiceStub:
                 request_serializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ListOverdraftsRequest.SerializeToString,
                 response_deserializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ListOverdraftsResponse.FromString,
                 _registered_method=True)
+        self.GetOverdraftTerms = channel.unary_unary(
+                '/kibubu.overdraft.v1.OverdraftService/GetOverdraftTerms',
+                request_serializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetOverdraftTermsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetOverdraftTermsResponse.FromString,
+                _registered_method=True)
+        self.GetLoanBook = channel.unary_unary(
+                '/kibubu.overdraft.v1.OverdraftService/GetLoanBook',
+                request_serializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetLoanBookRequest.SerializeToString,
+                response_deserializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetLoanBookResponse.FromString,
+                _registered_method=True)
+        self.ProposeWriteOff = channel.unary_unary(
+                '/kibubu.overdraft.v1.OverdraftService/ProposeWriteOff',
+                request_serializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ProposeWriteOffRequest.SerializeToString,
+                response_deserializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ProposeWriteOffResponse.FromString,
+                _registered_method=True)
 
 
 class OverdraftServiceServicer:
@@ -83,7 +98,28 @@ class OverdraftServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListOverdrafts(self, request, context):
-        """List the customers who have opted in or owe money.
+        """List the customers who have opted in, owe money or had a debt written off.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetOverdraftTerms(self, request, context):
+        """Return what a customer is shown before opting in.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetLoanBook(self, request, context):
+        """Report how each customer's debt changed in a period.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ProposeWriteOff(self, request, context):
+        """Propose to write off a customer's whole debt and set the limit to zero. Another person decides with DecideProposal.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -111,6 +147,21 @@ def add_OverdraftServiceServicer_to_server(servicer, server):
                     servicer.ListOverdrafts,
                     request_deserializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ListOverdraftsRequest.FromString,
                     response_serializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ListOverdraftsResponse.SerializeToString,
+            ),
+            'GetOverdraftTerms': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetOverdraftTerms,
+                    request_deserializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetOverdraftTermsRequest.FromString,
+                    response_serializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetOverdraftTermsResponse.SerializeToString,
+            ),
+            'GetLoanBook': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetLoanBook,
+                    request_deserializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetLoanBookRequest.FromString,
+                    response_serializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetLoanBookResponse.SerializeToString,
+            ),
+            'ProposeWriteOff': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeWriteOff,
+                    request_deserializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ProposeWriteOffRequest.FromString,
+                    response_serializer=kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ProposeWriteOffResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -222,6 +273,87 @@ class OverdraftService:
             '/kibubu.overdraft.v1.OverdraftService/ListOverdrafts',
             kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ListOverdraftsRequest.SerializeToString,
             kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ListOverdraftsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetOverdraftTerms(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.overdraft.v1.OverdraftService/GetOverdraftTerms',
+            kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetOverdraftTermsRequest.SerializeToString,
+            kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetOverdraftTermsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetLoanBook(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.overdraft.v1.OverdraftService/GetLoanBook',
+            kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetLoanBookRequest.SerializeToString,
+            kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.GetLoanBookResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeWriteOff(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.overdraft.v1.OverdraftService/ProposeWriteOff',
+            kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ProposeWriteOffRequest.SerializeToString,
+            kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2.ProposeWriteOffResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -40,7 +40,13 @@ class OverdraftServiceStub:
     SetOverdraftLimits: _grpc.UnaryUnaryMultiCallable[_overdraft_pb2.SetOverdraftLimitsRequest, _overdraft_pb2.SetOverdraftLimitsResponse]
     """Set up to 1,000 customers' limits. If any row has a problem, nothing is changed."""
     ListOverdrafts: _grpc.UnaryUnaryMultiCallable[_overdraft_pb2.ListOverdraftsRequest, _overdraft_pb2.ListOverdraftsResponse]
-    """List the customers who have opted in or owe money."""
+    """List the customers who have opted in, owe money or had a debt written off."""
+    GetOverdraftTerms: _grpc.UnaryUnaryMultiCallable[_overdraft_pb2.GetOverdraftTermsRequest, _overdraft_pb2.GetOverdraftTermsResponse]
+    """Return what a customer is shown before opting in."""
+    GetLoanBook: _grpc.UnaryUnaryMultiCallable[_overdraft_pb2.GetLoanBookRequest, _overdraft_pb2.GetLoanBookResponse]
+    """Report how each customer's debt changed in a period."""
+    ProposeWriteOff: _grpc.UnaryUnaryMultiCallable[_overdraft_pb2.ProposeWriteOffRequest, _overdraft_pb2.ProposeWriteOffResponse]
+    """Propose to write off a customer's whole debt and set the limit to zero. Another person decides with DecideProposal."""
 
 @_typing.type_check_only
 class OverdraftServiceAsyncStub(OverdraftServiceStub):
@@ -54,7 +60,13 @@ class OverdraftServiceAsyncStub(OverdraftServiceStub):
     SetOverdraftLimits: _aio.UnaryUnaryMultiCallable[_overdraft_pb2.SetOverdraftLimitsRequest, _overdraft_pb2.SetOverdraftLimitsResponse]  # type: ignore[assignment]
     """Set up to 1,000 customers' limits. If any row has a problem, nothing is changed."""
     ListOverdrafts: _aio.UnaryUnaryMultiCallable[_overdraft_pb2.ListOverdraftsRequest, _overdraft_pb2.ListOverdraftsResponse]  # type: ignore[assignment]
-    """List the customers who have opted in or owe money."""
+    """List the customers who have opted in, owe money or had a debt written off."""
+    GetOverdraftTerms: _aio.UnaryUnaryMultiCallable[_overdraft_pb2.GetOverdraftTermsRequest, _overdraft_pb2.GetOverdraftTermsResponse]  # type: ignore[assignment]
+    """Return what a customer is shown before opting in."""
+    GetLoanBook: _aio.UnaryUnaryMultiCallable[_overdraft_pb2.GetLoanBookRequest, _overdraft_pb2.GetLoanBookResponse]  # type: ignore[assignment]
+    """Report how each customer's debt changed in a period."""
+    ProposeWriteOff: _aio.UnaryUnaryMultiCallable[_overdraft_pb2.ProposeWriteOffRequest, _overdraft_pb2.ProposeWriteOffResponse]  # type: ignore[assignment]
+    """Propose to write off a customer's whole debt and set the limit to zero. Another person decides with DecideProposal."""
 
 class OverdraftServiceServicer(metaclass=_abc_1.ABCMeta):
     """Serves customers, their lender and staff. A draw is part of a payment: see Payment.borrow_max_minor."""
@@ -89,6 +101,30 @@ class OverdraftServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _overdraft_pb2.ListOverdraftsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_overdraft_pb2.ListOverdraftsResponse, _abc.Awaitable[_overdraft_pb2.ListOverdraftsResponse]]:
-        """List the customers who have opted in or owe money."""
+        """List the customers who have opted in, owe money or had a debt written off."""
+
+    @_abc_1.abstractmethod
+    def GetOverdraftTerms(
+        self,
+        request: _overdraft_pb2.GetOverdraftTermsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_overdraft_pb2.GetOverdraftTermsResponse, _abc.Awaitable[_overdraft_pb2.GetOverdraftTermsResponse]]:
+        """Return what a customer is shown before opting in."""
+
+    @_abc_1.abstractmethod
+    def GetLoanBook(
+        self,
+        request: _overdraft_pb2.GetLoanBookRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_overdraft_pb2.GetLoanBookResponse, _abc.Awaitable[_overdraft_pb2.GetLoanBookResponse]]:
+        """Report how each customer's debt changed in a period."""
+
+    @_abc_1.abstractmethod
+    def ProposeWriteOff(
+        self,
+        request: _overdraft_pb2.ProposeWriteOffRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_overdraft_pb2.ProposeWriteOffResponse, _abc.Awaitable[_overdraft_pb2.ProposeWriteOffResponse]]:
+        """Propose to write off a customer's whole debt and set the limit to zero. Another person decides with DecideProposal."""
 
 def add_OverdraftServiceServicer_to_server(servicer: OverdraftServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

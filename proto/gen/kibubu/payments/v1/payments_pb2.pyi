@@ -280,6 +280,8 @@ class Payment(_message.Message):
     INSTITUTION_FIELD_NUMBER: _builtins.int
     BORROW_MAX_MINOR_FIELD_NUMBER: _builtins.int
     BORROW_FEE_MAX_MINOR_FIELD_NUMBER: _builtins.int
+    BORROW_DAILY_FEE_MAX_MINOR_FIELD_NUMBER: _builtins.int
+    BORROW_TERMS_NUMBER_FIELD_NUMBER: _builtins.int
     question_max: Global___Question.ValueType
     """the highest Question that the caller can display; every caller must support those up to 4"""
     payment_id: _builtins.bytes
@@ -338,6 +340,11 @@ class Payment(_message.Message):
     is paid and the status is price_has_changed. 0 = borrow nothing.
     """
     borrow_fee_max_minor: _builtins.int
+    borrow_daily_fee_max_minor: _builtins.int
+    """The quote's `borrow_daily_fee_minor` and `borrow_terms_number`. A higher fee or other terms give price_has_changed
+    too. Neither is checked if the number is 0.
+    """
+    borrow_terms_number: _builtins.int
     def __init__(
         self,
         *,
@@ -365,10 +372,12 @@ class Payment(_message.Message):
         institution: _builtins.str = ...,
         borrow_max_minor: _builtins.int = ...,
         borrow_fee_max_minor: _builtins.int = ...,
+        borrow_daily_fee_max_minor: _builtins.int = ...,
+        borrow_terms_number: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "quoted_fee_minor", b"quoted_fee_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "borrow_fee_max_minor", b"borrow_fee_max_minor", "borrow_max_minor", b"borrow_max_minor", "currency", b"currency", "institution", b"institution", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "quoted_payee_account", b"quoted_payee_account", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "borrow_daily_fee_max_minor", b"borrow_daily_fee_max_minor", "borrow_fee_max_minor", b"borrow_fee_max_minor", "borrow_max_minor", b"borrow_max_minor", "borrow_terms_number", b"borrow_terms_number", "currency", b"currency", "institution", b"institution", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "quoted_payee_account", b"quoted_payee_account", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__quoted_fee_minor: _TypeAlias = _typing.Literal["quoted_fee_minor"]  # noqa: Y015
     _WhichOneofArgType__quoted_fee_minor: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor"]  # noqa: Y015
@@ -636,6 +645,10 @@ class QuotePaymentResponse(_message.Message):
     BORROW_MINOR_FIELD_NUMBER: _builtins.int
     BORROW_FEE_MINOR_FIELD_NUMBER: _builtins.int
     BORROW_DAILY_FEE_MINOR_FIELD_NUMBER: _builtins.int
+    BORROW_TERMS_NUMBER_FIELD_NUMBER: _builtins.int
+    BORROW_LENDER_NAME_FIELD_NUMBER: _builtins.int
+    BORROW_DUE_TIME_NS_FIELD_NUMBER: _builtins.int
+    BORROW_CAP_MINOR_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     status_name: _builtins.str
     payee_name: _builtins.str
@@ -690,6 +703,13 @@ class QuotePaymentResponse(_message.Message):
     """its access fee"""
     borrow_daily_fee_minor: _builtins.int
     """the daily fee for the whole debt afterwards, once any free days are over"""
+    borrow_terms_number: _builtins.int
+    """identifies the terms, which the debt keeps until it ends"""
+    borrow_lender_name: _builtins.str
+    borrow_due_time_ns: _builtins.int
+    """the debt is overdue from this midnight"""
+    borrow_cap_minor: _builtins.int
+    """all fees of the debt together never exceed this, unless more is borrowed"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment: ...
     def __init__(
@@ -729,10 +749,14 @@ class QuotePaymentResponse(_message.Message):
         borrow_minor: _builtins.int = ...,
         borrow_fee_minor: _builtins.int = ...,
         borrow_daily_fee_minor: _builtins.int = ...,
+        borrow_terms_number: _builtins.int = ...,
+        borrow_lender_name: _builtins.str = ...,
+        borrow_due_time_ns: _builtins.int = ...,
+        borrow_cap_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "borrow_daily_fee_minor", b"borrow_daily_fee_minor", "borrow_fee_minor", b"borrow_fee_minor", "borrow_minor", b"borrow_minor", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "borrow_cap_minor", b"borrow_cap_minor", "borrow_daily_fee_minor", b"borrow_daily_fee_minor", "borrow_due_time_ns", b"borrow_due_time_ns", "borrow_fee_minor", b"borrow_fee_minor", "borrow_lender_name", b"borrow_lender_name", "borrow_minor", b"borrow_minor", "borrow_terms_number", b"borrow_terms_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_left_today_minor: _TypeAlias = _typing.Literal["payer_left_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_left_today_minor: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor"]  # noqa: Y015
