@@ -1,4 +1,7 @@
-"""Generates keyed receipt codes, which are unique, unpredictable without the key, and found without an index.
+"""Generates keyed receipt codes, which are unique, look random, and are found without an index.
+
+A receipt is an identifier, not a secret. The permutation below is not a reviewed cipher, so every call that accepts a
+receipt must check its caller by other means (tests/service/test_receipts_are_public.py).
 
 Every payment has its own tick of ledger time. An entry with n payments is stamped at least n ticks after the previous
 entry (see node/ledger/entry.py), and the payment at offset i takes the i-th tick before the entry's. A receipt's code

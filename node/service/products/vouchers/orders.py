@@ -124,10 +124,10 @@ def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
     if not account:
         return PaymentStatus.PAYER_NOT_FOUND
     is_own = not is_agent and not payment.payer and named == reference_text(voucher)
+    if not is_agent and not is_own:
+        return terms.not_of_payer_kind  # A refused order would show the amount to anybody who has the receipt.
     content = content_hash(terms.kind, named, f"{id_of(voucher):032x}", payment.amount_minor, payment.currency, "")
     order = _order(view, payment_id, VOUCHER_TO_ACCOUNT if is_own else terms, voucher, account, content)
-    if not is_agent and not is_own:
-        order = order.refused(terms.not_of_payer_kind)
     if payment.amount_minor not in (0, order.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
     # The secret and the phone replace the PIN if the money can only go to that phone's account.
