@@ -47,7 +47,9 @@ async def test_customer_opts_in_borrows_repays_and_opts_out(streets: Streets, ed
 
     assert "borrow" not in await dial("a", *SHOPPING)
     assert await dial("b", *OPT_IN, "1357", PIN) == "Overdraft is on. Limit 70,000.00. You can borrow 70,000.00."
-    assert "You borrow 600.00 for 6.00 plus 6.00 a day.\nEnter PIN" in await dial("c", *SHOPPING)
+    assert "Kibubu Credit gets your name and number. Loans: 30 days, fees up to 50%." in await dial("t", *OPT_IN)
+    terms = "Borrow 600 from Kibubu Credit, due 24/12. Cost 6 + 6/day, max 300."
+    assert f"{terms}\nEnter PIN" in await dial("c", *SHOPPING)
     assert "Borrowed 600.00." in await dial("d", *SHOPPING, PIN)
     leader, people = streets.town.leader, streets.town.people
     streets.town.node.fund(people["wanjiku"], 10_000, people["issuance"])
@@ -58,6 +60,18 @@ async def test_customer_opts_in_borrows_repays_and_opts_out(streets: Streets, ed
     assert "from Kibubu Credit is on" in opted_in
     assert drawn.endswith("Fee Ksh6.00. You owe Ksh606.00, due 24/12/26.")
     assert repaid.endswith("Overdraft: you repaid Ksh100.00. You owe Ksh506.00. Balance Ksh0.00.")
+
+
+async def test_pin_borrows_nothing_after_the_shown_terms_have_changed(
+    streets: Streets, edge: httpx.AsyncClient
+) -> None:
+    await typed(streets, edge, AfricasTalking(session="a"), *OPT_IN, PIN)
+    streets.pass_s(600)
+    await typed(streets, edge, phone := AfricasTalking(session="b"), *SHOPPING)
+    sooner = terms_for("777770", ("due_days = 30", "due_days = 7"))
+    streets.town.node.command(put_document=TERMS.record.put(*sooner).put_document)
+    assert "due 01/12" in (await phone.type(edge, PIN)).text
+    assert streets.balance("wanjiku") == 1_000_000
 
 
 async def test_pin_that_is_dialled_with_the_payment_borrows_nothing(streets: Streets, edge: httpx.AsyncClient) -> None:
@@ -75,7 +89,7 @@ async def test_screens_fit_in_every_language(streets: Streets, edge: httpx.Async
         phone = AfricasTalking(session=f"s{number}")
         shown = [(await typed(streets, edge, phone, *inputs)).text, (await phone.type(edge, PIN)).text]
         assert max(map(length, shown)) <= 160, shown
-        assert "\n98 " not in shown[0], "the terms and the prompt must be on one page"
+        assert "\n98 " not in shown[0], f"the terms and the prompt must be on one page: {shown[0]}"
         assert "69" in shown[1] or not number, shown
 
 

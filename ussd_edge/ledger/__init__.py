@@ -29,6 +29,7 @@ from ussd_edge.menu.asks import (
     AskOfSavings,
     AskOfStandingOrder,
     AskOverdraft,
+    AskOverdraftTerms,
     AskPastPayees,
     AskProfile,
     AskQuote,
@@ -48,7 +49,17 @@ _HABITS_OF_SEND = AskPastPayees(Kind.SEND_MONEY)
 # Sets of classes, because isinstance() with a union tries each member in turn.
 _OF_MEMORY, _OF_PAYMENT, _HINTS = (frozenset(get_args(one)) for one in (AskOfMemory, AskOfPayment, AskOfHint))
 # a read that gets no answer has certainly changed nothing
-_READS = frozenset({AskQuote, AskQuoteStandingOrder, AskStandingOrders, AskSavingsTerms, *_HINTS, *get_args(AskOfList)})
+_READS = frozenset(
+    {
+        AskQuote,
+        AskQuoteStandingOrder,
+        AskStandingOrders,
+        AskSavingsTerms,
+        AskOverdraftTerms,
+        *_HINTS,
+        *get_args(AskOfList),
+    }
+)
 
 
 class LedgerAnswers:
@@ -116,6 +127,7 @@ class LedgerAnswers:
         ask: AskProfile
         | AskRails
         | AskOverdraft
+        | AskOverdraftTerms
         | AskOfAccount
         | AskOfCustomer
         | AskOfConsent
@@ -139,6 +151,8 @@ class LedgerAnswers:
         if isinstance(ask, AskOfStandingOrder):
             ids.is_number_reused = await self._shown.is_number_reused()
             return await standing_orders.answer(holder, ids, ask)
+        if isinstance(ask, AskOverdraftTerms):
+            return await overdraft.terms(holder)
         if isinstance(ask, AskOverdraft):
             return await overdraft.answer(holder, ids, ask)
         if isinstance(ask, AskOfConsent):

@@ -5,11 +5,17 @@ from __future__ import annotations
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 
 from ussd_edge.ledger.phone_reader import PhoneReader
-from ussd_edge.menu.answers import Answer, Overdraft
+from ussd_edge.menu.answers import Answer, Overdraft, OverdraftTerms
 from ussd_edge.menu.asks import AskOverdraft
 from ussd_edge.step_ids import StepIds
 
 _ACTIONS = {None: pb.ACTION_UNSPECIFIED, True: pb.ACTION_OPT_IN, False: pb.ACTION_OPT_OUT}
+
+
+async def terms(holder: PhoneReader) -> Answer:
+    found = await holder.client.overdraft_terms(holder.currency)
+    shown = OverdraftTerms(found.lender_name, found.due_days, found.cost_max_bps)
+    return Answer("ok", overdraft_terms=shown if found.due_days else None)
 
 
 async def answer(holder: PhoneReader, ids: StepIds, ask: AskOverdraft) -> Answer:

@@ -102,6 +102,21 @@ class Overdraft(Struct, frozen=True, gc=False):
     is_overdue: bool
 
 
+class OverdraftTerms(Struct, frozen=True, gc=False):
+    lender_name: str
+    due_days: int
+    cost_max_bps: int
+
+
+class Loan(Struct, frozen=True, gc=False):
+    """What a quote shows of a draw besides its amount and its fees."""
+
+    lender_name: str
+    due_ns: int
+    cap_minor: int
+    terms_number: int
+
+
 class PastPayment(Struct, frozen=True, gc=False):
     """An earlier payment that the menu offers as a shortcut."""
 
@@ -214,6 +229,7 @@ class Offer(Struct, frozen=True, gc=False):
     quote_digest: int = 0  # identifies the terms of the standing order that the PIN approves
     borrow_minor: int = 0  # the PIN borrows at most this much, for at most this fee
     borrow_fee_minor: int = 0
+    borrow_terms: tuple[int, int] | None = None  # the number of the terms, and the highest daily fee
 
     @property
     def asks_again(self) -> bool:
@@ -279,6 +295,8 @@ class Answer(Struct, gc=False):
     borrow_minor: int = 0  # what the overdraft would pay, or has paid
     borrow_fee_minor: int = 0
     borrow_daily_fee_minor: int = 0
+    loan: Loan | None = None
+    overdraft_terms: OverdraftTerms | None = None
     hides_balance: bool = False  # a retry came without the right PIN
     institution_name: str = ""
     rails: Rails = Rails()

@@ -70,6 +70,8 @@ _REQUEST_SHOWN_AS: dict[int, Kind] = {
     Kind.SEND_MONEY: Kind.SEND_MONEY,
     Kind.REMITTANCE: Kind.SEND_MONEY,
 }
+_LOAN = N_("Borrow {amount} from {name}, due {day}. Cost {fee}.")
+_LOAN_WITH_DAILY_FEE = N_("Borrow {amount} from {name}, due {day}. Cost {fee} + {daily}/day, max {cap}.")
 _REQUESTED_BY = N_("Request from {name}.")
 _ASK_BACK = N_("{amount} can be recovered from {name}. Request a reversal?")
 _ASKED_BACK = N_("Reversal requested. {amount} is on hold in {name}'s account. You will get an SMS by {day}.")
@@ -121,11 +123,17 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
 
 
 def _borrowing(words: Words, quote: Answer) -> str:
-    plain = words.currency.plain
-    amount, fee, daily = map(plain, (quote.borrow_minor, quote.borrow_fee_minor, quote.borrow_daily_fee_minor))
-    with_daily_fee = N_("You borrow {amount} for {fee} plus {daily} a day.")
-    sentence = with_daily_fee if quote.borrow_daily_fee_minor else N_("You borrow {amount} for {fee}.")
-    return words.say(sentence, amount=amount, fee=fee, daily=daily)
+    def short(minor: int) -> str:
+        """Leave out zero cents, so that the terms usually fit on the page that asks for the PIN."""
+        return words.currency.plain(minor).removesuffix(".00")
+
+    amount, fee, daily = map(short, (quote.borrow_minor, quote.borrow_fee_minor, quote.borrow_daily_fee_minor))
+    if (loan := quote.loan) is None:  # from a node of release 0.3.0
+        return words.say(N_("You borrow {amount} for {fee} plus {daily} a day."), amount=amount, fee=fee, daily=daily)
+    return words.say(
+        _LOAN_WITH_DAILY_FEE if quote.borrow_daily_fee_minor else _LOAN, amount=amount, fee=fee, daily=daily,
+        name=words.name(loan.lender_name), day=words.day(loan.due_ns - 1), cap=short(loan.cap_minor),
+    )  # fmt: skip
 
 
 def is_done(order: Order, answer: Answer) -> bool:

@@ -131,6 +131,7 @@ def to_pay(at: MenuState, order: Order, quote: Answer, question: View | None = N
     offer = Offer(
         fee_minor=quote.fee_minor, earlier_ns=quote.earlier_ns, pin_page=pin_page, payee_account=quote.payee_account,
         hides_name=quote.hides_name, borrow_minor=quote.borrow_minor, borrow_fee_minor=quote.borrow_fee_minor,
+        borrow_terms=(quote.loan.terms_number, quote.borrow_daily_fee_minor) if quote.loan else None,
     )  # fmt: skip
     if quote.earlier_ns and not at.place.is_agreed:
         text = f"{payment_texts.confirm(words, order, quote)}\n{words(fields.YES.prompt)}"

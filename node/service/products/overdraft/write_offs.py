@@ -18,7 +18,7 @@ from node.service.products.overdraft.debts import owed_minor, read_debt
 from node.service.products.overdraft.drawing import SHUT
 from node.service.products.overdraft.terms import CONTROL
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.roles import FINANCE
+from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore
 
 _CAUSES: dict[int, str] = {
@@ -79,4 +79,4 @@ def _completed(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Prop
     return done
 
 
-POLICY = ProposalPolicy("overdraft-write-off", _summarise, frozenset({FINANCE}), complete=_completed)
+POLICY = ProposalPolicy("overdraft-write-off", _summarise, APPROVERS, complete=_completed)
