@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from unittest.mock import AsyncMock
 
 import httpx
 import pytest
 from kibubu.feed.v1 import feed_pb2
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
+from kibubu.rails.v1.rails_pb2 import ListInstitutionsResponse
 
 from node.ledger.columns import AccountKind
 from node.service.products.overdraft.collecting import Collector
@@ -18,6 +20,7 @@ from tests.service.products.overdraft.lending import terms_for
 from tests.ussd_edge.sms.events import STYLE, WORDS_OF
 from tests.ussd_edge.streets import Streets
 from tests.ussd_edge.test_rails import texts_of, typed
+from tests.ussd_edge.town import DirectClient
 from tests.ussd_edge.wires import AfricasTalking
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.septets import length
@@ -29,8 +32,9 @@ SHOPPING = ("2", "123456", "10600")
 
 
 @pytest.fixture
-async def edge(streets: Streets) -> AsyncIterator[httpx.AsyncClient]:
+async def edge(streets: Streets, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[httpx.AsyncClient]:
     node, people = streets.town.node, streets.town.people
+    monkeypatch.setattr(DirectClient, "institutions", AsyncMock(return_value=ListInstitutionsResponse()))
     node.put_rules()
     lender = node.account("paybill", "777770", kind=AccountKind.PAYBILL, name="Kibubu Credit")
     node.fund(lender, 10_000_000, people["issuance"])
@@ -90,6 +94,7 @@ async def test_screens_fit_in_every_language(streets: Streets, edge: httpx.Async
         shown = [(await typed(streets, edge, phone, *inputs)).text, (await phone.type(edge, PIN)).text]
         assert max(map(length, shown)) <= 160, shown
         assert "\n98 " not in shown[0], f"the terms and the prompt must be on one page: {shown[0]}"
+        assert "Kibubu Credit" in shown[0] or number > 1, shown
         assert "69" in shown[1] or not number, shown
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from kibubu.consents.v1.consents_pb2 import EndConsentRequest, ListPhoneConsentsRequest
+from kibubu.overdraft.v1.overdraft_pb2 import GetOverdraftTermsRequest
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.raft.v1 import raft_pb2
 from kibubu.savings.v1.savings_pb2 import GetSavingsTermsRequest
@@ -130,6 +131,9 @@ class DirectClient:
 
     async def savings_terms(self, currency: str) -> Any:
         return await SavingsServicer(self.parts).GetSavingsTerms(GetSavingsTermsRequest(currency=currency), _Context())
+
+    async def overdraft_terms(self, currency: str) -> Any:
+        return await self._call("GetOverdraftTerms", GetOverdraftTermsRequest(currency=currency))
 
     async def manage_savings(self, request: Any) -> Any:
         return await SavingsServicer(self.parts).ManageSavings(request, _Context())

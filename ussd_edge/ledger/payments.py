@@ -19,6 +19,7 @@ from ussd_edge.menu.answers import (
     WAS_STOPPED,
     Answer,
     ListItem,
+    Loan,
 )
 from ussd_edge.menu.asks import (
     AskAnswerChallenge,
@@ -65,7 +66,12 @@ def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
         requester_number=quote.requester_number, request_reference=quote.request_reference,
         payee_account=quote.payee_account, hides_name=quote.is_name_withheld, borrow_minor=quote.borrow_minor,
         borrow_fee_minor=quote.borrow_fee_minor, borrow_daily_fee_minor=quote.borrow_daily_fee_minor,
+        loan=_loan(quote) if quote.borrow_terms_number else None,
     )  # fmt: skip
+
+
+def _loan(quote: payments_pb2.QuotePaymentResponse) -> Loan:
+    return Loan(quote.borrow_lender_name, quote.borrow_due_time_ns, quote.borrow_cap_minor, quote.borrow_terms_number)
 
 
 def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) -> Answer:
@@ -171,6 +177,7 @@ class PaymentAnswers:
                 payment.quoted_fee_minor, payment.quoted_payee_account = offer.fee_minor, offer.payee_account
             if offer.borrow_minor:
                 payment.borrow_max_minor, payment.borrow_fee_max_minor = offer.borrow_minor, offer.borrow_fee_minor
+                payment.borrow_terms_number, payment.borrow_daily_fee_max_minor = offer.borrow_terms or (0, 0)
         if order.kind in OUTGOING and shown_quote is not None:
             payment.quoted_fee_minor = shown_quote.fee_minor
             payment.payee = order.payee or shown_quote.number  # a settlement goes only to the account that was shown

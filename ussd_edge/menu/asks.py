@@ -298,6 +298,11 @@ class AskEndConsent:
 
 
 @dataclass(frozen=True, slots=True)
+class AskOverdraftTerms:
+    """Read what a customer is shown before opting in."""
+
+
+@dataclass(frozen=True, slots=True)
 class AskOverdraft:
     """Read the overdraft, after opting in or out unless `opts_in` is None."""
 
@@ -350,6 +355,7 @@ Ask = (
     AskOfStandingOrder
     | AskOfPayment
     | AskOverdraft
+    | AskOverdraftTerms
     | AskOfAccount
     | AskOfCustomer
     | AskOfConsent

@@ -49,7 +49,6 @@ _QUESTIONS: Mapping[Journey | Menu, str] = {
     j.LOCK: N_("Block {number}? Only customer care can unblock it."),
     j.ASK_FOR_PAYMENT: N_("Request {amount} from {number}?"),
     j.FORGET_BILLER: N_("Remove {bill}?"),
-    **overdraft.QUESTIONS,
 }
 _HELP = N_("Sent to a wrong number or forgot your PIN? See My account. We never call for your PIN. {only_care}")
 _HELP_TO_JOIN = N_("Look for a shop with the Kibubu sign, and take your ID.")
@@ -74,6 +73,8 @@ def view(at: MenuState) -> Asking[View]:
     prompt = words.say(place.field.prompt, number=words.number(first))
     if at.tries_left is not None:
         return at.view(words.wrong_pin(at.tries_left), prompt, outcome="pin_wrong")
+    if place.node in overdraft.JOURNEYS:
+        return at.view((yield from overdraft.question(at)), prompt)
     if place.node in registering.JOURNEYS:
         return at.view(registering.question(at), prompt)
     amount = words.currency.text(typed_minor(given[-1], words.currency))
