@@ -8,14 +8,14 @@ from typing import Any
 
 import httpx
 import pytest
-from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, RIGHT_READ
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, MakePaymentRequest, Payment
 
 from api_edge.dialects import discover
 from cluster.setup.qr_codes import SAMPLE
 from node.ledger.columns import AccountFlag, AccountKind
 from node.service.products.qr import codes, emv
-from node.service.products.qr.terms import TERMS
+from node.service.products.qr.terms import PAYER_APPS_MAX, TERMS
 from tests.api_edge.running import Api, auth_of
 from tests.service.one_node import PIN
 from tests.service.products.qr.pictures import scanned
@@ -55,10 +55,10 @@ async def approve(api: Api, operation: Any) -> str:
     return (await api.phone.pay(MakePaymentRequest(payment=payment, pin=PIN))).status_name
 
 
-async def ended(api: Api, operation: Any) -> Any:
+async def ended(api: Api, operation: Any, auth: Any = None) -> Any:
     async with asyncio.timeout(60):
         while operation["state"] == "pending":
-            operation = (await api.http.get(f"/kibubu/v1/operations/{operation['id']}", auth=api.auth)).json()
+            operation = (await api.http.get(f"/kibubu/v1/operations/{operation['id']}", auth=auth or api.auth)).json()
     return operation
 
 
@@ -129,6 +129,32 @@ async def test_key_cannot_make_or_pay_the_code_of_another_business(offered: Api)
     static = (await make(api, reader)).json()["code"]
     assert (await make(api, reader, amount=100)).status_code == 403
     assert (await scan(api, static, auth=reader, amount=100)).status_code == 403
+
+
+async def test_payer_app_pays_the_code_of_any_business_with_one_call(api: Api) -> None:
+    terms = SAMPLE + b'payer_apps = ["wallet-app"]'
+    api.town.document("qr", TERMS.check_document("", terms), terms)
+    own, rivals = api.town.parties([AccountKind.TILL] * 2)
+    app, rival = auth_of(api.key([own], "wallet-app")), auth_of(api.key([rivals], "rival"))
+    collector = auth_of(api.key([own], "wallet-app", rights=[RIGHT_COLLECT]))
+    for payee, fixed in ((api.paybill, {}), (api.agent, {}), (api.shop, {"amount": 100})):
+        code, before_minor = await code_of(api, account=payee.number, **fixed), api.town.balance(payee.account)
+        order = {"key": payee.number, "amount": 100, "reference": "A7"}
+        for other in (rival, collector):
+            assert (await scan(api, code, auth=other, **order)).status_code == 403
+        asked = (await scan(api, code, auth=app, **order)).json()
+        assert asked["payee"]["name"] == api.leader.view.parties.name_of(payee.account)
+        assert api.town.balance(payee.account) == before_minor
+        assert await approve(api, asked) == "ok"
+        paid = await ended(api, asked, app)
+        assert api.town.balance(payee.account) == before_minor + 10_000 + 500 * (payee is api.agent)  # its commission
+        assert (await scan(api, code, auth=app, **order)).json()["receipt"] == paid["receipt"]
+    assert "already been paid" in (await scan(api, code)).json()["error_description"]
+    nobodys = codes.write(codes.Code("KES", "till", "99999999"), "Shop", TERMS.parse(SAMPLE))
+    assert (await scan(api, nobodys, auth=app, amount=100)).json()["field"] == "code"
+    for wrong in (["Wallet App"], ["app"] * (PAYER_APPS_MAX + 1)):
+        with pytest.raises(ValueError, match="payer_apps"):
+            TERMS.parse(SAMPLE + f"payer_apps = {wrong}".encode())
 
 
 async def test_missing_or_invalid_members_are_named(offered: Api) -> None:

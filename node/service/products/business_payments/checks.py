@@ -30,10 +30,13 @@ _PURPOSES = frozenset(pb.Purpose.values())
 _PERSONAL = ("msisdn", "walletid")
 
 
-def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operation, *, has_consent: bool) -> bool:
+def find_parties(
+    view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operation, *, has_consent: bool, is_scanned: bool = False
+) -> bool:
     """Resolve and check the payer and payee, and return whether the money comes from the business's own account.
 
-    An order with a consent may omit the payer, because the consent identifies the payer.
+    An order with a consent may omit the payer, because the consent identifies the payer. `is_scanned` means that the
+    payee comes from a QR code that this key may pay.
     """
     transaction, currency = operation.transaction, pay.currency
     transaction.amount_minor, transaction.currency = pay.amount_minor, currency[:3]
@@ -66,7 +69,7 @@ def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operatio
     transaction.reference = checked_reference(pay.reference, REFERENCE_CHARACTERS_MAX)
     if is_own and own_payer is None:
         raise _foreign("payer")
-    if not is_own and own_payee is None and not _is_to_person(view, pay, payee):
+    if not is_own and own_payee is None and not is_scanned and not _is_to_person(view, pay, payee):
         raise _foreign("payee")
     if not payer.account_number and (payer.number or not has_consent):
         raise refused_by(PaymentStatus.PAYER_NOT_FOUND)

@@ -47,7 +47,7 @@ class PayKind(OrderKind):
 
     def _begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
         view, pay, transaction = self._view, operation.order.pay, operation.transaction
-        if pay.payee.kind == QR_CODE:
+        if is_scanned := pay.payee.kind == QR_CODE:
             fill_from_code(view, draft, key, operation)
         is_abroad, has_consent = pay.purpose == pb.PURPOSE_INTERNATIONAL, bool(pay.consent_id or pay.code)
         checks.require_right(key, pay)
@@ -59,7 +59,7 @@ class PayKind(OrderKind):
                 quotations.use(draft, operation)
             operation.spending.CopyFrom(pb.Spending(amount_minor=pay.amount_minor, currency=pay.currency))
             return None
-        is_own = checks.find_parties(view, key, pay, operation, has_consent=has_consent)
+        is_own = checks.find_parties(view, key, pay, operation, has_consent=has_consent, is_scanned=is_scanned)
         if has_consent:
             self._take_consent(draft, key, operation, is_own=is_own)
         is_asked = not is_own and not has_consent

@@ -6,7 +6,7 @@ import hmac
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, Key
 
 from node.ledger.tiers import NS
 from node.service.operations import parties
@@ -27,20 +27,26 @@ CODE_USE = RecordType("qr-use", TEXT_KEY, BYTES)  # the ID of a dynamic code's l
 def fill_from_code(view: LedgerView, draft: Draft, key: Key, operation: pb.Operation) -> None:
     """Put the code's payee, amount and reference into the order. Raises RefusedError.
 
-    The code must be for one of the key's accounts. Any other number gets the same refusal whether it exists or not.
+    The code must be for one of the key's accounts, unless the key is a payer app's. Any other number gets the same
+    refusal whether it exists or not.
     """
     pay = operation.order.pay
     parties.require(key, RIGHT_COLLECT)
     if pay.payer.kind != "msisdn" or pay.consent_id or pay.code:
         raise RefusedError(common.REASON_INVALID, "payer", "must be a phone number, whose holder enters the PIN")
+    terms = needed_terms(view, pay.currency)
     try:
-        code = codes.read(pay.payee.number, needed_terms(view, pay.currency))
+        code = codes.read(pay.payee.number, terms)
     except CodeError as error:
         raise RefusedError(common.REASON_INVALID, "code", str(error)) from error
     payee = common.Party(kind=code.kind, number=code.number)
-    own = parties.named_account(key, payee, code.currency)
-    if own is None:
-        raise RefusedError(common.REASON_FORBIDDEN, "code", "must be the code of one of this API key's accounts")
+    if parties.named_account(key, payee, code.currency) is None:
+        if key.business not in terms.payer_apps:
+            raise RefusedError(common.REASON_FORBIDDEN, "code", "must be the code of one of this API key's accounts")
+        parties.require(key, RIGHT_PAY_OUT)
+    account_number = parties.find(view, key, payee, code.currency).account_number
+    if not account_number:
+        raise RefusedError(common.REASON_INVALID, "code", "names a till, paybill or agent that does not exist")
     if code.reference and pay.reference not in ("", code.reference):
         raise RefusedError(common.REASON_INVALID, "reference", "must be omitted or equal the code's reference")
     pay.reference = code.reference or pay.reference
@@ -49,8 +55,8 @@ def fill_from_code(view: LedgerView, draft: Draft, key: Key, operation: pb.Opera
     pay.payee.CopyFrom(payee)
     pay.purpose = pb.PURPOSE_WITHDRAWAL if code.kind == "agent" else pb.PURPOSE_MERCHANT_PAYMENT
     if code.amount_minor:
-        _check_signature(view, code, own.account_number)
-        _use_once(draft, code, own.account_number, operation)
+        _check_signature(view, code, account_number)
+        _use_once(draft, code, account_number, operation)
     elif not pay.amount_minor:
         raise RefusedError(common.REASON_MISSING, "amount", "is required, because the code has no amount")
 

@@ -8,7 +8,10 @@ from kibubu.business.v1.common_pb2 import REASON_CURRENCY_NOT_SUPPORTED
 from kibubu.raft.v1 import raft_pb2
 from msgspec import Meta
 
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.payments.document_rules import parse_toml
 from node.payments.tariff_changes import Changes
+from node.service.api_keys.limits import BUSINESS_FORM
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES, TEXT_KEY
@@ -18,6 +21,7 @@ from node.service.settings.dated import Dated, DatedSetting
 
 EXPIRE_S_MAX = 30 * 86_400
 _Identifier = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9.-]{0,31}\Z")]
+PAYER_APPS_MAX = 100
 _MenuKey = Annotated[int, Meta(ge=1, le=97)]
 
 
@@ -32,6 +36,7 @@ class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
     till_key: _MenuKey = 2
     paybill_key: _MenuKey = 3
     agent_key: _MenuKey = 7
+    payer_apps: Annotated[tuple[str, ...], Meta(max_length=PAYER_APPS_MAX)] = ()  # businesses that may pay any code
 
     def menu_key(self, kind: str) -> int:
         return {"till": self.till_key, "paybill": self.paybill_key, "agent": self.agent_key}[kind]
@@ -40,6 +45,8 @@ class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
 def _check(terms: Terms) -> None:
     if terms.agent_key in (terms.till_key, terms.paybill_key) or terms.till_key == terms.paybill_key:
         raise ValueError("till_key, paybill_key and agent_key: must all be different")
+    if not all(map(BUSINESS_FORM.fullmatch, terms.payer_apps)):
+        raise ValueError("payer_apps: each must be the name of a business, as in its API keys")
 
 
 QR = RecordType("qr", TEXT_KEY, BYTES)
@@ -61,6 +68,8 @@ def needed_terms(view: LedgerView, currency: str) -> Terms:
 def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
     """Compare the terms with those that they replace."""
     terms, changes = TERMS.parse(put.body), Changes()
+    if "payer_apps" in parse_toml(put.body) and present.store.rules < ATOMIC_GROUPS:
+        raise ValueError("payer_apps: a node still runs an older release; upgrade all nodes first")
     before = TERMS(present.store).in_force(terms.currency, terms.effective_ns)
     for name in Terms.__struct_fields__:
         if name not in Dated.__struct_fields__ and (old := getattr(before, name, "none")) != getattr(terms, name):
