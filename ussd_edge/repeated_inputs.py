@@ -43,6 +43,8 @@ def offer_again(screen: Screen, typed: str, words: Words, septets_max: int, *, e
     The pages stay as they are, because a PIN is accepted only on the page that the menu has calculated.
     """
     typed, field = typed.strip(), screen.expected
+    if typed[:1] == "0" and fields.PIN.accepts(typed[1:], words.currency):  # now the PIN differs without the 0
+        screen.text = re.sub(rf"\s{re.escape(words(texts.PIN_WITH_ZERO))}", "", screen.text)
     if _KEY.fullmatch(typed):
         text, count = re.subn(rf"(?m)^{typed}(?=:? )", _again(typed), screen.text)
         if count:

@@ -208,7 +208,7 @@ def test_it_shows_every_language(phone: Phone, customer: Customer) -> None:
     words_of = load_words(KES)
     for key, language in enumerate(LANGUAGES, 1):
         phone.send("6")
-        assert f"\n4 {words_of[language]('Buy airtime')}\n" in phone.send(str(key))
+        assert f"4 {words_of[language]('Buy airtime')}\n" in phone.send("06" if key == 6 else str(key))
 
 
 def test_the_line_that_up_prints_rings_this_phone(

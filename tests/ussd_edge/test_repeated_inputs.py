@@ -47,6 +47,7 @@ async def test_the_screen_shows_how_to_enter_the_same_again(streets):
         for number, (inputs, expected) in enumerate((
             ("1", "\n01 Otieno"), ("9 98", "\n098"),("2 123456 0", "\n000 Back"), ("3 888880 50 50", HINT),
             (f"9 5 {PIN} 7391", "Type 0 before the PIN."), ("3 888880 0888880 50", " 0888880"),
+            (f"9 5 {PIN} 7319 7391 07391", "Enter new PIN again\n0 Back"),
         )):  # fmt: skip
             phone = Nalo(session=f"s{number}")
             await phone.dial(edge)

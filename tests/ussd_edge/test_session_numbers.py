@@ -227,6 +227,13 @@ async def test_an_earlier_sessions_refusal_is_not_repeated_even_without_the_stor
     assert streets.fares == 1
 
 
+async def test_a_code_with_the_pin_does_not_show_the_last_sessions_receipt(streets):
+    async with streets.edge(refuse_dialled_pin=True) as edge:
+        assert (await streets.buy(Safaricom(), edge)).startswith("Paid")
+        streets.pass_s(16)
+        assert (await Safaricom().dial(edge, "*".join((*FARE, PIN)))).text == texts.LOST
+
+
 async def test_a_restarted_edge_pays_the_same_order_under_the_same_number(streets):
     for number in (1, 2, 3):
         async with streets.edge() as edge:

@@ -11,6 +11,7 @@ from kibubu_client import UnknownOutcomeError
 from tests.service.leader import Leader
 from tests.service.one_node import PIN
 from tests.ussd_edge.streets import FARE, Streets
+from tests.ussd_edge.test_rails import texts_of
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel
 from ussd_edge.menu import texts
 
@@ -57,6 +58,17 @@ async def test_what_was_paid_is_said_first_and_paid_once(wire: Any, streets: Str
         assert (await again.type(edge, "00")).text.startswith(MENU)
         assert (await wire(session="s3").dial(edge)).text.startswith(MENU)
     assert streets.balance("otieno") == 1_050_000
+
+
+async def test_no_sms_is_promised_for_a_payment_that_never_reached_the_ledger(streets: Streets, line: CutLine) -> None:
+    async def lost(_: object) -> None:
+        raise UnknownOutcomeError("the request was lost")
+
+    line.pay = lost  # type: ignore[method-assign,assignment]
+    async with streets.edge() as edge:
+        shown = await Arkesel().journey(edge, *SEND, PIN)
+    assert texts_of(streets) == []
+    assert ("Do NOT pay again" in shown.text, "SMS" in shown.text) == (True, False)
 
 
 async def test_a_voucher_whose_secret_was_not_heard_says_where_it_is(streets: Streets, line: CutLine) -> None:
