@@ -69,7 +69,7 @@ class QrServicer(qr_pb2_grpc.QrServiceServicer):
             code = code._replace(signature=codes.signature_of(code, payee.account_number, view.key_ring.current))
         return pb.GetQrCodeResponse(
             code=codes.write(code, payee.name, terms), payee=payee, expire_time_ns=code.expire_time_s * NS,
-            ussd_code=terms.ussd_code, menu_key=terms.menu_key(payee.kind),
+            ussd_code=terms.ussd_code, menu_key=terms.menu_key(payee.kind), has_payer_app=bool(terms.payer_apps),
         )  # fmt: skip
 
 

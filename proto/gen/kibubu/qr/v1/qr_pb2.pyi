@@ -74,6 +74,7 @@ class GetQrCodeResponse(_message.Message):
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     USSD_CODE_FIELD_NUMBER: _builtins.int
     MENU_KEY_FIELD_NUMBER: _builtins.int
+    HAS_PAYER_APP_FIELD_NUMBER: _builtins.int
     code: _builtins.str
     """the text to draw"""
     expire_time_ns: _builtins.int
@@ -82,6 +83,8 @@ class GetQrCodeResponse(_message.Message):
     """what a customer without a camera dials"""
     menu_key: _builtins.int
     """the key of the main menu that pays this kind of account"""
+    has_payer_app: _builtins.bool
+    """the operator has listed an app with which customers can pay any code"""
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -97,10 +100,11 @@ class GetQrCodeResponse(_message.Message):
         expire_time_ns: _builtins.int = ...,
         ussd_code: _builtins.str = ...,
         menu_key: _builtins.int = ...,
+        has_payer_app: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payee", b"payee", "refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "expire_time_ns", b"expire_time_ns", "menu_key", b"menu_key", "payee", b"payee", "refusal", b"refusal", "ussd_code", b"ussd_code"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "expire_time_ns", b"expire_time_ns", "has_payer_app", b"has_payer_app", "menu_key", b"menu_key", "payee", b"payee", "refusal", b"refusal", "ussd_code", b"ussd_code"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
