@@ -83,6 +83,8 @@ class AirtimeRunner:
         stored = self._view.past.payment(one.payment_id)
         if stored is None or self._view.past.end(stored) != layout.ACTIVE:
             return 0  # The reservation has already ended.
+        if self._view.time_ns() >= stored.timestamp_ns + (int(stored.transfers["timeout_s"][0]) - ANSWER_S) * 1e9:
+            return 0  # The reservation would expire before the answer, and the airtime would then be free.
         answer = await self._ask(stored)
         end = _END.get(answer)
         if end is None:

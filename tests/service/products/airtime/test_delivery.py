@@ -177,6 +177,13 @@ async def test_what_waits_for_its_provider_is_not_looked_through_again(
     assert [await kiosk.runner.look() for _ in range(3)] == [0, 0, 0]
 
 
+async def test_a_provider_is_not_asked_just_before_the_reservation_expires(kiosk: Kiosk) -> None:
+    await kiosk.buy(1)
+    kiosk.leader.now_ns = START_NS + (AIRTIME_WAITS_S - 1) * 10**9
+    await kiosk.run_with(provider := Broken()).look()
+    assert provider.asked == 0
+
+
 async def test_a_provider_is_not_asked_for_a_purchase_whose_time_is_up(kiosk: Kiosk) -> None:
     await kiosk.buy(1, SILENT)
     await kiosk.runner.look()
