@@ -25,7 +25,7 @@ from console.business import batches as business_batches
 from console.business import callbacks, payouts, poster, settlement, today
 from console.business import search as business_search
 from console.business import statements as business_statements
-from console.care import accounts, payment_pages, search, statements
+from console.care import accounts, court_holds, payment_pages, search, statements
 from console.care import savings as care_savings
 from console.compliance.cases import case_pages
 from console.compliance.cases.alerts import SANCTIONS
@@ -64,7 +64,7 @@ _MODULES = (
     suspense, partners, bank_accounts, overdraft_pages,
     statements, findings, listing, overview, users, log_pages,
     statement_import, standing_orders, case_pages, goaml_pages, settings_pages, threshold_pages,
-    care_savings, finance_savings, list_pages,
+    care_savings, court_holds, finance_savings, list_pages,
 )  # fmt: skip
 VIEWS[SANCTIONS] = alert_view.VIEW
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}

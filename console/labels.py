@@ -99,6 +99,8 @@ ACTIONS = {
     "looked": N_("viewed"),
     "downloaded": N_("downloaded"),
     "froze": N_("froze the account"),
+    "held_for_court": N_("held money for a court order"),
+    "stopped_order": N_("cancelled a standing order"),
     "thawed": N_("unfroze the account"),
     "unblocked": N_("unblocked the PIN"),
     "reset_pin": N_("issued a temporary PIN"),

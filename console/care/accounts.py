@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import tomllib
+from collections.abc import Iterable
 from itertools import permutations
 from typing import Any
 
 from kibubu.config.v1 import config_pb2
 from kibubu.customers.v1 import customers_pb2
+from kibubu.holdings.v1 import holdings_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from starlette.responses import Response
 
@@ -20,7 +22,7 @@ from console.navigation import READERS
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import ANALYST, CARE, secret_of
+from kibubu_admin.access.console_users import ANALYST, CARE, FINANCE, OPERATIONS, secret_of
 from kibubu_admin.ids import new_id
 from kibubu_admin.money import money
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, TIER_MAX
@@ -30,6 +32,7 @@ from node.ledger.columns import AccountFlag
 pages = Pages()
 # PINs of four different digits, without those that the ledger refuses as too easy.
 TEMPORARY_PINS = sorted(set(map("".join, permutations("0123456789", 4))) - {"0123", "1234", "4321", "2580"})
+COURT_HOLD_ROLES = (CARE, FINANCE, OPERATIONS)
 _STATEMENT_LINES, _VISITS_SHOWN = 15, 10
 ID_KINDS = {
     "national_id": N_("National ID"), "passport": N_("Passport"), "alien_id": N_("Foreign resident's ID"),
@@ -53,7 +56,7 @@ def account_in_path(ctx: RequestContext) -> ledger_pb2.Account:
 
 
 @pages.get("/accounts/{number}", READERS)
-def _account(ctx: RequestContext) -> Response:
+def account_page(ctx: RequestContext) -> Response:
     account = account_in_path(ctx)
     number, letters, is_holder = (
         account.account_number,
@@ -78,7 +81,16 @@ def _account(ctx: RequestContext) -> Response:
         is_blocked=registration.standing.pin_state == customers_pb2.PIN_STATE_BLOCKED, is_care=is_care,
         may_freeze=is_holder and ctx.role in (CARE, ANALYST), tiers=_tiers(ctx, letters) if is_care else {},
         is_holder=is_holder, notes=notes.of_account(ctx, number), NOTE_STATES=notes.STATES, ID_KINDS=ID_KINDS,
+        holdings=holdings_of(ctx, number) if is_holder else [], may_hold=ctx.role in COURT_HOLD_ROLES,
     )  # fmt: skip
+
+
+def holdings_of(ctx: RequestContext, number: int) -> list[holdings_pb2.Holding]:
+    return [*ctx.ask(holdings_pb2.ListHoldingsRequest(account_number=number)).holdings]
+
+
+def total_minor(holdings: Iterable[holdings_pb2.Holding], kind: int = holdings_pb2.HOLDING_KIND_FUNDS) -> int:
+    return sum(one.amount_minor for one in holdings if one.kind == kind)
 
 
 def statement_page(
@@ -117,25 +129,25 @@ def _change(ctx: RequestContext, action: str, done: str, *, secret: str = "", **
     return ctx.done(f"/accounts/{number}", done, secret=secret)
 
 
-@pages.post("/accounts/{number}/freeze", (CARE, ANALYST), back=_account)
+@pages.post("/accounts/{number}/freeze", (CARE, ANALYST), back=account_page)
 def _freeze(ctx: RequestContext) -> Response:
     flags = ledger_pb2.FlagChange(add=AccountFlag.FROZEN)
     return _change(ctx, "froze", N_("The account is frozen. It cannot send or receive money."), change_flags=flags)
 
 
-@pages.post("/accounts/{number}/thaw", (CARE, ANALYST), back=_account)
+@pages.post("/accounts/{number}/thaw", (CARE, ANALYST), back=account_page)
 def _thaw(ctx: RequestContext) -> Response:
     flags = ledger_pb2.FlagChange(remove=AccountFlag.FROZEN)
     return _change(ctx, "thawed", N_("The account is unfrozen."), change_flags=flags)
 
 
-@pages.post("/accounts/{number}/unblock", (CARE,), back=_account)
+@pages.post("/accounts/{number}/unblock", (CARE,), back=account_page)
 def _unblock(ctx: RequestContext) -> Response:
     flags = ledger_pb2.FlagChange(remove=AccountFlag.PIN_LOCKED)
     return _change(ctx, "unblocked", N_("The PIN is unblocked."), change_flags=flags)
 
 
-@pages.post("/accounts/{number}/pin", (CARE,), back=_account)
+@pages.post("/accounts/{number}/pin", (CARE,), back=account_page)
 def _reset_pin(ctx: RequestContext) -> Response:
     """Issue a temporary PIN. It is derived from the request ID, so nobody chooses it and a resent form gives the same
     PIN.
@@ -145,7 +157,7 @@ def _reset_pin(ctx: RequestContext) -> Response:
     return _change(ctx, "reset_pin", done, secret=pin, reset_pin=pin)
 
 
-@pages.post("/accounts/{number}/tier", (CARE,), back=_account)
+@pages.post("/accounts/{number}/tier", (CARE,), back=account_page)
 def _propose_tier(ctx: RequestContext) -> Response:
     tier = ctx.number("tier", high=TIER_MAX)
     if tier not in _tiers(ctx, currency_of_ledger(account_in_path(ctx).ledger).letters):
@@ -153,7 +165,7 @@ def _propose_tier(ctx: RequestContext) -> Response:
     return _change(ctx, "changed", N_("The change has been applied."), set_tier=tier)
 
 
-@pages.post("/accounts/{number}/sim", (CARE,), back=_account)
+@pages.post("/accounts/{number}/sim", (CARE,), back=account_page)
 def _record_sim_swap(ctx: RequestContext) -> Response:
     """Record a SIM swap at the present time.
 
@@ -163,14 +175,19 @@ def _record_sim_swap(ctx: RequestContext) -> Response:
     return _change(ctx, "swapped_sim", done, request_id=new_id(), set_sim_swap_time_ns=ctx.parts.time_ns())
 
 
-@pages.post("/accounts/{number}/close", (CARE,), back=_account)
+@pages.post("/accounts/{number}/close", (CARE,), back=account_page)
 def _close(ctx: RequestContext) -> Response:
     account, reason = account_in_path(ctx), ctx.needed("closed_reason")
     letters = currency_of_ledger(account.ledger).letters
-    if account.balance_minor or account.debits_pending_minor or account.credits_pending_minor:
+    holdings = holdings_of(ctx, account.account_number)
+    if owed_minor := total_minor(holdings, holdings_pb2.HOLDING_KIND_DEBT):
+        raise RefusedError(
+            N_("This account cannot be closed while its holder owes {amount}."), amount=money(letters, owed_minor)
+        )
+    if total_minor(holdings) or account.debits_pending_minor or account.credits_pending_minor:
         raise RefusedError(
             N_("Only an account without a balance or pending payments can be closed. This one holds {amount}."),
-            amount=money(letters, account.balance_minor),
+            amount=money(letters, total_minor(holdings)),
         )
     facts = [(N_("Account"), f"{account.name} {handle_of(account)}"), (N_("Reason"), reason)]
     remark = N_("A closed account cannot be opened again.")
@@ -179,7 +196,7 @@ def _close(ctx: RequestContext) -> Response:
     return _change(ctx, "closed", N_("The account is closed."), change_flags=flags)
 
 
-@pages.post("/accounts/{number}/identity", (CARE,), back=_account)
+@pages.post("/accounts/{number}/identity", (CARE,), back=account_page)
 def _correct_id(ctx: RequestContext) -> Response:
     number, reason = account_in_path(ctx).account_number, ctx.needed("corrected_id_reason")
     identity = customers_pb2.Identity(
@@ -195,14 +212,14 @@ def _correct_id(ctx: RequestContext) -> Response:
     return ctx.done(f"/accounts/{number}", N_("The change has been applied."))
 
 
-@pages.post("/accounts/{number}/notes", (CARE, ANALYST), back=_account)
+@pages.post("/accounts/{number}/notes", (CARE, ANALYST), back=account_page)
 def _add_note(ctx: RequestContext) -> Response:
     account = account_in_path(ctx)
     notes.add(ctx, account, ctx.needed("note"), is_complaint=bool(ctx.text("is_complaint")))
     return ctx.done(f"/accounts/{account.account_number}", N_("The entry was saved."))
 
 
-@pages.post("/accounts/{number}/resolve", (CARE,), back=_account)
+@pages.post("/accounts/{number}/resolve", (CARE,), back=account_page)
 def _resolve(ctx: RequestContext) -> Response:
     number, complaint = account_in_path(ctx).account_number, ctx.number("complaint", high=1 << 62)
     notes.resolve(ctx, number, complaint, ctx.needed(f"resolution_{complaint}"))

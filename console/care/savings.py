@@ -8,7 +8,7 @@ from starlette.responses import Response
 from console.care.accounts import account_in_path, statement_page
 from console.languages import N_
 from console.limits import PAGE_ROWS
-from console.navigation import STAFF
+from console.navigation import READERS
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_client.currencies import currency_of_ledger
@@ -16,7 +16,7 @@ from kibubu_client.currencies import currency_of_ledger
 pages = Pages()
 
 
-@pages.get("/accounts/{number}/savings", STAFF)
+@pages.get("/accounts/{number}/savings", READERS)
 def _savings(ctx: RequestContext) -> Response:
     account = account_in_path(ctx)
     savings = ctx.ask(savings_pb2.GetSavingsRequest(account_number=account.account_number)).savings

@@ -7,11 +7,12 @@ from starlette.responses import Response
 
 from console.care.accounts import account_in_path
 from console.care.search import currencies_in_use
+from console.errors import refused_by_ledger
 from console.languages import N_
-from console.navigation import STAFF
+from console.navigation import READERS
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE
+from kibubu_admin.access.console_users import CARE, FINANCE
 from kibubu_client.country_clock import date_of_day
 from kibubu_client.currencies import currency_of_ledger
 
@@ -34,7 +35,7 @@ _RESULTS = {
 }
 
 
-@pages.get("/accounts/{number}/standing-orders", STAFF)
+@pages.get("/accounts/{number}/standing-orders", READERS)
 def _orders(ctx: RequestContext) -> Response:
     account = account_in_path(ctx)
     orders = ctx.ask(pb.GetAccountOrdersRequest(account_number=account.account_number)).orders
@@ -43,6 +44,16 @@ def _orders(ctx: RequestContext) -> Response:
         "care/standing_orders.html", account=account, orders=orders, states=_STATES, results=_RESULTS,
         date_of_day=date_of_day, letters=currency_of_ledger(account.ledger).letters,
     )  # fmt: skip
+
+
+@pages.post("/accounts/{number}/standing-orders/stop", (CARE,), back=_orders)
+def _stop(ctx: RequestContext) -> Response:
+    account, order = account_in_path(ctx).account_number, ctx.number("order")
+    reason = ctx.needed(f"stop_{order}_reason")
+    if (answer := ctx.ask(pb.StopStandingOrderRequest(account_number=account, number=order))).status:
+        raise refused_by_ledger(answer.status_name)
+    ctx.record("stopped_order", f"/accounts/{account}", f"{order}: {reason}")
+    return ctx.done(f"/accounts/{account}/standing-orders", N_("The change has been applied."))
 
 
 @pages.get("/standing-orders", (FINANCE,))

@@ -15,7 +15,7 @@ from node.service.accounts.closings import CLOSING_CHECKS
 from node.service.approvals import allowances, maker_checker_rules
 from node.service.operations.account_lookup import DELEGATIONS
 from node.service.operations.approvals import PAYOUT
-from node.service.payments import extensions
+from node.service.payments import extensions, holdings
 from node.service.payments.long_references import REFERENCE_FINDERS
 from node.service.payments.outside import PARTY_FINDERS
 from node.service.product import Product, Setting
@@ -46,10 +46,11 @@ def _install(product: Product) -> Product:
     extensions.MERCHANT_NOTES.extend(product.merchant_notes)
     REFERENCE_FINDERS.extend(product.reference_finders)
     extensions.REVERSAL_FINDERS.extend(product.reversal_finders)
-    extensions.EXPORTERS.extend(product.exporters)
-    CLOSING_CHECKS.extend(product.closing_checks)
+    holdings.DECLARED.append(product.holdings)
+    CLOSING_CHECKS.extend(filter(None, [product.holdings.check_closing]))
     DELEGATIONS.extend(product.delegations)
     supervision.PAUSABLE.update(product.jobs)
+    supervision.PAUSED_BY_RESTORE.update(product.paused_by_restore)
     return product
 
 

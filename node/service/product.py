@@ -18,7 +18,8 @@ from node.service.config import NodeConfig
 from node.service.operations.account_lookup import Delegation
 from node.service.operations.kinds import OrderKind
 from node.service.operations.operations import Operations
-from node.service.payments.extensions import Exporter, MerchantNotes, OrderMaker, OriginalFinder, ReversalFinder
+from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder, ReversalFinder
+from node.service.payments.holdings import Holdings
 from node.service.payments.outside import PartyFinder
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.rules import PaymentRule
@@ -103,6 +104,7 @@ class Service(NamedTuple):
 class Product:
     """Everything that a product adds to the node. docs/internals/adding-a-product.md explains the fields."""
 
+    holdings: Holdings = Holdings()  # noqa: RUF009 (it is frozen)
     payment_types: Sequence[PaymentType] = ()
     order_makers: Callable[[NodeParts, NodeConfig], Mapping[int, OrderMaker]] = lambda parts, config: {}  # by kind
     payment_rules: Sequence[PaymentRule] = ()
@@ -114,12 +116,11 @@ class Product:
     permissions: Permissions = field(default_factory=dict)
     api_orders: Callable[[NodeParts], Mapping[str, OrderKind]] = lambda parts: {}  # by their field in Order
     jobs: Mapping[str, Callable[[NodeParts, Consensus, NodeConfig], Job | None]] = field(default_factory=dict)
+    paused_by_restore: Mapping[str, str] = field(default_factory=dict)  # by job: the setting that puts it in use
     collectors: Callable[[NodeParts], Iterable[Collector]] = lambda parts: ()
     merchant_notes: Sequence[Callable[[LedgerStore], MerchantNotes]] = ()
     reference_finders: Sequence[Callable[[LedgerStore, StoredPayment], str]] = ()
     reversal_finders: Sequence[ReversalFinder] = ()
-    exporters: Sequence[Exporter] = ()
-    closing_checks: Sequence[Callable[[LedgerStore, int], None]] = ()
     delegations: Sequence[Delegation] = ()
     transfer_texts: Mapping[int, tuple[str, str]] = field(default_factory=dict)  # by code: out and in, for statements
     is_offered: Callable[[LedgerView, str], bool] | None = None  # whether customers in this currency can use it now

@@ -17,12 +17,12 @@ from kibubu.admin.v1 import admin_pb2
 from kibubu.raft.v1 import raft_pb2
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from node.ledger import generation
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.document_rules import parse_toml
 from node.payments.tariff_changes import Changes
 from node.service import sources
-from node.service.records.in_force import InForce
 from node.service.rpc.errors import NotAppliedError, ServiceError
 from node.service.settings.changes import DocumentChanges
 from node.storage.archive.catalog import ArchiveError
@@ -32,6 +32,7 @@ from node.storage.damage import STORAGE_FAILURES
 _log = logging.getLogger("kibubu.service")
 KIND = "job"  # the configuration document that pauses the job which its key names
 PAUSABLE = {"callbacks"}  # Products add their jobs when they are installed.
+PAUSED_BY_RESTORE: dict[str, str] = {}  # by job: the kind of setting that puts it in use
 RESTART_S, SET_ASIDE_S = 10.0, 300.0
 SET_ASIDE_MAX, ITEMS_SHOWN_MAX = 10_000, 20
 P = ParamSpec("P")
@@ -50,9 +51,15 @@ class JobState:
 
     def __init__(self, store: LedgerStore, name: str) -> None:
         self.name, self.failures, self._last_error = name, 0, ""
-        self.is_paused = InForce(store, KIND, name, lambda document: _is_paused(document.body), False)
+        self._store, self._seen, self._was_paused = store, (-1, -1), False
         self._retry_at: dict[str, float] = {}  # by item, oldest first
         self.due_ns: dict[str, int] = {}  # of a daily job, by currency: when its first unfinished run should start
+
+    def is_paused(self) -> bool:
+        store = self._store
+        if self._seen != (seen := (store.kind_version(KIND), store.kind_version(generation.KIND))):
+            self._seen, self._was_paused = seen, _is_paused_in(store, self.name)
+        return self._was_paused
 
     def require_running(self) -> None:
         """End a long step early, as a change of leader would. Raises NotAppliedError."""
@@ -145,12 +152,24 @@ class Jobs:
             labels=["name", "currency"],
         )
         for state in [*self._states.values()]:  # This runs in another thread, so it leaves `is_paused`'s cache alone.
-            document = self._store.document(KIND, state.name) if state.name in PAUSABLE else None
             failures.add_metric([state.name], state.failures)
-            paused.add_metric([state.name], document is not None and _is_paused(document.body))
+            paused.add_metric([state.name], state.name in PAUSABLE and _is_paused_in(self._store, state.name))
             for currency, due_ns in state.due_ns.copy().items():
                 due.add_metric([state.name, currency], due_ns / 1e9)
         yield from (failures, paused, due)
+
+
+def _is_paused_in(store: LedgerStore, job: str) -> bool:
+    """A restore pauses some jobs until an operator resumes them, because it revives what was cancelled or done."""
+    document = store.document(KIND, job)
+    restore = store.document(generation.KIND, generation.KEY) if job in PAUSED_BY_RESTORE else None
+    if restore is not None and (document is None or document.position < restore.position):
+        kind = PAUSED_BY_RESTORE[job]
+        firsts = (store.document_versions(kind, one.key, 2, 1)[0] for one in store.documents(kind))
+        was_in_use = any(one.position < restore.position for one in firsts)
+        if was_in_use and store.rules_at(restore.position) >= ATOMIC_GROUPS:  # Older rules cannot resume a job.
+            return True
+    return document is not None and _is_paused(document.body)
 
 
 def _is_paused(body: bytes) -> bool:

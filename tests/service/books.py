@@ -12,6 +12,7 @@ import grpc
 from kibubu.bulk.v1 import bulk_pb2_grpc
 from kibubu.compliance.v1 import compliance_pb2_grpc
 from kibubu.feed.v1 import feed_pb2_grpc
+from kibubu.holdings.v1 import holdings_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from prometheus_client import CollectorRegistry
@@ -29,6 +30,7 @@ from node.service.product import NodeParts
 from node.service.products.bulk.batches import Batches
 from node.service.products.bulk.servicer import BulkServicer
 from node.service.products.compliance.servicer import ComplianceServicer
+from node.service.products.holdings.servicer import HoldingsServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
@@ -106,6 +108,7 @@ class Books:
         unused: Any = None
         parts = NodeParts(self.view, self.pipeline, admission, barrier, guard, unused, unused, {})
         compliance_pb2_grpc.add_ComplianceServiceServicer_to_server(ComplianceServicer(parts), checked)
+        holdings_pb2_grpc.add_HoldingsServiceServicer_to_server(HoldingsServicer(parts), checked)
         own = authority.issue("node", "n1")
         credentials = load_server_credentials(own.ca, own.cert, own.key)
         self.address = f"127.0.0.1:{self.server.add_secure_port('127.0.0.1:0', credentials)}"

@@ -15,6 +15,7 @@ from kibubu.compliance.v1 import compliance_pb2
 from kibubu.ledger.v1 import ledger_pb2
 
 from console import labels
+from console.care.accounts import holdings_of, total_minor
 from console.compliance.cases import evidence
 from console.compliance.cases.alerts import THRESHOLD, StoredAlert
 from console.compliance.cases.casework import Case
@@ -124,7 +125,7 @@ def report_of(
     same = (number for number, one in holders.items() if one.id_number and (one.id_kind, one.id_number) == identity)
     request = ledger_pb2.LookupAccountsRequest(account_numbers=[*dict.fromkeys((case.account, *same))][:LONG_LIST_MAX])
     own_accounts = ctx.ask(request).accounts
-    own = {account.account_number: _own_party(account, profile) for account in own_accounts}
+    own = {account.account_number: _own_party(ctx, account, profile) for account in own_accounts}
     held = {number for number, account in accounts.items() if account["kind"] in HOLDERS}
     transactions = [_transaction(ctx, row, own, held, evidence.value_minor(row, currency)) for row in rows[::-1]]
     codes = profile.codes
@@ -137,12 +138,13 @@ def report_of(
     )  # fmt: skip
 
 
-def _own_party(account: ledger_pb2.Account, profile: Profile) -> Party:
+def _own_party(ctx: RequestContext, account: ledger_pb2.Account, profile: Profile) -> Party:
+    """The balance includes savings, which have no account number that their holder knows."""
     codes, flags = profile.codes, AccountFlag(account.flags)
     status_code = codes.account_frozen if AccountFlag.FROZEN in flags else codes.account_active
     own = OwnAccount(
         AccountKind(account.kind).name.lower(), codes.account_closed if AccountFlag.CLOSED in flags else status_code,
-        account.create_time_ns, account.balance_minor,
+        account.create_time_ns, total_minor(holdings_of(ctx, account.account_number)),
     )  # fmt: skip
     return Party(account.account_number, handle_of(account) or str(account.account_number), account.name, own=own)
 

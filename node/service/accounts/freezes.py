@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
+import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, Column
+from node.ledger.records import Records, TransferFlag
+from node.ledger.rules import GIVEN_BACK
+from node.ledger.statuses import Status, TransferCode
 from node.service.accounts.blocks import account_of
 from node.service.accounts.customer_records import SUSPENSION
+from node.service.accounts.sub_accounts import owner_of
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 from node.service.rpc.errors import InvalidRequestError
@@ -61,6 +66,29 @@ def check_legal_freezes(
         is_new = (unfreezes or closes) and store.remembered(command.request_id) is None
         if is_new and has_legal_freeze(store, account, unapplied()):
             raise InvalidRequestError(f"account_number: account {account} cannot be unfrozen or closed at present")
+
+
+def legal_refusals(
+    store: LedgerStore, transfers: Records, unapplied: Callable[[], Iterable[raft_pb2.Command]]
+) -> Iterator[tuple[int, Status]]:
+    """Yield the offset and refusal of each new transfer that would pass a legal freeze because of its code."""
+    is_paid_out = (transfers["code"] == TransferCode.COURT_HOLD) & (transfers["flags"] & TransferFlag.POST > 0)
+    is_given_back = np.isin(transfers["code"], GIVEN_BACK) & (transfers["flags"] & TransferFlag.VOID == 0)
+    for at in np.flatnonzero(is_paid_out | is_given_back).tolist():
+        one = transfers[at]
+        if store.lookup_transfer(int(one["id_hi"]) << 64 | int(one["id_lo"])) is not None:
+            continue
+        if is_paid_out[at] and (
+            held := store.lookup_transfer(int(one["pending_id_hi"]) << 64 | int(one["pending_id_lo"]))
+        ):
+            one = held.record
+        for side, status in ("debit", Status.DEBIT_ACCOUNT_FROZEN), ("credit", Status.CREDIT_ACCOUNT_FROZEN):
+            account = int(one[f"{side}_account"])
+            if 0 < account <= store.accounts_total and has_legal_freeze(
+                store, owner_of(store, account) or account, unapplied()
+            ):
+                yield at, status
+                break
 
 
 def changes_freeze(command: raft_pb2.Command, account: int) -> bool:

@@ -18,6 +18,7 @@ from node.ledger.records import TRANSFER, Records, TransferFlag, reference_of
 from node.ledger.statuses import Status
 from node.service import sources
 from node.service.accounts.freezes import has_legal_freeze
+from node.service.accounts.sub_accounts import owner_of
 from node.service.approvals.maker_checker import State
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import InvalidRequestError
@@ -81,7 +82,7 @@ def _still_reserved(store: LedgerStore, ends: Records) -> list[Records]:
 def check_not_frozen(store: LedgerStore, accounts: Sequence[int], unapplied: Sequence[raft_pb2.Command] = ()) -> None:
     """Refuse to move reserved money to or from an account with a legal freeze, which the ledger would allow."""
     for account in accounts:
-        if has_legal_freeze(store, account, unapplied):
+        if has_legal_freeze(store, owner_of(store, account) or account, unapplied):
             raise InvalidRequestError(f"verdict: must be refuse, because account {account} is frozen")
 
 

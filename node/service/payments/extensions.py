@@ -6,7 +6,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.payments.v1.payments_pb2 import Payment
 from kibubu.raft.v1 import raft_pb2
 
@@ -18,7 +17,6 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 OrderMaker = Callable[[LedgerView, Request], Order | PaymentStatus]
 OriginalFinder = Callable[[LedgerView, StoredPayment], bytes]
-Exporter = Callable[[LedgerView, PersonalAccount], None]
 ReversalFinder = Callable[[LedgerView, StoredPayment], bool]
 
 
@@ -54,8 +52,6 @@ ORIGINAL_FINDERS: dict[int, OriginalFinder] = {}
 """For each kind, finds the ID of the request that a stored payment pays, if its record has no field for that ID."""
 REVERSAL_FINDERS: list[ReversalFinder] = []
 """Each returns whether a partner has taken back a payment that it had reported as delivered."""
-EXPORTERS: list[Exporter] = []
-"""Each adds what its product holds about a wallet to a customer's export of personal data."""
 PRODUCT_RULES: list[PaymentRule] = []
 """These run together with the rules in stages/validation.py."""
 MERCHANT_NOTES: list[Callable[[LedgerStore], MerchantNotes]] = []

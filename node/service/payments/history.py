@@ -103,6 +103,14 @@ class PaymentHistory:
         """Iterate over all transfers of an account, newest first."""
         return self._store.history(account, self._store.newest_move(account)[1])
 
+    def balances_at(self, account: int, position: int) -> tuple[int, int]:
+        """Return an account's balance and its available part, after its last transfer up to this position."""
+        for one in self.transfers(account):
+            if one.position <= position:
+                side = "debit" if int(one.record["debit_account"]) == account else "credit"
+                return int(one.outcome[f"{side}_balance_minor"]), int(one.outcome[f"{side}_available_minor"])
+        return 0, 0
+
     def named(self, raw: bytes) -> StoredPayment | None:
         """Look up a payment by the ID bytes of a request. An ID that is not 16 bytes long finds nothing."""
         return self.payment(int.from_bytes(raw, "big")) if len(raw) == 16 else None
@@ -227,7 +235,7 @@ class PaymentHistory:
             transfer = self._store.lookup_transfer(derived_id(payment_id, "reversal", number))
             if transfer is None:
                 return number, sum_minor
-            sum_minor += self._taken_minor(transfer, TransferCode.REVERSAL)
+            sum_minor += self._reversed_minor(transfer)
         return REVERSALS_OF_A_PAYMENT_MAX, sum_minor
 
     def reversals_of(self, original: StoredPayment) -> Iterator[StoredPayment]:
@@ -252,7 +260,7 @@ class PaymentHistory:
         """Return the amount that was reversed for good. Reserved reversals are left out, because they can be voided."""
         ids = (derived_id(payment_id, "reversal", number) for number in range(self.reversals(payment_id)[0]))
         found = [one for one in map(self._store.lookup_transfer, ids) if one is not None]
-        return sum(self._taken_minor(one, TransferCode.REVERSAL) for one in found if self._end_of(one) != layout.ACTIVE)
+        return sum(self._reversed_minor(one) for one in found if self._end_of(one) != layout.ACTIVE)
 
     def commissions_returned_minor(self, payment_id: int, reversals: int) -> int:
         return self._beside_minor(payment_id, reversals, "commission-returned", TransferCode.COMMISSION)
@@ -268,6 +276,12 @@ class PaymentHistory:
         ids = (derived_id(payment_id, purpose, number) for number in range(reversals))
         found = map(self._store.lookup_transfer, ids)
         return sum(self._taken_minor(one, code) for one in found if one is not None)
+
+    def _reversed_minor(self, first_leg: StoredTransfer) -> int:
+        """Return what a reversal has taken. Its first leg is only a part if savings supplied the rest."""
+        taken_minor = self._taken_minor(first_leg, TransferCode.REVERSAL)
+        stored = self.payment_of(first_leg) if taken_minor else None
+        return taken_minor if stored is None else int(stored.record["amount_minor"])
 
     def _taken_minor(self, transfer: StoredTransfer, code: TransferCode) -> int:
         """Return the transfer's amount, or 0 if it was refused, voided or expired, or has another code."""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+import numpy as np
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
@@ -14,13 +15,14 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.commands import content_of
 from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX, KEY_FORM
 from node.ledger.history import Document
+from node.ledger.records import TRANSFER
 from node.ledger.statuses import CommandStatus, PaymentKind
 from node.ledger.tiers import KIND as TIERS
 from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.tariff_changes import Changes
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
 from node.service import sources
-from node.service.accounts.freezes import check_legal_freezes
+from node.service.accounts.freezes import check_legal_freezes, legal_refusals
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import counted_approvals, find_approval, pending_approvals
 from node.service.approvals.maker_checker import Decision, Policy
@@ -225,10 +227,16 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             return _list_changed((await self._admission.submit(commands=[command])).commands[0].status)
 
     async def _check_approval(self, proposed: raft_pb2.Proposed) -> None:
-        """Refuse float or interest that another proposal has paid meanwhile, and the lifting of a legal freeze."""
+        """Refuse float or interest that another proposal has paid meanwhile, and what a legal freeze forbids."""
         check_interest_approval(self._store, proposed)
         await self._bank_references.check_approval(proposed.transfers)
         check_legal_freezes(self._store, proposed.commands, self._admission.commands_on_their_way)
+        if any(
+            legal_refusals(
+                self._store, np.frombuffer(proposed.transfers, TRANSFER), self._admission.commands_on_their_way
+            )
+        ):
+            raise InvalidRequestError("proposal_id: cannot be approved while one of its accounts is frozen")
 
     async def ListApprovals(
         self, request: config_pb2.ListApprovalsRequest, context: Any

@@ -145,6 +145,8 @@ def _payees_share_minor(move: Move) -> int:
     """
     if move.payment is None or move.leg.offset != int(move.payment.record["first_transfer"]):
         return 0
+    if move.code == TransferCode.REVERSAL:  # The rest of its amount comes from savings.
+        return 0
     return int(move.payment.record["amount_minor"]) - int(move.leg.record["amount_minor"])
 
 

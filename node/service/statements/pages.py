@@ -8,6 +8,7 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from node.ledger.columns import Column
 from node.ledger.records import reference_of
+from node.service.accounts.sub_accounts import owner_of
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.report_threads import IsOver
 from node.service.statements.lines import Lines
@@ -27,13 +28,14 @@ def customer_page(
     Raises InvalidRequestError for an operator's account, and UnknownReferenceError for a bad reference.
     """
     account, to_ns = request.account_number, request.to_time_ns
-    if int(store.columns[account, Column.KIND]) not in NUMBER_KEYS:
+    holder = owner_of(store, account) or account
+    if int(store.columns[holder, Column.KIND]) not in NUMBER_KEYS:
         raise InvalidRequestError(
             f"account_number: {account} is one of the operator's own accounts, which have no customer statement"
         )
-    names = Names(store, style, account)
+    names = Names(store, style, holder)
     lines = Lines(store, names, account, to_ns)
-    page = ledger_pb2.GetCustomerStatementResponse(owner_number=names.of_account(account).number, issuer=style.issuer)
+    page = ledger_pb2.GetCustomerStatementResponse(owner_number=names.of_account(holder).number, issuer=style.issuer)
     history = store.history(account, page_start(store, account, before, to_ns))
     transfers = takewhile(lambda one: one.timestamp_ns >= request.from_time_ns, history)
     for _, of_payment in groupby(map(Moves(store).of, transfers), Move.line_key):

@@ -31,6 +31,7 @@ from node.ledger.statuses import FraudDecision, Status
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
 from node.service import sources
+from node.service.accounts.freezes import legal_refusals
 from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.policy import decisions_without_score
@@ -140,6 +141,8 @@ class TransferPipeline:
             return await self._create(packed)
         transfers = np.frombuffer(packed, TRANSFER)
         refusals, late = await self._ends.judge(transfers)
+        for at, status in legal_refusals(self._store, transfers, self._admission.commands_on_their_way):
+            refusals[at] = refusals[at] or status
         if not refusals.any():
             return await self._create(packed, late)
         refused = whole_chains(refusals != 0, transfers["flags"])

@@ -18,6 +18,7 @@ import numpy.typing as npt
 
 from node.ledger.history import Int64s
 from node.ledger.records import SCORING_DECISION_MASK, TRANSFER, Records, TransferFlag
+from node.ledger.rules import GIVEN_BACK
 from node.ledger.statuses import FraudDecision, PaymentStatus, Status, TransferCode
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.reservations import NOBODY
@@ -29,6 +30,8 @@ _CODES = frozenset(
               TransferCode.STOP_END, TransferCode.COURT_HOLD))
 )  # fmt: skip
 _IS_THE_PLATFORMS = np.isin(np.arange(1 << 16), list(_CODES))  # by code
+_CHECKED = _CODES.union(GIVEN_BACK)
+_IS_CHECKED = np.isin(np.arange(1 << 16), list(_CHECKED))
 _CLIENTS_CODES_MIN = 1_000
 _BY_REVIEW = (int(PaymentStatus.HELD_FOR_REVIEW), int(PaymentStatus.REVERSAL_IS_RESERVED))
 _HOLDS = (int(FraudDecision.HOLD), int(FraudDecision.HOLD_UNSCORED))
@@ -38,10 +41,10 @@ Statuses = npt.NDArray[np.int64]  # one per transfer; OK means that it may proce
 
 
 def may_be_refused(packed: bytes) -> bool:
-    """Return whether any transfer is a post or a void, or uses a code that is reserved for the platform."""
+    """Return whether any transfer is a post or a void, or uses a code that is the platform's or passes a freeze."""
     if len(packed) <= _LOOKED_THROUGH_MAX:
         for at in range(_CODE_AT, len(packed), _RECORD):
-            if packed[at + 2] & _ENDS or (packed[at] in _CODES and not packed[at + 1]):
+            if packed[at + 2] & _ENDS or (packed[at] in _CHECKED and not packed[at + 1]):
                 return True
         return False
     # the code in the low half, the flags in the high half
@@ -49,7 +52,7 @@ def may_be_refused(packed: bytes) -> bool:
     if np.bitwise_or.reduce(words) & _ENDS << 16:
         return True
     codes = words.astype(np.uint16)
-    return int(codes.min()) < _CLIENTS_CODES_MIN and bool(_IS_THE_PLATFORMS[codes].any())
+    return int(codes.min()) < _CLIENTS_CODES_MIN and bool(_IS_CHECKED[codes].any())
 
 
 class ReservationOwnerCheck:

@@ -12,7 +12,7 @@ from typing import TypeVar
 import numpy as np
 from blake3 import blake3
 
-from node.ledger import layout
+from node.ledger import layout, ruleset
 from node.ledger.columns import Column
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.generation import Generation
@@ -308,6 +308,11 @@ class LedgerReader:
 
             found[mine] = self._copied(reference_of(position, 0), take)
         return found
+
+    def rules_at(self, position: int) -> int:
+        """Return the rules version that was in force before this position."""
+        earlier = (one for one in self.document_versions(ruleset.KIND, ruleset.KEY) if one.position < position)
+        return next((ruleset.parse_version(one.body) for one in earlier), ruleset.FIRST)
 
     def waiting_references(
         self, codes: Sequence[int], *, debit_account: int = 0, held: bool = False, timed: bool | None = None

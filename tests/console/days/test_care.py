@@ -4,9 +4,14 @@ import json
 import re
 
 import pytest
+from kibubu.savings.v1.savings_pb2 import ManageSavingsRequest
+from kibubu.standing_orders.v1.standing_orders_pb2 import CreateStandingOrderRequest, QuoteStandingOrderRequest
 from selenium.webdriver import ActionChains, Keys
 
 from cluster.operations import fraud_mode
+from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import ask_leader
+from kibubu_admin.ids import new_id
 from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -156,6 +161,33 @@ def test_statement_complaint_sim_swap_id_and_closure(desk, town, at_desk):
     desk.send("#close", closed_reason="Leaving the country")
     desk.press("#confirm button")
     assert desk.text("h1") == "Omari Said Closed"
+
+
+def test_savings_a_court_hold_and_a_stopped_standing_order(desk, town, at_desk):
+    phone, till = town.customer("Zuhura Mwinyi"), town.outlet("till", "Duka")
+    account, signed = f"/accounts/{town.account(phone).account_number}", {"msisdn": phone, "pin": DEMO_PIN}
+    ask_leader(
+        town.caller, ManageSavingsRequest(request_id=new_id(), currency="KES", action="SAVINGS_ACTION_OPEN", **signed)
+    )
+    assert town.pay(phone, "", 1_000_000, "SAVE").status_name == "ok"
+    terms = {"kind": 2, "payee": till, "amount_minor": 5_000, "currency": "KES", "day_of_month": 5}
+    digest = ask_leader(town.caller, QuoteStandingOrderRequest(msisdn=phone, terms=terms)).order.quote_digest
+    ask_leader(town.caller, CreateStandingOrderRequest(request_id=new_id(), terms=terms, quote_digest=digest, **signed))
+    desk.log_in("care")
+    desk.go(account)
+    desk.send("#close", closed_reason="Asked")
+    assert "This one holds KES 10,000.00" in desk.text()
+    desk.send("#court-hold", court_reference="hc <b>7</b>", court_amount="12,000")
+    desk.press("#confirm button")
+    seen = desk.see("care-holdings")
+    assert re.search("10,000.00 of KES 12,000.00 is on hold.*Court order HC <B>7</B>.*Standing order 101", seen)
+    desk.send("#end-hold-1", "[value=release]")
+    at_desk("operations").approve(desk.path)
+    assert town.pay(phone, "", 1_000_000, "WITHDRAW_SAVINGS").status_name == "ok"
+    desk.go(f"{account}/standing-orders")
+    desk.send("#stop-101", stop_101_reason="The customer called")
+    assert "Cancelled" in desk.text()
+    assert "Court order" in at_desk("compliance").get(f"{account}/savings")
 
 
 def test_by_keyboard_alone_and_in_each_language(desk, town):

@@ -11,6 +11,7 @@ from kibubu.bulk.v1 import bulk_pb2
 from kibubu.business.v1 import operations_pb2
 from kibubu.config.v1 import config_pb2 as pb
 from kibubu.customers.v1 import personal_data_pb2
+from kibubu.holdings.v1 import holdings_pb2
 from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.rails.v1 import rails_pb2
 from kibubu.review.v1 import review_pb2
@@ -22,6 +23,7 @@ from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
 from node.service.products.customers.personal_data_servicer import PersonalDataServicer
+from node.service.products.holdings.servicer import HoldingsServicer
 from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.products.rails.bank_accounts import BANK_ACCOUNT
 from node.service.products.rails.engine import OutgoingEngine
@@ -65,6 +67,7 @@ SUMMARIES = {
     "outgoing": "Refund ",
     "allocation": "Move KES 0.01 from the suspense account to Customer",
     "bank-account": "Till ",
+    "court-hold": "Pay out the court hold HC 1: KES 500.00 of ",
     "erasure": "Erase the personal data of account #",
     "overdraft-write-off": "Write off the overdraft of Customer",
 }
@@ -83,6 +86,7 @@ class Bank(Desk):
         self._servicers[overdraft_pb2] = OverdraftServicer(self.business.parts)
         self._servicers[rails_pb2] = RailsServicer(self.business.parts)
         self._servicers[personal_data_pb2] = PersonalDataServicer(self.business.parts)
+        self._servicers[holdings_pb2] = HoldingsServicer(self.business.parts)
         self._servicers[pb] = ConfigServicer(
             self.store, *parts, TariffsInForce(self.store, self.town.tariffs), leader.view.time_ns,
             policies=[*APPROVAL_POLICIES, PRODUCT_POLICY],
@@ -102,6 +106,9 @@ class Bank(Desk):
             self.incoming_id = await payment_in_suspense(self, self.business.parts)
         if policy == "erasure":
             self.former = await self._former_customer()
+        if policy == "court-hold":
+            self.hold = {"request_id": self.new_id(), "account_number": self.me.account, "reference": "HC 1"}
+            await self.call("PlaceCourtHold", MAKER, amount_minor=50_000, **self.hold)
         self.before = self.effects()
         await getattr(self, f"_request_{policy.replace('-', '_')}")()
         (approval,) = await self.pending()
@@ -175,6 +182,9 @@ class Bank(Desk):
         closing = {"request_id": self.new_id(), "account_number": account, "change_flags": {"add": AccountFlag.CLOSED}}
         await self.call("UpdateAccounts", MAKER, updates=[closing])
         return account
+
+    async def _request_court_hold(self) -> None:
+        await self.call("ProposeCourtHoldEnd", MAKER, pays_out=True, **self.hold)
 
     async def _request_erasure(self) -> None:
         await self.call("ProposeErasure", MAKER, person={"account_number": self.former})

@@ -181,6 +181,7 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
         customers_pb2.SetPinRequest,  # it needs a permit, whose proof was counted
         # No edge may call these.
         standing_orders_pb2.GetAccountOrdersRequest, standing_orders_pb2.ListRunsRequest,
+        standing_orders_pb2.StopStandingOrderRequest,
         overdraft_pb2.GetOverdraftRequest, overdraft_pb2.ListOverdraftsRequest, overdraft_pb2.SetOverdraftLimitsRequest,
         overdraft_pb2.GetLoanBookRequest, overdraft_pb2.ProposeWriteOffRequest,
         customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest, customers_pb2.LookupIdNumberRequest,

@@ -18,7 +18,7 @@ from tests.service.street import AbortedError, Context
 PROTOS = Path(__file__).parents[3] / "proto"
 OF_ALL_STAFF = (
     "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries "
-    "GetSavings GetSavingsTerms "
+    "GetSavings GetSavingsTerms ListHoldings "
     "ListApprovals GetApproval GetOverdraft GetOutgoingPayment GetAccountOrders"
 )
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
@@ -27,19 +27,21 @@ OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
     "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "
     f"{OF_OUTGOING} ProposeResolution GetPartnerReport ListPartners ListInstitutions "
-    "ProposeAllocation ProposeBankAccount ListRuns"
+    "PlaceCourtHold ProposeCourtHoldEnd ProposeAllocation ProposeBankAccount ListRuns"
 )
 # Written out a second time, by role, so that a new right cannot come in unseen.
 RIGHTS = {
     "review": "LookupAccounts Follow ListHeldPayments GetHeldPayment ListLabels AnchorAuditLog ListAuditLogAnchors "
     "ListAccountHolders ListAccountOwners GetOutsidePayment SetLegalFreeze SetPartyBlock",
     "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain "
-    + "LookupIdNumber RecordId "
+    + "LookupIdNumber RecordId PlaceCourtHold ProposeCourtHoldEnd StopStandingOrder "
     + OF_OUTGOING,
     "analyst": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment "
     "PutDocument GetFraudLists ChangeFraudList",
-    "auditor": "LookupAccounts GetCustomerStatement LookupPayment Follow GetOverdraft ListAuditRecords",
-    "compliance": "LookupAccounts GetCustomerStatement LookupPayment GetOverdraft ListAccountHolders GetOutsidePayment "
+    "auditor": "ListHoldings GetSavings GetAccountOrders "
+    "LookupAccounts GetCustomerStatement LookupPayment Follow GetOverdraft ListAuditRecords",
+    "compliance": "ListHoldings GetSavings GetAccountOrders "
+    "LookupAccounts GetCustomerStatement LookupPayment GetOverdraft ListAccountHolders GetOutsidePayment "
     "GetTrialBalance",
     "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest ListOverdrafts "
     "GetLoanBook ProposeWriteOff",

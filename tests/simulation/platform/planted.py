@@ -29,6 +29,10 @@ FAULTS = {
     "interest_remainder_dropped": (
         "products.savings.interest:earnings", "accrued - interest_minor * PARTS", "accrued * ~day.is_paid",
     ),
+    "reversal_forgets_savings": (
+        "payments.history:PaymentHistory._reversed_minor", "if stored is None", "if True",
+    ),
+    "court_hold_is_doubled": ("products.holdings.court_holds:place", " - sum_minor(holds[reference])", ""),
     "tax_remainder_dropped": ("products.savings.interest:earnings", ' + before["tax"]', ""),
     "early_unlock_keeps_rate": ("products.savings.interest:earnings", "np.minimum(accrued, ordinary)", "accrued"),
     "lock_released_early": ("products.savings.daily:_OneDay._state", "<= self._day", "<= self._day + 1"),

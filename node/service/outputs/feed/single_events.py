@@ -114,6 +114,8 @@ class SingleEvents:
             is_posted = int(opened.entry.transfers["flags"][end]) & TransferFlag.POST
             event.state = feed_pb2.PAYMENT_STATE_RELEASED if is_posted else feed_pb2.PAYMENT_STATE_CANCELLED
             self._add_balances(event, opened, end)
+            if event.payer_account not in stored.transfers["debit_account"]:  # The money came only from savings.
+                _, event.payer_available_minor = self._view.past.balances_at(event.payer_account, opened.batch.position)
         return _event(opened.batch, offset, payment=event)
 
     def notices(self, opened: OpenBatch, base: int, first: int, *, all_brief: bool) -> Iterator[feed_pb2.Event]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.records import OutcomeFlag, Records
-from node.ledger.statuses import PaymentKind, PaymentStatus, Status
+from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.payments.challenges import ANSWER_S
 from node.payments.gsma import gsma_error
 from node.payments.keyed_receipts import Receipts
@@ -51,7 +51,7 @@ class Legs:
     debit_available_minor: list[int]
     replies: Records
     transfers: Records
-    accounts: Callable[[Records], list[tuple[int, int]]]  # PaymentHistory.accounts
+    past: PaymentHistory
 
     @classmethod
     def of(cls, replies: Records, transfers: Records, past: PaymentHistory) -> Legs:
@@ -62,7 +62,7 @@ class Legs:
             replies["debit_available_minor"].tolist(),
             replies,
             transfers,
-            past.accounts,
+            past,
         )
 
 
@@ -169,7 +169,7 @@ def _of_broken_leg(legs: Legs, part: slice, broken: int, terms: KindTerms, payer
         return _lacking(legs, part, terms, payer)
     if broken in _OF_SHUT_ACCOUNT:  # An account was frozen or closed after validation.
         at = legs.statuses.index(broken, part.start)
-        ((debit, _),) = legs.accounts(legs.transfers[at : at + 1])
+        ((debit, _),) = legs.past.accounts(legs.transfers[at : at + 1])
         if debit == payer and legs.transfers["code"][at] == terms.code:  # Otherwise it is a third party's account.
             return _OF_SHUT_ACCOUNT[broken]
     return _refused_by_ledger(broken, terms)
@@ -178,7 +178,9 @@ def _of_broken_leg(legs: Legs, part: slice, broken: int, terms: KindTerms, payer
 def _lacking(legs: Legs, part: slice, terms: KindTerms, payer: int) -> PaymentStatus:
     """Return the status for missing funds. The payer must not learn about another account's balance."""
     at = legs.statuses.index(_NO_FUNDS, part.start)
-    if legs.accounts(legs.transfers[at : at + 1])[0][0] == payer:
+    leg, first = legs.transfers[at], legs.transfers[part.start]
+    is_recovered = leg["code"] == TransferCode.REVERSAL and leg["ledger"] == first["ledger"]  # possibly from savings
+    if is_recovered or legs.past.accounts(legs.transfers[at : at + 1])[0][0] == payer:
         return terms.too_little
     return PaymentStatus.RATE_MISSING if terms.ends_abroad else PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY
 
@@ -191,12 +193,14 @@ def _refused_by_ledger(broken: int, terms: KindTerms) -> PaymentStatus:
 
 def _add_signer_balance(outcome: payments_pb2.Outcome, legs: Legs, part: slice, signer: int) -> None:
     """Add the balance of the account whose PIN was entered, after the last leg that touched it. Others stay private."""
-    for at, sides in reversed([*enumerate(legs.accounts(legs.transfers[part]), part.start)]):
+    for at, sides in reversed([*enumerate(legs.past.accounts(legs.transfers[part]), part.start)]):
         if signer in sides:
             side = "debit" if signer == sides[0] else "credit"
             outcome.payer_balance_minor = int(legs.replies[f"{side}_balance_minor"][at])
             outcome.payer_available_minor = int(legs.replies[f"{side}_available_minor"][at])
             return
+    if legs.transfers["code"][part.start] == TransferCode.REVERSAL_END:  # The money came only from savings.
+        outcome.payer_balance_minor, outcome.payer_available_minor = legs.past.balances_at(signer, outcome.position)
 
 
 def _broken(statuses: Sequence[int]) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from node.consensus.contract import Consensus
 from node.service.config import NodeConfig
+from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, Product
 from node.service.products.airtime.delivery import POLL_S, AirtimeRunner
 from node.service.products.airtime.providers import PROVIDERS
@@ -16,4 +17,4 @@ def _job(parts: NodeParts, consensus: Consensus, config: NodeConfig) -> Job | No
     return Job(AirtimeRunner(consensus, parts.view.store, parts.view, parts.admission, provider()).look, POLL_S)
 
 
-PRODUCT = Product(jobs={"simulated-airtime": _job})
+PRODUCT = Product(holdings=Holdings(none_because="it keeps only reserved payments"), jobs={"simulated-airtime": _job})

@@ -9,6 +9,7 @@ from kibubu_client.currencies import CURRENCIES
 from node.payments import billers
 from node.payments.tariff_changes import Changes
 from node.service.operations.paging import EVER, appended
+from node.service.payments.holdings import Holdings
 from node.service.payments.view import LedgerView
 from node.service.product import Product, Setting
 from node.service.products.bills.keys import BILL, BILLS, BillNotes
@@ -31,7 +32,7 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 
 
 PRODUCT = Product(
-    exporters=[_export],
+    holdings=Holdings(export=_export),
     settings=[Setting(billers.KIND, billers.check_document, _describe_biller)],
     api_orders=lambda parts: {"present_bill": PresentBillKind(parts.view)},
     merchant_notes=[BillNotes],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kibubu.bulk.v1 import bulk_pb2_grpc
 
+from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, PaymentType, Product, Service
 from node.service.products.bulk.api_orders import DecideBatchKind, SubmitBatchKind
 from node.service.products.bulk.batches import Batches
@@ -19,6 +20,7 @@ def _servicer(parts: NodeParts) -> BulkServicer:
 
 
 PRODUCT = Product(
+    holdings=Holdings(none_because="a batch belongs to a business, and reserves nothing"),
     payment_types=[PaymentType(TERMS, ("Bulk payment sent", "Business payment received"))],
     services=[Service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, _servicer)],
     approval_policies=[BULK],

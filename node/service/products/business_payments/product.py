@@ -5,6 +5,7 @@ from __future__ import annotations
 from node.service.operations import stored
 from node.service.operations.kinds import OrderKind
 from node.service.operations.reading import OperationReader
+from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, Product
 from node.service.products.business_payments.notices import NoticeKind, RefusedKind
 from node.service.products.business_payments.outside import OutsidePayees
@@ -34,4 +35,8 @@ def _whole_reference(store: LedgerStore, payment: StoredPayment) -> str:
     return operation.transaction.reference if operation is not None and is_own else ""
 
 
-PRODUCT = Product(api_orders=_api_orders, reference_finders=[_whole_reference])
+PRODUCT = Product(
+    holdings=Holdings(none_because="an operation that waits for a customer is a request to pay"),
+    api_orders=_api_orders,
+    reference_finders=[_whole_reference],
+)

@@ -22,7 +22,7 @@ from node.service.approvals.maker_checker import State
 from node.service.approvals.proposals import Proposals
 from node.service.operations.paging import EVER, appended
 from node.service.payments import saved_billers
-from node.service.payments.extensions import EXPORTERS
+from node.service.payments.holdings import DECLARED, holdings_of
 from node.service.product import NodeParts
 from node.service.products.customers.api_holders import NOTES
 from node.service.products.customers.back_office import registration_message
@@ -86,7 +86,7 @@ class PersonalDataServicer(personal_data_pb2_grpc.PersonalDataServiceServicer):
             create_time_ns=row[Column.CREATED_NS], close_time_ns=close_time_ns(store, account),
             pin_set_time_ns=row[Column.PIN_SET_NS], sim_swap_time_ns=(row[Column.TIER] >> SIM_SHIFT) * NS,
             balance_minor=row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED],
-            sub_accounts=sub_accounts_of(store, account),
+            sub_accounts=sub_accounts_of(store, account), holdings=holdings_of(view, account),
         )  # fmt: skip
         versions = (version.value for version in appended(store, CUSTOMER, account, EVER))
         for customer in dict.fromkeys(one for one in versions if not one.is_erased):
@@ -96,7 +96,7 @@ class PersonalDataServicer(personal_data_pb2_grpc.PersonalDataServiceServicer):
         for biller in saved_billers.saved(view, account, store.last_timestamp_ns):
             name, number = view.parties.shown(biller.account_number)
             exported.saved_billers.add(name=name, number=number, reference=biller.reference)
-        for export in EXPORTERS:
+        for export in filter(None, (one.export for one in DECLARED)):
             export(view, exported)
         return exported
 

@@ -8,6 +8,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.payments.tariff_changes import Changes
 from node.service.accounts import customer_settings
 from node.service.operations.kinds import OrderKind
+from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, Product, Service, Setting
 from node.service.products.customers.api_orders import ChangeAccountKind, RegisterCustomerKind
 from node.service.products.customers.decisions import DecisionLog
@@ -37,6 +38,7 @@ def _describe_settings(present: DocumentChanges, put: raft_pb2.PutDocument) -> C
 
 
 PRODUCT = Product(
+    holdings=Holdings(none_because="the export begins with the registration"),
     settings=[Setting(customer_settings.KIND, customer_settings.check_document, _describe_settings)],
     services=[
         Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer),

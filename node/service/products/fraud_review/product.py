@@ -5,6 +5,7 @@ from __future__ import annotations
 from kibubu.raft.v1 import raft_pb2
 
 from node.payments.tariff_changes import Changes
+from node.service.payments.holdings import Holdings
 from node.service.product import Product, Setting
 from node.service.products.fraud_review import labels
 from node.service.products.fraud_review.lists import FRAUD_LIST
@@ -21,6 +22,7 @@ def _describe_label(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
 
 
 PRODUCT = Product(
+    holdings=Holdings(none_because="it keeps only reserved payments"),
     settings=[Setting(labels.KIND, labels.check_document, _describe_label)],
     approval_policies=[FRAUD, FRAUD_LIST],
     permissions={

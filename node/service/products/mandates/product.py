@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from kibubu.business.v1.accounts_pb2 import StoredConsent
 from kibubu.consents.v1 import consents_pb2_grpc
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.feed.v1 import feed_pb2
 from kibubu.feed.v1.feed_pb2 import ConsentEvent
+from kibubu.holdings.v1.holdings_pb2 import Holding
 from kibubu.raft.v1 import raft_pb2
 
 from node.service.operations.account_lookup import Delegation
+from node.service.payments.holdings import Holdings, scheduled
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts, Notification, Product, Service
 from node.service.products.mandates.orders import AskConsentKind, ChangeConsentKind
@@ -32,8 +36,14 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
     account.consents.extend(ConsentStore(view).ever_of(account.account_number))
 
 
+def _scheduled(view: LedgerView, account: int) -> Iterator[Holding]:
+    book = ConsentStore(view)
+    for one in map(book.for_phone, book.open_of(account)):
+        yield scheduled("consent", one.terms.amount_max_minor, one.number or "", one.business_name)
+
+
 PRODUCT = Product(
-    exporters=[_export],
+    holdings=Holdings(items=_scheduled, export=_export),
     notifications=[Notification(CONSENT.name, _event, rank=2)],
     services=[Service(consents_pb2_grpc.add_ConsentsServiceServicer_to_server, _servicer)],
     permissions={"kibubu.consents.v1.ConsentsService": {ALL_METHODS: {"operator", "edge"}}},

@@ -5,8 +5,10 @@ from __future__ import annotations
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.overdraft.v1 import overdraft_pb2_grpc
 
+from node.ledger.columns import AccountKind
 from node.ledger.statuses import TransferCode
 from node.service import daily_run
+from node.service.payments.holdings import Holdings
 from node.service.payments.view import LedgerView
 from node.service.product import Notification, PaymentType, Product, Service, Setting
 from node.service.products.overdraft import drawing, notices, reminders, terms, write_offs
@@ -25,7 +27,7 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 
 
 PRODUCT = Product(
-    exporters=[_export],
+    holdings=Holdings(debts={AccountKind.DEBT: "overdraft"}, export=_export),
     payment_types=[PaymentType(REPAYMENT, ("Overdraft repaid", "Overdraft repayment"))],
     payment_rules=[drawing.RULE],
     settings=[Setting(terms.TERMS.record.name, terms.TERMS.check_document, terms.describe_change)],

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from kibubu.feed.v1 import feed_pb2
+from kibubu.holdings.v1.holdings_pb2 import Holding
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from node.service.operations import stored
 from node.service.operations.stored import OPERATION
+from node.service.payments.holdings import Holdings, scheduled
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts, Notification, PaymentType, Product, Service
 from node.service.products.pay_requests import orders
@@ -39,7 +43,14 @@ def _event_of_operation(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2
     return _event(view, request_of(operation)) if operation.request_number and not stored.is_final(operation) else None
 
 
+def _scheduled(view: LedgerView, account: int) -> Iterator[Holding]:
+    requests = PayRequests(view)
+    for one in requests.open_of(account):
+        yield scheduled("request_to_pay", one.amount_minor, one.number, requests.merchant_name(one))
+
+
 PRODUCT = Product(
+    holdings=Holdings(items=_scheduled),
     payment_types=[
         PaymentType(
             PAY_REQUEST_OF_TILL,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
@@ -9,7 +10,8 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
 from node.payments.gsma import gsma_error
 from node.service.operations.operation_limits import REQUESTS_OF_BUSINESS_MAX
-from node.service.payments.history import id_of, original_of, payment_id_of
+from node.service.payments.history import id_of, original_of
+from node.service.payments.holdings import fund_accounts
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.products.pay_requests.orders import pin_of_merchant
@@ -170,9 +172,11 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
     def _reversals(self, account: int) -> list[payments_pb2.WaitingReversal]:
         """Return the pending reversals that have reserved this customer's money, oldest first."""
         found: list[payments_pb2.WaitingReversal] = []
-        for reference in self._store.waiting_references((TransferCode.REVERSAL,), debit_account=account):
-            stored = self._view.past.payment(payment_id_of(self._store.transfer_at(reference)))
-            if stored is None:
+        reserved = partial(self._store.waiting_references, (TransferCode.REVERSAL,))
+        references = [one for own in fund_accounts(self._view, account) for one in reserved(debit_account=own)]
+        for leg in map(self._store.transfer_at, sorted(references)):
+            stored = self._view.past.payment_of(leg)
+            if stored is None or leg.offset != int(stored.record["first_transfer"]):
                 continue
             reversal = payments_pb2.WaitingReversal(
                 payment_id=id_of(stored).to_bytes(16, "big"),

@@ -8,6 +8,7 @@ from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KindTerms
 from node.service.config import NodeConfig
 from node.service.payments.extensions import OrderMaker
+from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, Notification, PaymentType, Product, Service, Setting
 from node.service.products.rails import (
     bank_accounts,
@@ -40,6 +41,7 @@ def _outgoing(terms: KindTerms, text: str) -> PaymentType:
 
 
 PRODUCT = Product(
+    holdings=Holdings(none_because="it keeps only reserved payments"),
     payment_types=[
         _outgoing(kinds.PAY_UTILITY, "Utility bill paid"),
         _outgoing(kinds.SEND_TO_WALLET, "Sent to another provider"),

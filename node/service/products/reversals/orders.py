@@ -4,7 +4,8 @@ There are three ways to reverse a payment:
 - A payer who paid a wrong number asks within a day. As much of the payment as the receiver still has is reserved. It is
   returned if the receiver agrees with their PIN or an operator approves, and is otherwise released after three days.
 - The payee returns the money at once.
-- An operator proposes the reversal, which reserves the money, and another operator decides.
+- An operator proposes the reversal, which reserves the money, and another operator decides. It takes what the wallet
+  lacks from the receiver's savings and locks, directly, so that no overdraft repayment can come between.
 
 A setting determines whether the payer's fee is returned (returned_fees.py). The payee's share of a fee is never
 returned. An agent's commission is always taken back, because repeated deposits and reversals would otherwise earn
@@ -24,11 +25,13 @@ from msgspec.structs import replace
 from node.ledger import layout
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import Records, TransferFlag
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.payments.kinds import MERCHANT_KEYS, Agent, KindTerms, terms_of
 from node.payments.plan import Leg, content_hash, derived_id
 from node.payments.reversal_fees import FeeReturn
 from node.service.payments.history import REVERSALS_OF_A_PAYMENT_MAX, id_as_reference, id_of, reference_text
+from node.service.payments.holdings import sources_of
 from node.service.payments.order import OK, Order, Posting, Request
 from node.service.payments.view import LedgerView
 from node.service.products.reversals import returned_fees
@@ -184,7 +187,21 @@ def propose_reversal(
         legs += returned_fees.legs(view, order, original, taken.number, RESERVED_S)
     else:
         legs += returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S)
-    return _reserved(view, order, legs)
+    if order.refusal or not (parts := _with_savings(view, order.payer_account, order.amount_minor)):
+        return _reserved(view, order, legs)
+    if sum(parts.values()) < order.amount_minor:
+        order = order.refused(PaymentStatus.RECEIVER_HAS_NOT_THE_MONEY)
+    first, *others = (replace(legs[0], debit=account, amount_minor=minor) for account, minor in parts.items())
+    order = _reserved(view, order, [first, *(replace(one, transfer_id=0) for one in others), *legs[1:]])
+    return replace(order, posting=replace(order.posting, is_covered=True))
+
+
+def _with_savings(view: LedgerView, wallet: int, amount_minor: int) -> dict[int, int]:
+    """Return each account's part of a staff reversal, or nothing if it takes no savings."""
+    if view.store.rules < ATOMIC_GROUPS or view.past.available_minor(wallet) >= amount_minor:
+        return {}  # An older node would count only the first part.
+    parts = sources_of(view, wallet, amount_minor)
+    return parts if parts.keys() - {wallet} else {}
 
 
 def _legs(
@@ -257,6 +274,8 @@ def _order(
     payer, payee = received.account, _payer_of(view, original)
     if terms in (REVERSAL_BY_PAYER, REVERSAL_BY_OPERATOR):
         available_minor = view.past.available_minor(payer)
+        if terms is REVERSAL_BY_OPERATOR:
+            available_minor = max(available_minor, sum(_with_savings(view, payer, left_minor).values()))
         if _of_original(original).agent is Agent.PAYEE:  # the commission comes out of the same float
             available_minor -= int(_commissions(original)["amount_minor"].sum())
         possible_minor = min(left_minor, available_minor) if available_minor > 0 else left_minor

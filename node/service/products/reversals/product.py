@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.payments import reversal_fees
+from node.service.payments.holdings import Holdings
 from node.service.product import Notification, PaymentType, Product, Setting
 from node.service.products.reversals import orders
 from node.service.products.reversals.disputes import DISPUTE
@@ -11,6 +12,7 @@ from node.service.products.reversals.terms import REFUND, REVERSAL_BY_OPERATOR, 
 from node.service.rpc.roles import CARE, FINANCE, STAFF
 
 PRODUCT = Product(
+    holdings=Holdings(none_because="it keeps only reserved payments"),
     payment_types=[
         PaymentType(
             REVERSAL_BY_PAYEE, ("Reversal", "Reversal"), orders.reverse, [REVERSAL_BY_PAYER, REVERSAL_BY_OPERATOR]

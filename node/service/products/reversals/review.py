@@ -140,7 +140,7 @@ def pending_reversals(
 
 
 def _pending_references(store: LedgerStore) -> list[int]:
-    """Return the first leg of each pending reversal. The reversal of a remittance reserves two adjacent legs."""
+    """Return the first leg of each pending reversal. A reversal may reserve several adjacent legs."""
 
     def is_first_leg(reference: int) -> bool:
         leg = store.transfer_at(reference)
@@ -179,7 +179,9 @@ def _described(store: LedgerStore, stored: StoredPayment) -> review_pb2.Reversal
         maker=_maker_of(stored),
         dispute_time_ns=disputes.time_ns(store, stored),
         fee_minor=sum(int(leg["amount_minor"]) for leg in stored.transfers if int(leg["code"]) in _FEES_RETURNED),
-        payer_amount_minor=int(principals["amount_minor"][-1]),
+        payer_amount_minor=int(
+            principals["amount_minor"][principals["credit_account"] == record["payee_account"]].sum()
+        ),
     )
     if (original := past.named(reference_as_id(record["reference"]))) is None:
         return reversal

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 from itertools import count
 
 import numpy as np
@@ -105,7 +106,10 @@ class _OneDay:
             is_due = self._is_posting_day | (balances_minor == 0) | np.isin(accounts, stored.overdue)
             is_due &= rows[:, Column.KIND] == AccountKind.SAVINGS
             day, release_to = self._state(rows, owners, balances_minor, day_end.choices(owners), is_due)
-            earned, released_minor = self._due(day, before, release_to, is_refused)
+            # What a reversal or a court has reserved or taken is not released.
+            free_minor = rows[:, Column.CREDITS_POSTED] - rows[:, Column.DEBITS_POSTED] - rows[:, Column.DEBITS_PENDING]
+            due = partial(self._due, day, before, release_to, np.minimum(balances_minor, free_minor))
+            earned, released_minor = due(is_refused)
             transfers, places = self._transfers(accounts, earned, release_to, released_minor)
             if self._store.rules >= ATOMIC_GROUPS:
                 transaction.transfers = self._with_unused_ids(transfers).tobytes()
@@ -123,7 +127,7 @@ class _OneDay:
             page = PAGE.put(key, DailyPage(self._day, earned.carry))
             applied = await self._admission.submit(commands=[page], transfers=transfers.tobytes(), term=self._raft_term)
             is_refused[places[applied.replies["status"] != 0]] = True
-            earned, released_minor = self._due(day, before, release_to, is_refused)
+            earned, released_minor = due(is_refused)
             transaction = Transaction(self._store, self._time_ns(), PAGE.author)
             self._write(transaction, key, DailyPage(self._day, earned.carry), owners, released_minor)
             if transaction.savepoint():
@@ -131,10 +135,12 @@ class _OneDay:
         if refused := np.count_nonzero(is_refused):
             _log.warning("the interest of %d savings accounts is carried forward after a refusal", refused)
 
-    def _due(self, day: Day, before: Records, release_to: Int64s, is_refused: Mask) -> tuple[Earnings, Int64s]:
+    def _due(
+        self, day: Day, before: Records, release_to: Int64s, free_minor: Int64s, is_refused: Mask
+    ) -> tuple[Earnings, Int64s]:
         """Return the day's earnings, and the amount that each lock releases."""
         earned = earnings(self._terms, day._replace(is_paid=day.is_paid & ~is_refused), before)
-        return earned, (day.balance_minor + earned.interest_minor - earned.tax_minor) * ((release_to > 0) & ~is_refused)
+        return earned, (free_minor + earned.interest_minor - earned.tax_minor) * ((release_to > 0) & ~is_refused)
 
     def _write(
         self, transaction: Transaction, key: str, page: DailyPage, owners: Int64s, released_minor: Int64s

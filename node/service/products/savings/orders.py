@@ -14,12 +14,13 @@ from kibubu.payments.v1.payments_pb2 import Payment
 from node.ledger.columns import AccountKind, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.ledger.usage import TIER_MASK
-from node.payments.fast_path import AMOUNT
+from node.payments.fast_path import AMOUNT, PAYER
 from node.payments.kinds import KindTerms, new_kind
 from node.payments.limits import limit_broken
 from node.payments.plan import Leg, content_hash
 from node.service.accounts.sub_accounts import OWN_MOVE, SubAccounts
 from node.service.payments.extensions import RoutedOrders
+from node.service.payments.holdings import fund_accounts
 from node.service.payments.order import OK, Order, Posting, Request
 from node.service.payments.rules import Context, FastRows, PaymentRule, Phase, StagedPayment
 from node.service.payments.view import LedgerView
@@ -77,6 +78,11 @@ def _check_deposits(view: LedgerView, batch: FastRows) -> Mask:
         if (terms := terms_now(view, view.tariffs.currency_of(ledger))) is not None:
             largest_minor[(ledgers == ledger) & (tiers == tier)] = terms.balance_max_of(tier)
     saved_minor = np.maximum(batch.payees[:, Column.CREDITS_POSTED] - batch.payees[:, Column.DEBITS_POSTED], 0)
+    locks = view.cached(SubAccounts).of_each(batch.rows[:, PAYER], AccountKind.LOCKED_SAVINGS)
+    if locks.any():
+        saved_minor += (
+            view.store.columns[locks, Column.CREDITS_POSTED] - view.store.columns[locks, Column.DEBITS_POSTED]
+        )
     is_over: Mask = is_deposit & (batch.rows[:, AMOUNT] > largest_minor - saved_minor)
     return is_over
 
@@ -97,13 +103,14 @@ def _balances(view: LedgerView, payment: StagedPayment, context: Context) -> Pay
         if view.past.available_minor(order.payee_account) < order.amount_minor:
             return PaymentStatus.INSUFFICIENT_FUNDS
         return _limit_broken(view, context, context.at + 1, context.at, order.amount_minor)
-    if order.payer_account in context.blocked_accounts:  # A deposit would put the money beyond a reversal.
+    if order.payer_account in context.blocked_accounts:  # Only staff can recover money from savings.
         return PaymentStatus.REFUSED_BY_FRAUD_CHECK
     terms = terms_now(view, view.tariffs.currency_of(order.ledger))
     if terms is None:
         return PaymentStatus.TARIFF_MISSING
     largest_minor = terms.balance_max_of(context.payer[Column.TIER] & TIER_MASK)
-    is_over = balance_minor(view, order.payee_account) + order.amount_minor > largest_minor
+    _, *accounts = fund_accounts(view, order.payer_account)
+    is_over = sum(balance_minor(view, one) for one in accounts) + order.amount_minor > largest_minor
     return PaymentStatus.PAYEE_BALANCE_LIMIT_EXCEEDED if is_over else OK
 
 

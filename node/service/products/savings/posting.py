@@ -13,7 +13,7 @@ def last_posting_day(store: LedgerStore, currency: str, day: int) -> int:
     documents = [one for page in SAVINGS.pages(store) for one in page if one.key.startswith(f"{currency}/")]
     stated = [terms for one in reversed(documents) if (terms := TERMS.parse(one.body)).interest_posting]
     offered = min((SAVINGS.at(store, one.key, 1) for one in documents), key=lambda one: one.position)
-    default = "monthly" if _rules_at(store, offered.position) >= ruleset.ATOMIC_GROUPS else "daily"
+    default = "monthly" if store.rules_at(offered.position) >= ruleset.ATOMIC_GROUPS else "daily"
     while date_of_day(day + 1).day != 1:
         midnight_ns = clock_of(currency).day_start_ns(day + 1)
         if next((one.interest_posting for one in stated if one.effective_ns < midnight_ns), default) == "daily":
@@ -22,8 +22,3 @@ def last_posting_day(store: LedgerStore, currency: str, day: int) -> int:
             return 0
         day -= 1
     return day
-
-
-def _rules_at(store: LedgerStore, position: int) -> int:
-    earlier = (one for one in store.document_versions(ruleset.KIND, ruleset.KEY) if one.position < position)
-    return next((ruleset.parse_version(one.body) for one in earlier), ruleset.FIRST)

@@ -5,13 +5,15 @@ from __future__ import annotations
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.savings.v1 import savings_pb2_grpc
 
+from node.ledger.columns import AccountKind
 from node.ledger.statuses import TransferCode
 from node.service.daily_run import POLL_S
+from node.service.payments.holdings import Holdings
 from node.service.payments.view import LedgerView
 from node.service.product import Notification, PaymentType, Product, Service, Setting
 from node.service.products.savings import choices, daily, orders, pages, terms
 from node.service.products.savings.servicer import SavingsServicer
-from node.service.rpc.roles import ALL_METHODS, STAFF
+from node.service.rpc.roles import ALL_METHODS, AUDITOR, COMPLIANCE, STAFF
 from node.service.supervision import Job
 
 
@@ -21,8 +23,11 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 
 
 PRODUCT = Product(
-    exporters=[_export],
-    closing_checks=[pages.check_closing],
+    holdings=Holdings(
+        funds={AccountKind.SAVINGS: "savings", AccountKind.LOCKED_SAVINGS: "locked_savings"},
+        export=_export,
+        check_closing=pages.check_closing,
+    ),
     payment_types=[
         PaymentType(orders.SAVE, ("Moved to savings", "Saved"), orders.make_deposit),
         PaymentType(orders.WITHDRAW, ("Moved to the wallet", "Withdrawn from savings"), orders.make_order),
@@ -37,6 +42,7 @@ PRODUCT = Product(
             ALL_METHODS: {"operator"},
             "ManageSavings GetSavingsTerms": {"edge"},
             "GetSavings GetSavingsTerms": STAFF,
+            "GetSavings": {AUDITOR, COMPLIANCE},
         }
     },
     jobs={daily.JOB: lambda parts, *_: Job(daily.daily_run(parts.view, parts.admission).look, POLL_S)},

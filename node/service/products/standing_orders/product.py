@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.feed.v1 import feed_pb2
+from kibubu.holdings.v1.holdings_pb2 import Holding
 from kibubu.raft.v1 import raft_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 from kibubu.standing_orders.v1.standing_orders_pb2_grpc import add_StandingOrdersServiceServicer_to_server
 
+from node.service.payments.holdings import Holdings, scheduled
 from node.service.payments.view import LedgerView
 from node.service.product import Notification, Product, Service, Setting
 from node.service.products.standing_orders import schedule
@@ -17,7 +21,7 @@ from node.service.products.standing_orders.run import JOB, POLL_S, OrderRun
 from node.service.products.standing_orders.servicer import StandingOrdersServicer
 from node.service.products.standing_orders.settings import SETTINGS, settings_now
 from node.service.products.standing_orders.store import ORDER, OrderStore, key_of
-from node.service.rpc.roles import ALL_METHODS, APPROVERS, STAFF
+from node.service.rpc.roles import ALL_METHODS, APPROVERS, AUDITOR, CARE, COMPLIANCE, STAFF
 from node.service.supervision import Job
 
 
@@ -46,8 +50,13 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
     account.standing_orders.extend(OrderStore(view).ever_of(account.account_number))
 
 
+def _scheduled(view: LedgerView, account: int) -> Iterator[Holding]:
+    for one in OrderStore(view).open_of(account):
+        yield scheduled("standing_order", one.terms.amount_minor, one.number, payee_name(view, one))
+
+
 PRODUCT = Product(
-    exporters=[_export],
+    holdings=Holdings(items=_scheduled, export=_export),
     settings=[Setting(SETTINGS.record.name, SETTINGS.check_document)],
     notifications=[
         Notification(ORDER.name, _state_changed),
@@ -56,12 +65,15 @@ PRODUCT = Product(
     services=[Service(add_StandingOrdersServiceServicer_to_server, StandingOrdersServicer)],
     permissions={
         "kibubu.standing_orders.v1.StandingOrdersService": {
-            ALL_METHODS: {"operator", "edge"},
-            "GetAccountOrders": STAFF,
-            "ListRuns": APPROVERS,
+            ALL_METHODS: {"operator"},
+            "QuoteStandingOrder CreateStandingOrder ChangeStandingOrder ListStandingOrders": {"edge"},
+            "StopStandingOrder": {CARE},
+            "GetAccountOrders": STAFF | {AUDITOR, COMPLIANCE, "edge"},
+            "ListRuns": APPROVERS | {"edge"},
         }
     },
     api_orders=lambda parts: {"ask_standing_order": AskStandingOrderKind(parts.view)},
     jobs={JOB: lambda parts, *_: Job(OrderRun(parts).look, POLL_S)},
+    paused_by_restore={JOB: SETTINGS.record.name},
     is_offered=lambda view, currency: settings_now(view, currency) is not None,
 )

@@ -117,11 +117,22 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
                 id_from_bytes(request.request_id, "request_id")
                 if refusal := await self._check_pin(account, request.currency, request, credentials):
                     return refusal
-            response = await self._operations.write(partial(self._change, account, request, credentials))
-            if response is None:
-                busy = "an instalment of this order is being paid; nothing was applied, so try again"
-                raise self._guard.queue_full("same_payment", busy)
-            return response
+            return await self._write_change(account, request, credentials)
+
+    async def StopStandingOrder(self, request: pb.StopStandingOrderRequest, context: Any) -> Response:
+        async with self._guard.call("StopStandingOrder", context, leader_only=True):
+            await self._barrier()
+            change = pb.ChangeStandingOrderRequest(number=request.number, state=pb.ORDER_STATE_CANCELLED)
+            return await self._write_change(request.account_number, change, (0, 0))
+
+    async def _write_change(
+        self, account: int, request: pb.ChangeStandingOrderRequest, credentials: tuple[int, int]
+    ) -> Response:
+        response = await self._operations.write(partial(self._change, account, request, credentials))
+        if response is None:
+            busy = "an instalment of this order is being paid; nothing was applied, so try again"
+            raise self._guard.queue_full("same_payment", busy)
+        return response
 
     def _change(
         self, account: int, request: pb.ChangeStandingOrderRequest, credentials: tuple[int, int], draft: Draft

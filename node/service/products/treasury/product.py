@@ -6,6 +6,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
 from node.payments.tariff_changes import Changes
+from node.service.payments.holdings import Holdings
 from node.service.product import Product, Setting
 from node.service.products.treasury import interest
 from node.service.rpc.roles import FINANCE
@@ -25,6 +26,7 @@ def _describe_interest(present: DocumentChanges, put: raft_pb2.PutDocument) -> C
 
 
 PRODUCT = Product(
+    holdings=Holdings(none_because="float and interest are paid at once"),
     settings=[Setting(interest.KIND, interest.check_document, _describe_interest)],
     permissions={"kibubu.staff.v1.StaffService": {"MoveFloat PayInterest": {FINANCE}}},
 )

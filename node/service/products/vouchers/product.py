@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from node.service.payments.holdings import Holdings
 from node.service.product import PaymentType, Product
 from node.service.products.vouchers import orders
 from node.service.products.vouchers.terms import VOUCHER, VOUCHER_TO_ACCOUNT, VOUCHER_TO_CASH
 
 PRODUCT = Product(
+    holdings=Holdings(none_because="it keeps only reserved payments"),
     payment_types=[
         PaymentType(VOUCHER, ("Voucher sent", "Voucher received"), orders.issue),
         PaymentType(VOUCHER_TO_CASH, ("Voucher redeemed", "Voucher redeemed"), orders.redeem, [VOUCHER_TO_ACCOUNT]),
-    ]
+    ],
 )

@@ -13,6 +13,7 @@ from console.erasure import Erasures
 from console.index.tables import accounts, erasures
 from console.web.context import RequestContext
 from kibubu_admin.vocabulary import AccountKind
+from node.service.accounts.sub_accounts import opening
 from tests.console.compliance.officer import DRAFT, SCHEMA_FILE
 from tests.console.conftest import database_table
 from tests.service.products.customers.counter import ID_NUMBER, PHONE
@@ -96,6 +97,14 @@ def test_every_missing_or_invalid_field_is_named(officer):
     assert "has changed" in officer.file(case)
     assert "decision was saved" in officer.decide(case, "dismissed")
     assert officer.client.http.get(f"{case}/report").status_code == 404
+
+
+def test_the_reported_balance_includes_savings(officer):
+    town = officer.office.bank.town
+    town.commands([opening(town.node.store, officer.account, AccountKind.SAVINGS, "Savings")])
+    town.fund([(town.node.store.accounts_total, 1_000_000 - town.balance(officer.account))])
+    officer.validate(case := officer.begin_report())
+    assert set(texts(officer.download(case), ".//balance")) == {"10000.00"}
 
 
 def test_a_threshold_report_needs_no_grounds_but_all_its_payments_and_names_outside_parties(officer, monkeypatch):

@@ -109,6 +109,7 @@ async def standing_orders(bank: Watched) -> None:
     digest = (await bank.call("QuoteStandingOrder", AMINA, **order)).order.quote_digest
     await bank.write("CreateStandingOrder", request_id=bank.new_id(), pin=PIN, quote_digest=digest, **order)
     await bank.write("ChangeStandingOrder", msisdn=bank.me.phone, currency="KES", number=101, state=standing.PAUSED)
+    await bank.write("StopStandingOrder", "care/neema", account_number=bank.me.account, number=101)
 
 
 async def savings(bank: Watched) -> None:
@@ -140,6 +141,9 @@ async def customers(bank: Watched) -> None:
     await bank.write("Cancel", **own())
     identity = {"id_number": "87651234", "birth_date": "1980-01-31"}
     await bank.write("RecordId", request_id=bank.new_id(), account_number=bank.me.account, identity=identity)
+    hold = {"request_id": bank.new_id(), "account_number": bank.me.account, "reference": "HC 1"}
+    await bank.write("PlaceCourtHold", "care/neema", amount_minor=1, **hold)
+    await bank.write("ProposeCourtHoldEnd", "care/neema", **hold)
     await bank.write("ExportCustomer", person={"account_number": bank.me.account})
     bank.node.encrypt()
     await bank.call(

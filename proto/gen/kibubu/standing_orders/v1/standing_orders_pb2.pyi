@@ -587,6 +587,28 @@ class ChangeStandingOrderRequest(_message.Message):
 Global___ChangeStandingOrderRequest: _TypeAlias = ChangeStandingOrderRequest  # noqa: Y015
 
 @_typing.final
+class StopStandingOrderRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    number: _builtins.int
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+        number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StopStandingOrderRequest: _TypeAlias = StopStandingOrderRequest  # noqa: Y015
+
+@_typing.final
 class StandingOrderResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -61,6 +61,11 @@ class StandingOrdersServiceStub:
                 request_serializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.GetAccountOrdersRequest.SerializeToString,
                 response_deserializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.ListStandingOrdersResponse.FromString,
                 _registered_method=True)
+        self.StopStandingOrder = channel.unary_unary(
+                '/kibubu.standing_orders.v1.StandingOrdersService/StopStandingOrder',
+                request_serializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.StopStandingOrderRequest.SerializeToString,
+                response_deserializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.StandingOrderResponse.FromString,
+                _registered_method=True)
         self.ListRuns = channel.unary_unary(
                 '/kibubu.standing_orders.v1.StandingOrdersService/ListRuns',
                 request_serializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.ListRunsRequest.SerializeToString,
@@ -108,6 +113,13 @@ class StandingOrdersServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def StopStandingOrder(self, request, context):
+        """For customer care: cancels an order, whatever the state of its account. Retrying is safe.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListRuns(self, request, context):
         """For staff: returns the totals of the most recent due days, newest first.
         """
@@ -142,6 +154,11 @@ def add_StandingOrdersServiceServicer_to_server(servicer, server):
                     servicer.GetAccountOrders,
                     request_deserializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.GetAccountOrdersRequest.FromString,
                     response_serializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.ListStandingOrdersResponse.SerializeToString,
+            ),
+            'StopStandingOrder': grpc.unary_unary_rpc_method_handler(
+                    servicer.StopStandingOrder,
+                    request_deserializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.StopStandingOrderRequest.FromString,
+                    response_serializer=kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.StandingOrderResponse.SerializeToString,
             ),
             'ListRuns': grpc.unary_unary_rpc_method_handler(
                     servicer.ListRuns,
@@ -286,6 +303,33 @@ class StandingOrdersService:
             '/kibubu.standing_orders.v1.StandingOrdersService/GetAccountOrders',
             kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.GetAccountOrdersRequest.SerializeToString,
             kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.ListStandingOrdersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def StopStandingOrder(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.standing_orders.v1.StandingOrdersService/StopStandingOrder',
+            kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.StopStandingOrderRequest.SerializeToString,
+            kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2.StandingOrderResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -45,6 +45,8 @@ class StandingOrdersServiceStub:
     """Lists a customer's orders that have not ended, oldest first."""
     GetAccountOrders: _grpc.UnaryUnaryMultiCallable[_standing_orders_pb2.GetAccountOrdersRequest, _standing_orders_pb2.ListStandingOrdersResponse]
     """For staff: lists an account's most recent orders, including ended ones, with their most recent instalments."""
+    StopStandingOrder: _grpc.UnaryUnaryMultiCallable[_standing_orders_pb2.StopStandingOrderRequest, _standing_orders_pb2.StandingOrderResponse]
+    """For customer care: cancels an order, whatever the state of its account. Retrying is safe."""
     ListRuns: _grpc.UnaryUnaryMultiCallable[_standing_orders_pb2.ListRunsRequest, _standing_orders_pb2.ListRunsResponse]
     """For staff: returns the totals of the most recent due days, newest first."""
 
@@ -65,6 +67,8 @@ class StandingOrdersServiceAsyncStub(StandingOrdersServiceStub):
     """Lists a customer's orders that have not ended, oldest first."""
     GetAccountOrders: _aio.UnaryUnaryMultiCallable[_standing_orders_pb2.GetAccountOrdersRequest, _standing_orders_pb2.ListStandingOrdersResponse]  # type: ignore[assignment]
     """For staff: lists an account's most recent orders, including ended ones, with their most recent instalments."""
+    StopStandingOrder: _aio.UnaryUnaryMultiCallable[_standing_orders_pb2.StopStandingOrderRequest, _standing_orders_pb2.StandingOrderResponse]  # type: ignore[assignment]
+    """For customer care: cancels an order, whatever the state of its account. Retrying is safe."""
     ListRuns: _aio.UnaryUnaryMultiCallable[_standing_orders_pb2.ListRunsRequest, _standing_orders_pb2.ListRunsResponse]  # type: ignore[assignment]
     """For staff: returns the totals of the most recent due days, newest first."""
 
@@ -112,6 +116,14 @@ class StandingOrdersServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_standing_orders_pb2.ListStandingOrdersResponse, _abc.Awaitable[_standing_orders_pb2.ListStandingOrdersResponse]]:
         """For staff: lists an account's most recent orders, including ended ones, with their most recent instalments."""
+
+    @_abc_1.abstractmethod
+    def StopStandingOrder(
+        self,
+        request: _standing_orders_pb2.StopStandingOrderRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_standing_orders_pb2.StandingOrderResponse, _abc.Awaitable[_standing_orders_pb2.StandingOrderResponse]]:
+        """For customer care: cancels an order, whatever the state of its account. Retrying is safe."""
 
     @_abc_1.abstractmethod
     def ListRuns(

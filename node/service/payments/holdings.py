@@ -1,0 +1,96 @@
+"""The one list of what the products keep for an account's holder. Each product declares its part as `Holdings`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
+from kibubu.holdings.v1 import holdings_pb2 as pb
+
+from node.ledger.columns import AccountKind, Column
+from node.ledger.statuses import TransferCode
+from node.service.accounts.closings import is_closed
+from node.service.accounts.sub_accounts import SubAccounts
+from node.service.payments.history import receipt_text
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import LedgerStore
+
+RESERVATIONS_READ_MAX = 200  # for each account; the others are listed as one sum
+
+
+@dataclass(frozen=True)
+class Holdings:
+    """What one product keeps for a holder. Reserved payments need no declaration, because the ledger lists them."""
+
+    funds: Mapping[AccountKind, str] = field(default_factory=dict)  # sub-accounts, in the order of recovery
+    debts: Mapping[AccountKind, str] = field(default_factory=dict)
+    items: Callable[[LedgerView, int], Iterable[pb.Holding]] | None = None  # what has no account of its own
+    export: Callable[[LedgerView, PersonalAccount], None] | None = None  # adds details and history to a data export
+    check_closing: Callable[[LedgerStore, int], None] | None = None  # refuses for what the ledger does not show
+    none_because: str = ""
+
+
+DECLARED: list[Holdings] = []  # Products add theirs when they are installed.
+
+
+def scheduled(name: str, amount_minor: int, reference: object, other_name: str) -> pb.Holding:
+    return pb.Holding(
+        kind=pb.HOLDING_KIND_SCHEDULED, name=name, amount_minor=amount_minor, reference=str(reference),
+        other_name=other_name,
+    )  # fmt: skip
+
+
+def fund_accounts(view: LedgerView, holder: int) -> dict[int, str]:
+    """Return the names of the accounts with the holder's money, by number. The holder's own account is the first."""
+    return {holder: "wallet"} | _sub_accounts(view, holder, (one.funds for one in DECLARED))
+
+
+def sources_of(view: LedgerView, holder: int, amount_minor: int) -> dict[int, int]:
+    """Return how much of an amount each of the holder's accounts can supply, without borrowing."""
+    sources = {}
+    for account in fund_accounts(view, holder):
+        row = view.store.columns[account].tolist()
+        free_minor = row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED] - row[Column.DEBITS_PENDING]
+        if (part_minor := min(amount_minor, free_minor)) > 0:
+            sources[account] = part_minor
+            amount_minor -= part_minor
+    return sources
+
+
+def holdings_of(view: LedgerView, holder: int) -> list[pb.Holding]:
+    """List everything, sorted by kind. A closed account has nothing, because it is empty and can never pay."""
+    store, funds = view.store, fund_accounts(view, holder)
+    if is_closed(store, holder):
+        return []
+    debts = _sub_accounts(view, holder, (one.debts for one in DECLARED))
+    found = [
+        pb.Holding(kind=kind, name=name, account_number=account, amount_minor=store.newest_move(account)[0])
+        for kind, names in ((pb.HOLDING_KIND_FUNDS, funds), (pb.HOLDING_KIND_DEBT, debts))
+        for account, name in names.items()
+    ]
+    reserved_minor = sum(store.columns.item(account, Column.DEBITS_PENDING) for account in funds)
+    found += _reserved_payments(view, funds)
+    found += (item for one in DECLARED if one.items is not None for item in one.items(view, holder))
+    reserved_minor -= sum(one.amount_minor for one in found if one.kind == pb.HOLDING_KIND_RESERVED)
+    if reserved_minor > 0:
+        found.append(pb.Holding(kind=pb.HOLDING_KIND_RESERVED, name="other", amount_minor=reserved_minor))
+    return sorted(found, key=lambda one: one.kind)
+
+
+def _sub_accounts(view: LedgerView, holder: int, declared: Iterable[Mapping[AccountKind, str]]) -> dict[int, str]:
+    index = view.cached(SubAccounts)
+    return {account: name for one in declared for kind, name in one.items() if (account := index.of(holder, kind))}
+
+
+def _reserved_payments(view: LedgerView, accounts: Iterable[int]) -> Iterator[pb.Holding]:
+    store, sums_minor = view.store, Counter[tuple[str, int]]()
+    for account in accounts:
+        for reference in store.waiting_references([*TransferCode], debit_account=account)[:RESERVATIONS_READ_MAX]:
+            if (payment := view.past.payment_of(leg := store.transfer_at(reference))) is not None:
+                sums_minor[receipt_text(store, payment), int(payment.record["kind"])] += int(leg.record["amount_minor"])
+    for (receipt, kind), minor in sums_minor.items():
+        yield pb.Holding(
+            kind=pb.HOLDING_KIND_RESERVED, name="payment", amount_minor=minor, reference=receipt, payment_kind=kind
+        )

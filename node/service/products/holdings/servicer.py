@@ -1,0 +1,75 @@
+"""Implements HoldingsService."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from kibubu.holdings.v1 import holdings_pb2 as pb
+from kibubu.holdings.v1 import holdings_pb2_grpc
+
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.service.approvals.proposals import Proposals
+from node.service.approvals.staff_rules import HOLDERS, kind_of
+from node.service.payments.holdings import holdings_of
+from node.service.product import NodeParts
+from node.service.products.holdings import court_holds
+from node.service.rpc.auth import person_of
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.errors import InvalidRequestError
+
+
+class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
+    def __init__(self, parts: NodeParts) -> None:
+        self._view, self._admission, self._barrier, self._guard = (
+            parts.view,
+            parts.admission,
+            parts.barrier,
+            parts.guard,
+        )
+        self._proposals, self._placing = (
+            Proposals(parts.view.store, parts.admission, parts.view.time_ns),
+            asyncio.Lock(),
+        )
+
+    async def ListHoldings(self, request: pb.ListHoldingsRequest, context: Any) -> pb.ListHoldingsResponse:
+        async with self._guard.call("ListHoldings", context):
+            return pb.ListHoldingsResponse(holdings=holdings_of(self._view, await self._holder(request.account_number)))
+
+    async def PlaceCourtHold(self, request: pb.PlaceCourtHoldRequest, context: Any) -> pb.PlaceCourtHoldResponse:
+        async with self._guard.call("PlaceCourtHold", context, leader_only=True), self._placing:
+            request_id, reference = (
+                id_from_bytes(request.request_id, "request_id"),
+                court_holds.checked_reference(request.reference),
+            )
+            if request.amount_minor <= 0:
+                raise InvalidRequestError("amount_minor: must be positive")
+            view, holder = self._view, await self._holder(request.account_number)
+            if view.store.rules < ATOMIC_GROUPS:
+                raise InvalidRequestError(
+                    "reference: some node still runs an older release, which has no court holds; upgrade it first"
+                )
+            await court_holds.place(view, self._admission, request_id, holder, reference, request.amount_minor)
+            return pb.PlaceCourtHoldResponse(
+                held_minor=court_holds.sum_minor(court_holds.holds_of(view, holder)[reference])
+            )
+
+    async def ProposeCourtHoldEnd(
+        self, request: pb.ProposeCourtHoldEndRequest, context: Any
+    ) -> pb.ProposeCourtHoldEndResponse:
+        async with self._guard.call("ProposeCourtHoldEnd", context, leader_only=True):
+            request_id, holder = (
+                id_from_bytes(request.request_id, "request_id"),
+                await self._holder(request.account_number),
+            )
+            if not (legs := court_holds.holds_of(self._view, holder)[court_holds.checked_reference(request.reference)]):
+                raise InvalidRequestError(f"reference: account {holder} has no court hold with this reference")
+            transfers = court_holds.ending(request_id, legs, pays_out=request.pays_out)
+            proposal = await self._proposals.propose(court_holds.END, person_of(context.auth_context()), (), transfers)
+            return pb.ProposeCourtHoldEndResponse(proposal_id=proposal.request_id)
+
+    async def _holder(self, account: int) -> int:
+        await self._barrier()
+        if kind_of(self._view.store, account) not in HOLDERS:
+            raise InvalidRequestError("account_number: must be the account of a customer, an agent or a business")
+        return account

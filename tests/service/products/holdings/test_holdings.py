@@ -1,0 +1,241 @@
+"""Freezes, reversals, court holds and caps cover a person's wallet, savings and lock together."""
+
+import pytest
+from kibubu.holdings.v1.holdings_pb2 import HOLDING_KIND_DEBT, HOLDING_KIND_FUNDS
+from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
+
+from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag
+from node.ledger.records import TransferFlag
+from node.ledger.statuses import TransferCode
+from node.service.installed import PRODUCTS
+from node.service.payments.holdings import DECLARED, Holdings, fund_accounts
+from node.service.payments.pipeline import FAST_PATH_FROM
+from node.service.products.holdings import court_holds
+from node.service.products.savings.daily import daily_run
+from tests.service.one_node import PIN
+from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank
+from tests.service.products.overdraft.lending import DAY_S, Lending
+from tests.service.products.savings.bank import document, offer, put_terms
+from tests.service.street import AbortedError
+
+CARE = "care/neema"
+
+
+class Saver:
+    """Has received KES 1,000 by mistake, has saved 300 of it and has locked 500."""
+
+    @classmethod
+    async def begin(cls, lending):
+        self = cls()
+        self.lending, self.bank, self.party = lending, lending.bank, await lending.borrower(shillings=0)
+        self.mistake_id = self.bank.new_id()
+        assert not (
+            await self.bank.pay(payment_id=self.mistake_id, payee=self.party.phone, amount_minor=100_000)
+        ).status
+        own = {"msisdn": self.party.phone, "currency": "KES", "pin": PIN}
+        for action, more in ("OPEN", {}), ("START_LOCK", {"lock_days": 10, "target_minor": 50_000}):
+            await self.bank.call(
+                "ManageSavings", request_id=self.bank.new_id(), action=f"SAVINGS_ACTION_{action}", **own, **more
+            )
+        assert [await self.move("SAVE", 30_000), await self.move("LOCK_SAVINGS", 50_000)] == ["ok", "ok"]
+        self.accounts = [*fund_accounts(lending.view, self.party.account)]
+        return self
+
+    def payment(self, kind, amount_minor, **more):
+        own = {"payment_id": self.bank.new_id(), "payer_msisdn": self.party.phone, "currency": "KES"}
+        return own | more | {"kind": f"PAYMENT_KIND_{kind}", "amount_minor": amount_minor}
+
+    async def move(self, kind, amount_minor):
+        return (await self.lending.make(self.payment(kind, amount_minor))).status_name
+
+    async def call(self, method, who=CARE, **fields):
+        return await self.bank.call(method, who, account_number=self.party.account, **fields)
+
+    def available(self):
+        return [*map(self.bank.town.available, self.accounts)]
+
+    async def listed(self):
+        return {one.name: one.amount_minor for one in (await self.call("ListHoldings")).holdings}
+
+    def freeze(self):
+        self.bank.node.command(change_flags={"account_number": self.party.account, "add": AccountFlag.FROZEN})
+
+    async def reverse(self, amount_minor=0):
+        self.reversal_id = self.bank.new_id()
+        ids = {"payment_id": self.reversal_id, "original_payment_id": self.mistake_id}
+        return (await self.bank.call("ProposeReversal", AMINA, amount_minor=amount_minor, **ids)).outcome.status_name
+
+    async def decide(self, verdict=VERDICT_RELEASE):
+        await self.bank.call("DecideReversal", BARAKA, payment_id=self.reversal_id, verdict=verdict)
+
+    async def hold(self, amount_minor, reference="HC 12/2027", request_id=b""):
+        fields = {"request_id": request_id or self.bank.new_id(), "reference": reference, "amount_minor": amount_minor}
+        return (await self.call("PlaceCourtHold", **fields)).held_minor
+
+    async def propose_end(self, **fields):
+        return (
+            await self.call("ProposeCourtHoldEnd", request_id=self.bank.new_id(), reference="hc 12/2027", **fields)
+        ).proposal_id
+
+    async def pass_days(self, days):
+        run = daily_run(self.lending.view, self.bank.leader.admission)
+        await run.look()
+        for _ in range(days):
+            self.bank.wait(DAY_S)
+            await run.look()
+
+    async def newest_line(self, account):
+        return (await self.bank.call("GetCustomerStatement", CARE, account_number=account)).lines[0]
+
+
+@pytest.fixture
+async def saver(tmp_path):
+    bank = Bank(tmp_path)
+    offer(bank.node)
+    yield await Saver.begin(Lending(bank))
+    bank.close()
+
+
+def test_every_product_declares_its_holdings_and_every_sub_account_has_one_product():
+    assert [name for name, product in PRODUCTS.items() if product.holdings == Holdings()] == []
+    assert sorted(kind for one in DECLARED for kind in (*one.funds, *one.debts)) == sorted(SUB_ACCOUNT_KINDS)
+
+
+async def test_no_transfer_code_passes_a_legal_freeze_in_either_direction(saver):
+    bank = saver.bank
+    await saver.call("SetLegalFreeze", AMINA, is_frozen=True)
+    for side in ("debit_account", "credit_account"):
+        codes = {*TransferCode, 1_001} - ({TransferCode.INTEREST} if side == "credit_account" else set())
+        transfers = [bank.transfer(code=code, **{side: one}) for one in saver.accounts for code in codes]
+        results = (await bank.call("CreateTransfers", AMINA, transfers=transfers)).results
+        assert {one.status_name for one in results} == {f"{side}_frozen", "code_is_for_the_platform_alone"}
+    interest = bank.transfer(1, code=TransferCode.INTEREST, credit_account=saver.accounts[1], flags=TransferFlag.LINKED)
+    tax = bank.transfer(2, code=TransferCode.WITHHOLDING_TAX, debit_account=saver.accounts[1])
+    await bank.call("CreateTransfers", AMINA, transfers=[interest, tax])
+    assert await saver.reverse() == "payer_frozen"
+    assert saver.available() == [20_000, 30_000, 50_000]
+    await saver.call("SetLegalFreeze", AMINA, is_frozen=False)
+    assert (await bank.debit(debit_account=saver.accounts[1])).results[0].status_name == "ok"
+
+
+@pytest.mark.parametrize("verdict", [VERDICT_RELEASE, VERDICT_REFUSE])
+async def test_staff_reversal_takes_from_all_accounts_of_a_frozen_person_or_from_none(saver, verdict):
+    bank = saver.bank
+    saver.freeze()
+    before_minor = bank.town.available(bank.me.account)
+    assert await saver.reverse(90_000) == "reversal_is_reserved"
+    assert (saver.available(), (await saver.listed())["payment"]) == ([0, 0, 10_000], 90_000)
+    (shown,) = (await bank.call("ListReversals", CARE)).reversals
+    assert (shown.amount_minor, shown.payer_amount_minor) == (90_000, 90_000)
+    await saver.decide(verdict)
+    if verdict == VERDICT_REFUSE:
+        assert (saver.available(), bank.town.available(bank.me.account)) == ([20_000, 30_000, 50_000], before_minor)
+        return
+    assert bank.town.available(bank.me.account) == before_minor + 90_000
+    lines = [await saver.newest_line(one) for one in (bank.me.account, *saver.accounts)]
+    assert [one.in_minor - one.out_minor for one in lines] == [90_000, -20_000, -30_000, -40_000]
+    assert not any(one.fee_minor for one in lines)
+    assert await saver.reverse(10_001) == "reversals_exceed_original"
+
+
+async def test_debt_is_not_repaid_with_recovered_money(saver):
+    assert (await saver.lending.pay(saver.party, 70_000)).borrowed_minor == 50_000
+    owed_minor = (await saver.listed())["overdraft"]
+    assert await saver.reverse(80_001) == "receiver_has_not_the_money"
+    assert await saver.reverse() == "reversal_is_reserved"
+    await saver.lending.collect()
+    await saver.decide()
+    await saver.lending.collect()
+    assert await saver.listed() == {"wallet": 0, "savings": 0, "locked_savings": 0, "overdraft": owed_minor}
+    assert (await saver.newest_line(saver.bank.me.account)).in_minor == 80_000 > owed_minor > 50_000
+
+
+async def test_receiver_agrees_to_a_reversal_from_savings_and_sees_the_wallets_balance(saver):
+    bank = saver.bank
+    await saver.move("SAVE", 20_000)
+    await saver.reverse()
+    bank.town.fund([(saver.party.account, 700)])
+    (waiting,) = (await bank.call("ListWaiting", msisdn=saver.party.phone, currency="KES")).reversals
+    outcome = await saver.lending.make(saver.payment("REVERSAL", 0, original_payment_id=waiting.payment_id))
+    assert (outcome.status_name, outcome.amount_minor, outcome.payer_available_minor) == ("ok", 100_000, 700)
+    ended = bank.feed.read(outcome.position, 0, outcome.position, payments=True, transfers=False).events[-1].payment
+    assert (ended.payer_available_minor, ended.payee_amount_minor) == (700, 100_000)
+
+
+async def test_legal_freeze_stops_the_approval_of_money_that_was_reserved_in_savings(saver):
+    await saver.move("SAVE", 20_000)
+    await saver.reverse(10_000)
+    await saver.hold(10_000)
+    proposal_id = await saver.propose_end(pays_out=True)
+    await saver.call("SetLegalFreeze", AMINA, is_frozen=True)
+    for approval in (saver.decide(), saver.bank.second(proposal_id)):
+        with pytest.raises(AbortedError, match="frozen"):
+            await approval
+
+
+@pytest.mark.parametrize("pays_out", [False, True])
+async def test_court_hold_lasts_until_two_people_end_it(saver, pays_out):
+    bank, request_id = saver.bank, saver.bank.new_id()
+    saver.freeze()
+    assert [await saver.hold(60_000, request_id=request_id), await saver.hold(60_000, " hc  12/2027")] == [60_000] * 2
+    assert await saver.hold(500_000, "Second") == 40_000
+    leg = court_holds.holds_of(saver.lending.view, saver.party.account)["SECOND"][0].record
+    void = {"id": bank.new_id(), "pending_id": (int(leg["id_hi"]) << 64 | int(leg["id_lo"])).to_bytes(16)}
+    await bank.call("CreateTransfers", AMINA, transfers=[void | {"flags": TransferFlag.VOID}])
+    bank.wait(400 * DAY_S)
+    first, other = await saver.propose_end(pays_out=pays_out), await saver.propose_end(pays_out=not pays_out)
+    assert saver.available() == [0, 0, 0]
+    assert (await bank.second(first)).outcome == "ok"
+    with pytest.raises(AbortedError, match="already ended"):
+        await bank.second(other)
+    assert await saver.hold(60_000, request_id=request_id) == 0
+    assert saver.available() == ([0, 0, 0] if pays_out else [20_000, 30_000, 10_000])
+    assert bank.town.balance(bank.store.account_by_handle(404, "system", "KES/court-orders")) == 60_000 * pays_out
+
+
+async def test_lock_of_a_frozen_person_ends_with_interest_but_keeps_the_held_part(saver):
+    await saver.hold(60_000)
+    saver.freeze()
+    await saver.pass_days(12)
+    listed = await saver.listed()
+    assert (listed["locked_savings"], listed["court_hold"]) == (10_000, 60_000)
+    assert listed["savings"] > 70_000
+
+
+async def test_bad_court_hold_changes_nothing(saver):
+    position = saver.bank.store.applied_position
+    usual = {
+        "request_id": saver.bank.new_id(),
+        "account_number": saver.party.account,
+        "reference": "A",
+        "amount_minor": 1,
+    }
+    for field, values in {
+        "reference": ("", " ", "é" * 17, "a\0"), "amount_minor": (0, -1), "request_id": (b"1",),
+        "account_number": (0, 1, saver.accounts[1], 2**64 - 1),
+    }.items():  # fmt: skip
+        for value in values:
+            with pytest.raises(AbortedError, match=f"{field}: "):
+                await saver.bank.call("PlaceCourtHold", CARE, **usual | {field: value})
+    with pytest.raises(AbortedError, match="no court hold"):
+        await saver.propose_end()
+    assert saver.bank.store.applied_position == position
+
+
+async def test_cap_counts_savings_and_lock_together_on_both_paths(saver):
+    savers = [await Saver.begin(saver.lending) for _ in range(FAST_PATH_FROM)]
+    put_terms(saver.bank.node, document().replace(b"900_000_000", b"90_000"))
+    for minor, status in (10_001, "payee_balance_limit_exceeded"), (10_000, "ok"):
+        payments = [{"payment": one.payment("SAVE", minor), "pin": PIN} for one in savers]
+        items = (await saver.bank.call("MakePayments", payments=payments)).items
+        assert {await saver.move("LOCK_SAVINGS", minor), *(one.outcome.status_name for one in items)} == {status}
+
+
+async def test_every_exported_account_has_a_statement(saver):
+    await saver.lending.pay(saver.party, 70_000)
+    (exported,) = (
+        await saver.bank.call("ExportCustomer", AMINA, person={"account_number": saver.party.account})
+    ).accounts
+    assert [one.kind for one in exported.holdings] == [HOLDING_KIND_FUNDS] * 3 + [HOLDING_KIND_DEBT]
+    balances_minor = [(await saver.newest_line(one)).balance_minor for one in exported.sub_accounts]
+    assert balances_minor == [one.amount_minor for one in exported.holdings[1:]]
