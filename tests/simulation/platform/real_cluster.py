@@ -188,7 +188,7 @@ def _start(canary, testbed):
     """Start only the nodes and the fraud sidecar, with an empty ledger. The workloads play all other processes."""
     layout = testbed.layout
     config_files.prepare(layout)
-    SharedClock(testbed.shims).advance(1)
+    SharedClock(testbed.shims).advance(0)  # into the past, because a restore refuses a backup from the future
     for node in NODE_IDS if canary else ():
         layout.launches[node] = replace(layout.launch(node), prefix=(layout.python, "-m", planted.__name__, canary))
     for name in (FRAUD, *NODE_IDS):
