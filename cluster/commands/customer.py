@@ -123,3 +123,30 @@ def erase(person: str, *, dry_run: bool, yes: bool, **wanted: Any) -> None:
     )  # fmt: skip
     if answer.similar_accounts:
         click.echo(personal_data.warning_about(answer.similar_accounts), err=True)
+
+
+@customer.command("legal-hold")
+@_identifying
+@click.option("--reference", required=True, help="Identifies the matter, such as a case number. Use no names.")
+@click.option("--release", is_flag=True, help="Propose to release this hold. Another operator must approve.")
+@AS
+def legal_hold(reference: str, person: str, *, release: bool, **wanted: Any) -> None:
+    """Prevent the erasure of a person's data.
+
+    The hold takes effect at once, also for an erasure that awaits approval. It does not affect payments.
+    """
+    from cluster.operations import personal_data, proposals
+
+    request = _person(**wanted)
+    with caller_as(person) as caller:
+        if release:
+            proposal_id = personal_data.propose_release(caller, request, reference)
+            output.result(proposals.pending_report(f"Releasing the legal hold {reference}", proposal_id))
+            return
+        answer = personal_data.place_hold(caller, request, reference)
+    output.result(
+        f"Legal holds on {personal_data.whose(answer.account_numbers)}: {', '.join(answer.references)}",
+        account_numbers=answer.account_numbers, similar_accounts=answer.similar_accounts, references=answer.references,
+    )  # fmt: skip
+    if answer.similar_accounts:
+        click.echo(personal_data.warning_about(answer.similar_accounts), err=True)

@@ -33,6 +33,17 @@ def propose_erasure(caller: Caller, person: pb.Person, *, validate_only: bool) -
     return response
 
 
+def place_hold(caller: Caller, person: pb.Person, reference: str) -> pb.PlaceLegalHoldResponse:
+    request = pb.PlaceLegalHoldRequest(person=person, reference=reference)
+    response: pb.PlaceLegalHoldResponse = caller.leader(lambda c: PersonalDataServiceStub(c).PlaceLegalHold, request)
+    return response
+
+
+def propose_release(caller: Caller, person: pb.Person, reference: str) -> str:
+    request = pb.ProposeLegalHoldReleaseRequest(person=person, reference=reference)
+    return str(caller.leader(lambda c: PersonalDataServiceStub(c).ProposeLegalHoldRelease, request).proposal_id)
+
+
 def whose(accounts: Sequence[int]) -> str:
     numbers = ", ".join(f"#{number}" for number in accounts)
     return f"account{'s' * (len(accounts) > 1)} {numbers}" if accounts else "a registration that opened no account"

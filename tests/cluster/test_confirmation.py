@@ -121,7 +121,7 @@ WITHOUT_A_QUESTION = {
     "certificates": "renew",
     "connector": "certificate open-account",
     "console": "backup import invite people verify-audit-log",
-    "customer": "export",
+    "customer": "legal-hold export",
     "document": "list show",
     "feed": "certificate publish",
     "fraud": "bands evaluate impact import-labels label labels queue show simulate train trial",

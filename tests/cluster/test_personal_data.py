@@ -256,6 +256,10 @@ def close_and_erase(operator: Operator, account: str) -> None:
     settings = operator.folder / "customers.toml"
     settings.write_text(CUSTOMERS_FILE.read_text().replace("retention_years = 7", "retention_years = 0"))
     operator.run("document", "put", "customers", settings, "--yes")
+    hold = ("customer", "legal-hold", BY_API.phone, "--reference", "HC 12")
+    assert operator.json(*hold)["references"] == ["HC 12"]
+    assert "under legal hold" in operator.run("customer", "erase", BY_API.phone, fails=True)
+    operator.run("proposal", "approve", operator.json(*hold, "--release")["proposal_id"], "--as", "baraka", "--yes")
     proposal_id = operator.json("customer", "erase", BY_API.phone)["proposal_id"]
     assert "another person" in operator.run("proposal", "approve", proposal_id, "--yes", fails=True)
     operator.run("proposal", "approve", proposal_id, "--as", "baraka", "--yes")

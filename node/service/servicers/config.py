@@ -23,6 +23,7 @@ from node.payments.tariff_changes import Changes
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
 from node.service import sources
 from node.service.accounts.freezes import check_legal_freezes, legal_refusals
+from node.service.accounts.legal_holds import check_unapplied_holds
 from node.service.approvals import staff_rules
 from node.service.approvals.listing import counted_approvals, find_approval, pending_approvals
 from node.service.approvals.maker_checker import Decision, Policy
@@ -231,6 +232,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         check_interest_approval(self._store, proposed)
         await self._bank_references.check_approval(proposed.transfers)
         check_legal_freezes(self._store, proposed.commands, self._admission.commands_on_their_way)
+        check_unapplied_holds(proposed.commands, self._admission.commands_on_their_way)
         if any(
             legal_refusals(
                 self._store, np.frombuffer(proposed.transfers, TRANSFER), self._admission.commands_on_their_way

@@ -17,6 +17,7 @@ from kibubu.rails.v1 import rails_pb2
 from kibubu.review.v1 import review_pb2
 
 from node.ledger.columns import AccountFlag
+from node.service.accounts.legal_holds import LEGAL_HOLD
 from node.service.approvals.proposals import ProposalPolicy, Proposals
 from node.service.approvals.summaries import Summary
 from node.service.business_wiring import BusinessApi
@@ -68,6 +69,7 @@ SUMMARIES = {
     "allocation": "Move KES 0.01 from the suspense account to Customer",
     "bank-account": "Till ",
     "court-hold": "Pay out the court hold HC 1: KES 500.00 of ",
+    "legal-hold": "Release a legal hold on account #",
     "erasure": "Erase the personal data of account #",
     "overdraft-write-off": "Write off the overdraft of Customer",
 }
@@ -104,6 +106,8 @@ class Bank(Desk):
             self.payment_id = await purchase_in_review(self, self.business.parts)
         if policy == "allocation":
             self.incoming_id = await payment_in_suspense(self, self.business.parts)
+        if policy == "legal-hold":
+            await self._request_legal_hold("PlaceLegalHold")
         if policy == "erasure":
             self.former = await self._former_customer()
         if policy == "court-hold":
@@ -186,6 +190,9 @@ class Bank(Desk):
     async def _request_court_hold(self) -> None:
         await self.call("ProposeCourtHoldEnd", MAKER, pays_out=True, **self.hold)
 
+    async def _request_legal_hold(self, method: str = "ProposeLegalHoldRelease") -> None:
+        await self.call(method, MAKER, person={"account_number": self.me.account}, reference="HC 12")
+
     async def _request_erasure(self) -> None:
         await self.call("ProposeErasure", MAKER, person={"account_number": self.former})
 
@@ -231,6 +238,7 @@ class Bank(Desk):
             bank_account,
             self.store.document("fraud_rules", "all") or self.store.document("rates", "KES/UGX"),
             MOTTO.read(self.store, "all"),
+            LEGAL_HOLD.read(self.store, str(self.me.account)),
             self.store.personal.is_erased(self.store.accounts_total),
         )
 

@@ -14,9 +14,12 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.records import OFFSET_BITS
 from node.service.accounts.closings import close_time_ns, is_closed
 from node.service.accounts.customer_records import REGISTRATION
+from node.service.accounts.freezes import has_legal_freeze
+from node.service.accounts.legal_holds import NOT_ERASABLE, erased_by
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.operations.personal_context import refused_registration_id
+from node.service.products.customers.legal_holds import hold_keys, references_of
 from node.service.products.customers.persons import Person, holder_of, listed, phones_of, settings_of, sub_accounts_of
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
@@ -33,13 +36,16 @@ def erasure_commands(store: LedgerStore, person: Person, now_ns: int) -> list[ra
     accounts = [account for account in person.accounts if not store.personal.is_erased(account)]
     if not (accounts or person.attempts or person.refused_msisdn):
         raise InvalidRequestError(f"person: the personal data of account {listed(person.accounts)} is already erased")
+    if holds := references_of(store, hold_keys(store, person)):
+        raise InvalidRequestError(f"person: the data is under legal hold ({', '.join(holds)}); release that first")
     _check(store, person, now_ns)
     phones = {one.customer.msisdn for one in person.attempts}.union(*(phones_of(store, one) for one in accounts))
     phones.update(filter(None, [person.refused_msisdn]))
     key_id_of = partial(store.personal.key_id_of_registration, keys)
     # An attempt from before encryption may have no key. The mark of that key's destruction then hides its plain text.
     key_ids = [key_id_of(one.customer.registration_id) for one in person.attempts]
-    key_ids += filter(store.personal.wrapped_key, (key_id_of(refused_registration_id(one)) for one in sorted(phones)))
+    refused = (key_id_of(refused_registration_id(one)) for one in sorted(phones))  # shared by a number's holders
+    key_ids += (one for one in refused if store.personal.wrapped_key(one) and not references_of(store, [one.hex()]))
     return [
         *(raft_pb2.Command(erase_account=raft_pb2.EraseAccount(account_number=account)) for account in accounts),
         *(raft_pb2.Command(destroy_key=raft_pb2.DestroyKey(key_id=key_id)) for key_id in key_ids),
@@ -50,6 +56,8 @@ def _check(store: LedgerStore, person: Person, now_ns: int) -> None:
     for account in person.accounts:
         if not is_closed(store, account):
             raise InvalidRequestError(f"person: account #{account} is still open{_unsettled(store, account)}")
+    if references_of(store, hold_keys(store, person)) or any(has_legal_freeze(store, one) for one in person.accounts):
+        raise InvalidRequestError(NOT_ERASABLE)
     for one in person.attempts:
         if now_ns <= one.expire_time_ns and one == REGISTRATION.read(store, f"{person.currency}/{one.customer.msisdn}"):
             raise InvalidRequestError("person: a registration is still pending; it must be cancelled or expire first")
@@ -109,6 +117,8 @@ def _accounts_in(proposed: raft_pb2.Proposed) -> list[int]:
 
 def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
     """Apply the rules again, because the person may have opened an account, or the period may have been extended."""
+    if references_of(store, erased_by(proposed.commands)):
+        raise InvalidRequestError(NOT_ERASABLE)
     for account in _accounts_in(proposed):
         _check(store, holder_of(store, account), now_ns)
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from kibubu.customers.v1 import customers_pb2, personal_data_pb2_grpc
 from kibubu.customers.v1 import personal_data_pb2 as pb
+from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import Column
 from node.ledger.commands import FORMER, PHONE
@@ -19,7 +20,7 @@ from node.ledger.usage import SIM_SHIFT, TIER_MASK
 from node.service.accounts.closings import close_time_ns, is_closed
 from node.service.accounts.customer_records import CUSTOMER, EXPORT, Customer
 from node.service.approvals.maker_checker import State
-from node.service.approvals.proposals import Proposals
+from node.service.approvals.proposals import ProposalPolicy, Proposals
 from node.service.operations.paging import EVER, appended
 from node.service.payments import saved_billers
 from node.service.payments.holdings import DECLARED, holdings_of
@@ -27,9 +28,10 @@ from node.service.product import NodeParts
 from node.service.products.customers.api_holders import NOTES
 from node.service.products.customers.back_office import registration_message
 from node.service.products.customers.erasing import ERASURE, erasure_commands
+from node.service.products.customers.legal_holds import RELEASE, hold_commands, hold_keys, references_of
 from node.service.products.customers.persons import Person, find_person, phones_of, sub_accounts_of
 from node.service.rpc.auth import person_of
-from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 
 _STAFF = "staff"
 
@@ -63,13 +65,40 @@ class PersonalDataServicer(personal_data_pb2_grpc.PersonalDataServiceServicer):
                 account_numbers=person.accounts, similar_accounts=person.similar_accounts
             )
             if not request.validate_only:
-                proposal = await self._proposals.propose(ERASURE, person_of(context.auth_context()), commands)
-                if proposal.state is State.REJECTED:
-                    raise InvalidRequestError(
-                        f"person: your proposal {proposal.request_id} was rejected; it can be made again in two days"
-                    )
-                response.proposal_id = proposal.request_id
+                response.proposal_id = await self._propose(ERASURE, person_of(context.auth_context()), commands)
             return response
+
+    async def PlaceLegalHold(self, request: pb.PlaceLegalHoldRequest, context: Any) -> pb.PlaceLegalHoldResponse:
+        async with self._guard.call("PlaceLegalHold", context, leader_only=True):
+            store, person, author = self._store, await self._find(request.person), person_of(context.auth_context())
+            if commands := hold_commands(store, hold_keys(store, person), request.reference, author, is_held=True):
+                await self._admission.submit(commands=commands, groups=[(len(commands), 0)])
+            if not (keys := hold_keys(store, person)):  # An erasure may also have come just before the hold.
+                raise InvalidRequestError("person: has no data that can still be erased, so there is nothing to hold")
+            if hold_commands(store, keys, request.reference, author, is_held=True):
+                raise NotAppliedError("a concurrent change prevented this one; nothing was applied, so try again")
+            return pb.PlaceLegalHoldResponse(
+                account_numbers=person.accounts, similar_accounts=person.similar_accounts,
+                references=references_of(store, keys),
+            )  # fmt: skip
+
+    async def ProposeLegalHoldRelease(
+        self, request: pb.ProposeLegalHoldReleaseRequest, context: Any
+    ) -> pb.ProposeLegalHoldReleaseResponse:
+        async with self._guard.call("ProposeLegalHoldRelease", context, leader_only=True):
+            keys, maker = hold_keys(self._store, await self._find(request.person)), person_of(context.auth_context())
+            if not (commands := hold_commands(self._store, keys, request.reference, maker, is_held=False)):
+                held = ", ".join(references_of(self._store, keys)) or "none"
+                raise InvalidRequestError(f"reference: must be one of the person's legal holds ({held})")
+            return pb.ProposeLegalHoldReleaseResponse(proposal_id=await self._propose(RELEASE, maker, commands))
+
+    async def _propose(self, policy: ProposalPolicy, maker: str, commands: list[raft_pb2.Command]) -> str:
+        proposal = await self._proposals.propose(policy, maker, commands)
+        if proposal.state is State.REJECTED:
+            raise InvalidRequestError(
+                f"person: your proposal {proposal.request_id} was rejected; it can be made again in two days"
+            )
+        return proposal.request_id
 
     async def _find(self, wanted: pb.Person) -> Person:
         await self._barrier()

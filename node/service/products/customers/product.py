@@ -13,6 +13,7 @@ from node.service.product import NodeParts, Product, Service, Setting
 from node.service.products.customers.api_orders import ChangeAccountKind, RegisterCustomerKind
 from node.service.products.customers.decisions import DecisionLog
 from node.service.products.customers.erasing import ERASURE
+from node.service.products.customers.legal_holds import RELEASE
 from node.service.products.customers.personal_data_servicer import PersonalDataServicer
 from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.customers.servicer import CustomersServicer
@@ -44,7 +45,7 @@ PRODUCT = Product(
         Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer),
         Service(personal_data_pb2_grpc.add_PersonalDataServiceServicer_to_server, PersonalDataServicer),
     ],
-    approval_policies=[ERASURE],
+    approval_policies=[RELEASE, ERASURE],
     permissions={
         "kibubu.customers.v1.CustomersService": {
             ALL_METHODS: {"operator"},

@@ -151,6 +151,8 @@ async def customers(bank: Watched) -> None:
     )
     await bank.call("Cancel", **own(msisdn=OTHER_PHONE))
     await bank.write("ProposeErasure", person={"msisdn": OTHER_PHONE, "currency": "KES"})
+    for method in ("PlaceLegalHold", "ProposeLegalHoldRelease"):
+        await bank.write(method, person={"account_number": bank.me.account}, reference="HC 12")
     await bank.write("SetPartyBlock", block_id="1", marks=["0" * 32])
     await bank.write("SetLegalFreeze", account_number=bank.me.account, is_frozen=True)
 

@@ -45,6 +45,16 @@ class PersonalDataServiceStub:
                 request_serializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeErasureRequest.SerializeToString,
                 response_deserializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeErasureResponse.FromString,
                 _registered_method=True)
+        self.PlaceLegalHold = channel.unary_unary(
+                '/kibubu.customers.v1.PersonalDataService/PlaceLegalHold',
+                request_serializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.PlaceLegalHoldRequest.SerializeToString,
+                response_deserializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.PlaceLegalHoldResponse.FromString,
+                _registered_method=True)
+        self.ProposeLegalHoldRelease = channel.unary_unary(
+                '/kibubu.customers.v1.PersonalDataService/ProposeLegalHoldRelease',
+                request_serializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeLegalHoldReleaseRequest.SerializeToString,
+                response_deserializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeLegalHoldReleaseResponse.FromString,
+                _registered_method=True)
 
 
 class PersonalDataServiceServicer:
@@ -67,6 +77,20 @@ class PersonalDataServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PlaceLegalHold(self, request, context):
+        """Prevents the erasure of a person's data until the hold is released. A repeat changes nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ProposeLegalHoldRelease(self, request, context):
+        """Proposes to release one legal hold. Another operator must approve the proposal.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_PersonalDataServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -79,6 +103,16 @@ def add_PersonalDataServiceServicer_to_server(servicer, server):
                     servicer.ProposeErasure,
                     request_deserializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeErasureRequest.FromString,
                     response_serializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeErasureResponse.SerializeToString,
+            ),
+            'PlaceLegalHold': grpc.unary_unary_rpc_method_handler(
+                    servicer.PlaceLegalHold,
+                    request_deserializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.PlaceLegalHoldRequest.FromString,
+                    response_serializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.PlaceLegalHoldResponse.SerializeToString,
+            ),
+            'ProposeLegalHoldRelease': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeLegalHoldRelease,
+                    request_deserializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeLegalHoldReleaseRequest.FromString,
+                    response_serializer=kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeLegalHoldReleaseResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -136,6 +170,60 @@ class PersonalDataService:
             '/kibubu.customers.v1.PersonalDataService/ProposeErasure',
             kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeErasureRequest.SerializeToString,
             kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeErasureResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PlaceLegalHold(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.customers.v1.PersonalDataService/PlaceLegalHold',
+            kibubu_dot_customers_dot_v1_dot_personal__data__pb2.PlaceLegalHoldRequest.SerializeToString,
+            kibubu_dot_customers_dot_v1_dot_personal__data__pb2.PlaceLegalHoldResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeLegalHoldRelease(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.customers.v1.PersonalDataService/ProposeLegalHoldRelease',
+            kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeLegalHoldReleaseRequest.SerializeToString,
+            kibubu_dot_customers_dot_v1_dot_personal__data__pb2.ProposeLegalHoldReleaseResponse.FromString,
             options,
             channel_credentials,
             insecure,

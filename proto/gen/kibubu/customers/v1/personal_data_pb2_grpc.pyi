@@ -41,6 +41,10 @@ class PersonalDataServiceStub:
     """Proposes to erase the personal data of all of one person's accounts. Another person must approve the proposal with
     ConfigService.DecideProposal. Both calls fail with INVALID_ARGUMENT while an account is open or must be retained.
     """
+    PlaceLegalHold: _grpc.UnaryUnaryMultiCallable[_personal_data_pb2.PlaceLegalHoldRequest, _personal_data_pb2.PlaceLegalHoldResponse]
+    """Prevents the erasure of a person's data until the hold is released. A repeat changes nothing."""
+    ProposeLegalHoldRelease: _grpc.UnaryUnaryMultiCallable[_personal_data_pb2.ProposeLegalHoldReleaseRequest, _personal_data_pb2.ProposeLegalHoldReleaseResponse]
+    """Proposes to release one legal hold. Another operator must approve the proposal."""
 
 @_typing.type_check_only
 class PersonalDataServiceAsyncStub(PersonalDataServiceStub):
@@ -55,6 +59,10 @@ class PersonalDataServiceAsyncStub(PersonalDataServiceStub):
     """Proposes to erase the personal data of all of one person's accounts. Another person must approve the proposal with
     ConfigService.DecideProposal. Both calls fail with INVALID_ARGUMENT while an account is open or must be retained.
     """
+    PlaceLegalHold: _aio.UnaryUnaryMultiCallable[_personal_data_pb2.PlaceLegalHoldRequest, _personal_data_pb2.PlaceLegalHoldResponse]  # type: ignore[assignment]
+    """Prevents the erasure of a person's data until the hold is released. A repeat changes nothing."""
+    ProposeLegalHoldRelease: _aio.UnaryUnaryMultiCallable[_personal_data_pb2.ProposeLegalHoldReleaseRequest, _personal_data_pb2.ProposeLegalHoldReleaseResponse]  # type: ignore[assignment]
+    """Proposes to release one legal hold. Another operator must approve the proposal."""
 
 class PersonalDataServiceServicer(metaclass=_abc_1.ABCMeta):
     """Serves a customer's rights of access and erasure. Operators only."""
@@ -78,5 +86,21 @@ class PersonalDataServiceServicer(metaclass=_abc_1.ABCMeta):
         """Proposes to erase the personal data of all of one person's accounts. Another person must approve the proposal with
         ConfigService.DecideProposal. Both calls fail with INVALID_ARGUMENT while an account is open or must be retained.
         """
+
+    @_abc_1.abstractmethod
+    def PlaceLegalHold(
+        self,
+        request: _personal_data_pb2.PlaceLegalHoldRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_personal_data_pb2.PlaceLegalHoldResponse, _abc.Awaitable[_personal_data_pb2.PlaceLegalHoldResponse]]:
+        """Prevents the erasure of a person's data until the hold is released. A repeat changes nothing."""
+
+    @_abc_1.abstractmethod
+    def ProposeLegalHoldRelease(
+        self,
+        request: _personal_data_pb2.ProposeLegalHoldReleaseRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_personal_data_pb2.ProposeLegalHoldReleaseResponse, _abc.Awaitable[_personal_data_pb2.ProposeLegalHoldReleaseResponse]]:
+        """Proposes to release one legal hold. Another operator must approve the proposal."""
 
 def add_PersonalDataServiceServicer_to_server(servicer: PersonalDataServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
