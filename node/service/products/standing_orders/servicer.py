@@ -152,7 +152,7 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
             if book.created_by(own_id) is not None:  # A late retry must not undo a pause.
                 return _response(OK, book.shown(stored))
             status, _, fee_minor = book.quote(stored)
-            if status or digest_of(stored, fee_minor) != request.quote_digest:
+            if status or book.shown_digest(stored, fee_minor) != request.quote_digest:
                 return _response(status or PaymentStatus.PRICE_HAS_CHANGED)
             if is_request and book.is_full(account, request.currency):
                 return _too_many()

@@ -128,7 +128,7 @@ class OrderStore:
         fee_minor = self.quote(stored)[2]
         shown = pb.StandingOrder(
             number=stored.number, terms=stored.terms, payee_name=instalments.payee_name(self._view, stored),
-            fee_minor=fee_minor, quote_digest=digest_of(stored, fee_minor),
+            fee_minor=fee_minor, quote_digest=self.shown_digest(stored, fee_minor),
         )  # fmt: skip
         if self.is_over(stored):
             shown.state = stored.state if stored.state in OVER else pb.ORDER_STATE_ENDED
@@ -136,13 +136,19 @@ class OrderStore:
             shown.state, shown.next_day = self.state(stored, fee_minor), self.next_day(stored)
         return shown
 
+    def shown_digest(self, stored: pb.StoredOrder, fee_minor: int) -> int:
+        """Return the digest that a PIN approves. For an existing order, it also covers the next due day."""
+        return digest_of(stored, fee_minor) ^ (self.next_day(stored) if stored.number else 0)
+
     def approve(self, stored: pb.StoredOrder, fee_minor: int, credentials: tuple[int, int]) -> None:
         """Activate the order from tomorrow, so that it never pays sooner than the customer could have paid directly.
 
-        An order that is active already keeps today's instalment.
+        An order that was not paused keeps the instalments that are due, as `next_day` has shown.
         """
         if self.state(stored, fee_minor) != pb.ORDER_STATE_ACTIVE:
-            stored.active_from_day, stored.approve_time_ns = self.today(stored.terms.currency) + 1, self.draft.now_ns
+            if stored.state != pb.ORDER_STATE_ACTIVE:
+                stored.active_from_day = self.today(stored.terms.currency) + 1
+            stored.approve_time_ns = self.draft.now_ns
             stored.state, stored.fee_max_minor = pb.ORDER_STATE_ACTIVE, fee_minor
             stored.pin_set_ns, stored.sim_swap_s = credentials
 

@@ -277,6 +277,29 @@ async def test_a_new_pin_or_sim_stops_an_order_until_it_is_resumed(customer: Cus
     assert await customer.results() == ["pin_not_set", "ok"]
 
 
+async def test_an_order_that_is_resumed_on_its_due_day_pays_on_the_day_shown(customer: Customer) -> None:
+    await customer.create(every_days=0, every_months=1)
+    await customer.run()
+    new_pin(customer)
+    customer.move_to(customer.today + 1, hour=1)
+    assert (await customer.orders())[0].next_day == customer.today
+    assert await customer.change(ACTIVE) == "ok"
+    await customer.next_day(0)
+    assert await customer.results() == ["ok"]
+
+
+async def test_the_pin_does_not_resume_an_order_from_another_day_than_was_shown(customer: Customer) -> None:
+    await customer.create(every_days=0, every_months=1)
+    await customer.change(PAUSED)
+    (shown,) = await customer.orders()
+    customer.move_to(shown.next_day, hour=0)
+    response = await customer.call(
+        "ChangeStandingOrder", msisdn=customer.phone, currency="KES", number=101, state=ACTIVE, pin=PIN,
+        request_id=raw(1), quote_digest=shown.quote_digest,
+    )  # fmt: skip
+    assert response.status_name == "price_has_changed"
+
+
 async def test_a_higher_fee_is_paid_only_after_the_customer_has_accepted_it(customer: Customer, shop: Shop) -> None:
     biller = f"KES/paybill/{shop.paybill.number}"
     shop.town.document("biller", biller, b'bearer = "business"')
