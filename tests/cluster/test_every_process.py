@@ -36,7 +36,7 @@ SERVICES = {
     | {f"kibubu.business.v1.{name}Service" for name in ("Operations", "Credentials", "Keys", "Callbacks", "Courier")}
     | {"kibubu.business.v1.AccountsService", "kibubu.consents.v1.ConsentsService"}
     | {"kibubu.overdraft.v1.OverdraftService", "kibubu.qr.v1.QrService"}
-    | {"kibubu.savings.v1.SavingsService"}
+    | {"kibubu.savings.v1.SavingsService", "kibubu.holdings.v1.HoldingsService"}
     | {"kibubu.compliance.v1.ComplianceService", "kibubu.customers.v1.PersonalDataService"}
     | {"kibubu.standing_orders.v1.StandingOrdersService"}
     | {"kibubu.payments.v1.PayRequestsService", "kibubu.feed.v1.OutboxService"}
