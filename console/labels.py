@@ -56,6 +56,7 @@ _ACCOUNTS: dict[int, str] = {
     AccountKind.FEE_REVENUE: N_("Fees"),
     AccountKind.SAVINGS: N_("Savings"),
     AccountKind.LOCKED_SAVINGS: N_("Locked savings"),
+    AccountKind.DEBT: N_("Customers' debts"),
     AccountKind.EXCISE_DUTY: N_("Excise duty"),
     AccountKind.AIRTIME: N_("Airtime"),
     AccountKind.LIQUIDITY: N_("Liquidity"),
