@@ -9,23 +9,27 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from operator import itemgetter
+
+from msgspec import Struct
 
 from kibubu_client.country_clock import Clock
 from node.ledger.columns import Column
 from node.ledger.history import Int64s
-from node.ledger.records import TransferFlag
+from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.service.products.overdraft.terms import NumberedTerms, OverdraftTerms, TermsVersions
 from node.storage.books.ledger_store import LedgerStore
 
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
+_NAMES = ("flags", "code", "amount_minor", "credit_account", "reference", "narrative")
+_FIELDS = itemgetter(*map((TRANSFER.names or ()).index, _NAMES))  # faster than reading each field of a NumPy record
 _OWN_CODES = (TransferCode.DEBT, TransferCode.DEBT_FEE)
 TERMS_NARRATIVE, _TERMS_NUMBER = b"Terms %d", re.compile(rb"Terms (\d+)")
 ENTRIES_MAX = 400  # A debt is read on the event loop, so beyond this it grows by only a fee and a repayment a day.
 
 
-class DebtChange(NamedTuple):
+class DebtChange(Struct, frozen=True, gc=False):
     """One change of a debt. A daily fee counts from the day after the one that it is charged for."""
 
     day: int
@@ -34,19 +38,19 @@ class DebtChange(NamedTuple):
     reference: int
     code: int = TransferCode.DEBT_FEE
     time_ns: int = 0  # when it was posted
-    narrative: bytes = b""  # only of a debt's first change
+    narrative: bytes = b""
 
 
-class Debt(NamedTuple):
+class Debt(Struct, frozen=True, gc=False):
     entries: Sequence[DebtChange]  # oldest first; empty if nothing is owed
 
     @property
     def owed_minor(self) -> int:
-        return sum(one.amount_minor for one in self.entries)
+        return sum([one.amount_minor for one in self.entries])
 
     @property
     def borrowed_minor(self) -> int:
-        return sum(one.amount_minor for one in self.entries if one.amount_minor > 0 and not one.is_fee)
+        return sum([one.amount_minor for one in self.entries if one.amount_minor > 0 and not one.is_fee])
 
     @property
     def fees_minor(self) -> int:
@@ -137,14 +141,12 @@ def changes_of(store: LedgerStore, debt_account: int, clock: Clock) -> Iterator[
     """Yield all changes of a debt account, newest first, each with what was owed before it."""
     left_minor, newest = store.newest_move(debt_account)
     for transfer in store.history(debt_account, newest):
-        record = transfer.record
-        if int(record["flags"]) & _NOT_MOVED:
+        flags, code, amount_minor, credit_account, reference, narrative = _FIELDS(transfer.record.item())
+        if flags & _NOT_MOVED:
             continue
-        amount_minor, code = int(record["amount_minor"]), int(record["code"])
-        reference = int(record["reference"]) if code in _OWN_CODES else 0  # An operator's transfer may have any.
-        amount_minor *= 1 if int(record["credit_account"]) == debt_account else -1
+        reference = reference if code in _OWN_CODES else 0  # An operator's transfer may have any.
+        amount_minor *= 1 if credit_account == debt_account else -1
         is_fee = amount_minor > 0 and code == TransferCode.DEBT_FEE
         day = reference + 1 if is_fee and reference else clock.day_number(transfer.timestamp_ns)
         left_minor -= amount_minor
-        narrative = b"" if left_minor else bytes(record["narrative"])
         yield DebtChange(day, amount_minor, is_fee, reference, code, transfer.timestamp_ns, narrative), left_minor
