@@ -13,6 +13,8 @@ from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, derived_id, pack_chain
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
+from node.service.daily_run import LAST_DAY
+from node.service.products.overdraft.collecting import JOB
 from node.service.products.overdraft.customers import LIMIT, WRITE_OFF, CustomerOverdraft, Limit, WriteOff
 from node.service.products.overdraft.debts import owed_minor, read_debt
 from node.service.products.overdraft.drawing import SHUT
@@ -60,6 +62,14 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     )
 
 
+def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
+    """Wait for the daily run, because a fee that is on its way would begin a new debt."""
+    currency = BY_NUMBER[store.columns.item(int(proposed.commands[0].put_document.key), Column.LEDGER)]
+    charged_to = LAST_DAY.read(store, f"{JOB}/{currency.letters}")
+    if charged_to is not None and charged_to < currency.clock.day_number(now_ns) - 1:
+        raise InvalidRequestError(f"proposal_id: the job {JOB} has not yet charged yesterday's fees; try again later")
+
+
 def _completed(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
     """Add the transfer of the present debt, which the checker has seen. Fees and repayments may have changed it."""
     done = raft_pb2.Proposed(commands=proposed.commands)
@@ -79,4 +89,4 @@ def _completed(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Prop
     return done
 
 
-POLICY = ProposalPolicy("overdraft-write-off", _summarise, APPROVERS, complete=_completed)
+POLICY = ProposalPolicy("overdraft-write-off", _summarise, APPROVERS, _check_approval, _completed)

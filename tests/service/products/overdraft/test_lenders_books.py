@@ -19,7 +19,11 @@ async def test_write_off_clears_the_present_debt_and_the_limit_and_is_reported(w
     await world.pay(me, 130_000)
     proposal_id = await world.propose_write_off(me)
     await world.set_limits((me.phone, 300_000))
-    await world.days_pass(2)
+    await world.days_pass(1)
+    world.town.pass_time(world.bank.leader, 86_400)
+    with pytest.raises(AbortedError, match="yesterday's fees"):
+        await world.approve(proposal_id)
+    await world.collect()
     assert [await world.approve(proposal_id) for _ in range(2)] == ["ok"] * 2
     await world.days_pass(1)
     assert (await world.pay(me, 1_000)).status_name == "insufficient_funds"
