@@ -129,7 +129,9 @@ def loan_book(first: datetime, last: datetime, currency: str) -> None:
 
 @overdraft.command("write-off")
 @click.argument("account")
-@click.option("--cause", type=click.Choice(["unrecoverable", "death", "fraud"]), required=True, help="Why.")
+@click.option(
+    "--cause", type=click.Choice(["unrecoverable", "death", "fraud"]), required=True, help="The reason for it."
+)
 @AS
 def write_off(account: str, cause: str, person: str) -> None:
     """Propose to write off a customer's debt.
@@ -164,7 +166,7 @@ def show(phone: str, pin: str, currency: str) -> None:
 @IN_CURRENCY
 @YES
 def opt_in(phone: str, pin: str, currency: str, *, yes: bool) -> None:
-    """Opt a customer in. `kibubu pay --borrow` then uses the overdraft."""
+    """Start a customer's overdraft. `kibubu pay --borrow` then uses it."""
     from kibubu.overdraft.v1 import overdraft_pb2 as pb
 
     from kibubu_admin.calls import ask_leader
@@ -183,7 +185,7 @@ def opt_in(phone: str, pin: str, currency: str, *, yes: bool) -> None:
 @_PIN
 @IN_CURRENCY
 def opt_out(phone: str, pin: str, currency: str) -> None:
-    """Opt a customer out. An open debt is still collected."""
+    """Stop a customer's borrowing. An open debt is still collected."""
     _manage(phone, pin, currency, "ACTION_OPT_OUT")
 
 
