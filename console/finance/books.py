@@ -59,7 +59,7 @@ _TYPES: dict[int, str] = {
     TransferCode.STOP_END: N_("Delayed payments"), CODE_OPERATOR: N_("Transfer by the operator"),
     CODE_INTEREST: N_("Interest"), TransferCode.OVERDRAFT_DRAW: N_("Borrowed"), TransferCode.DEBT: N_("Debts"),
     TransferCode.OVERDRAFT_REPAYMENT: N_("Overdraft repayment"), TransferCode.DEBT_FEE: N_("Overdraft fees"),
-    TransferCode.OVERDRAFT_WRITE_OFF: N_("Written off"),
+    TransferCode.OVERDRAFT_WRITE_OFF: N_("Written off"), TransferCode.COURT_HOLD: N_("Court order"),
 }  # fmt: skip
 _READ_S_MAX = 20.0
 

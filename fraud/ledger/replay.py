@@ -23,6 +23,7 @@ from node.ledger.columns import COLUMN_COUNT, AccountKind
 from node.ledger.entry import Entry, decode_entry
 from node.ledger.generation import may_follow
 from node.ledger.records import OUTCOME, OutcomeFlag, Records, TransferFlag, answered_id, reference_of, split_id
+from node.ledger.rules import COURT_HOLD
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, TransferCode
 
 _K = PaymentKind
@@ -144,7 +145,7 @@ class Replay:
         _replay(
             self.columns, sides, _fields(transfers, "amount_minor", "code", "flags", "timeout_s"),
             _fields(outcomes, *_BALANCES), scored["first_transfer"].astype(np.int64), payments, one.timestamp_ns,
-            self.rules >= ruleset.RELATIONS, rows,
+            self.rules >= ruleset.RELATIONS, self.rules >= ruleset.ATOMIC_GROUPS, rows,
         )  # fmt: skip
         self._note_pending(one.position, transfers, outcomes, sides, applied)
         paid["differs"] = self._as_the_leader_saw(opened, scored, payments, rows)
@@ -274,7 +275,7 @@ def _paid(wanted: Records, timestamp_ns: int) -> Records:
 @njit
 def _replay(
     columns: Any, sides: Any, transfers: Any, balances: Any, firsts: Any, payments: Any, now_ns: int,
-    has_relations: bool, out: Any,
+    has_relations: bool, has_court_holds: bool, out: Any,
 ) -> None:  # fmt: skip
     """Apply the transfers to the account rows, extracting each payment's features just before its first leg."""
     at = 0
@@ -289,6 +290,8 @@ def _replay(
         amount, code, flags, timeout_s = transfers[i]
         _balance(columns[debit], balances[i, 0], balances[i, 1])
         _balance(columns[credit], balances[i, 2], balances[i, 3])
+        if has_court_holds and code == COURT_HOLD:
+            continue
         if not flags & _ENDS:
             f.note_transfer(
                 columns[debit], columns[credit], debit, credit, amount, code, now_ns, has_relations, timeout_s != 0

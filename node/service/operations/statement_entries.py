@@ -21,6 +21,7 @@ from kibubu_client.phones import normalised
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag, reference_of
+from node.ledger.statuses import TransferCode
 from node.service.limits import WINDOW_DEFAULT, WINDOW_MAX, WINDOW_WALK_MAX
 from node.service.operations import account_lookup, paging, parties, stored
 from node.service.operations.refusals import RefusedError
@@ -96,6 +97,8 @@ class Statement:
             other = sender if outside.is_payer else parties.outside_payee(line.kind, outside)
         ordered = first.payment.record if first.payment is not None else first.leg.record
         operation = stored.of_payment(self._store, first.payment) if first.payment is not None else None
+        # Savings may supply a part of a reversal.
+        ordered = first.leg.record if pays and first.code == TransferCode.REVERSAL else ordered
         return pb.Entry(
             entry_id=line.receipt or f"T{int(transfer['id_hi']):016x}{int(transfer['id_lo']):016x}",
             kind=self.kind_of(found),

@@ -61,7 +61,7 @@ from node.service.statements.style import style_in_force
 from node.service.statements.trial_balance import first_page, next_page, parse_parts
 from node.service.transfers.accounts import changing, creating, for_older_nodes, pin_setting
 from node.service.transfers.pipeline import TransferPipeline
-from node.service.transfers.reservation_owners import may_be_refused
+from node.service.transfers.reservation_owners import ends_reservations
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 
 MAIN_LEDGER = 404  # KES
@@ -130,7 +130,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             return await self._pipeline.create(packed), ""
         transfers = np.frombuffer(packed, TRANSFER)
         proposed = transfers[waiting].tobytes()
-        if may_be_refused(proposed):
+        if ends_reservations(transfers[waiting]):
             raise InvalidRequestError(
                 "transfers: a transfer that needs a second approver must not be linked to a post or void"
             )

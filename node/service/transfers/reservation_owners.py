@@ -55,6 +55,10 @@ def may_be_refused(packed: bytes) -> bool:
     return int(codes.min()) < _CLIENTS_CODES_MIN and bool(_IS_CHECKED[codes].any())
 
 
+def ends_reservations(transfers: Records) -> bool:
+    return bool((transfers["flags"] & _ENDS).any() or _IS_THE_PLATFORMS[transfers["code"]].any())
+
+
 class ReservationOwnerCheck:
     """Checks that raw posts and voids do not end the platform's reservations.
 

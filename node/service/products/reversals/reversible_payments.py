@@ -15,6 +15,7 @@ from node.ledger.records import asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.service.limits import RECEIVED_SHOWN_MIN, RECENT_WALK_MAX, RETURNABLE_SHOWN_MAX
 from node.service.payments.history import id_of, payment_id_of, receipt_text, reference_text
+from node.service.payments.holdings import fund_accounts
 from node.service.payments.stops import number_of
 from node.service.payments.view import LedgerView
 from node.service.products.reversals import disputes
@@ -23,6 +24,7 @@ from node.service.products.reversals.sent_back import sent_back_in
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
 _CODES = (TransferCode.PRINCIPAL, TransferCode.VOUCHER, TransferCode.REVERSAL)
+_SAVINGS_WALK_MAX = 16  # enough for a retry to find the reversal that it has just ended
 _RECEIVED_CODES = (TransferCode.PRINCIPAL, TransferCode.CONVERTED)
 # listed in addition to payments that may have gone to a wrong number
 _OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)
@@ -30,7 +32,7 @@ _OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)
 
 class PaymentReturns:
     def __init__(self, view: LedgerView) -> None:
-        self._store = view.store
+        self._view, self._store = view, view.store
         self._past = view.past
         self._parties = view.parties
         self._time_ns = view.time_ns
@@ -78,9 +80,12 @@ class PaymentReturns:
 
     def _paid(self, account: int, transfers: Iterable[StoredTransfer]) -> Iterator[StoredPayment]:
         """Yield the account's reversible outgoing payments, and the reversals that debit it, newest first."""
-        for transfer in transfers:
+        funds = fund_accounts(self._view, account)
+        _, *savings = funds
+        of_savings = (one for each in savings for one in islice(self._past.transfers(each), _SAVINGS_WALK_MAX))
+        for transfer in chain(transfers, *map(self._pending_reversals, savings), of_savings):
             record = transfer.record
-            if int(record["debit_account"]) != account or int(record["code"]) not in _CODES:
+            if int(record["debit_account"]) not in funds or int(record["code"]) not in _CODES:
                 continue
             stored = self._past.payment(payment_id_of(transfer))
             if stored is not None and (int(stored.record["kind"]) in _OTHERS or payer_may_ask(stored)):
@@ -103,8 +108,11 @@ class PaymentReturns:
         for transfer in islice(self._past.transfers(account), RECENT_WALK_MAX):
             oldest = reference_of(transfer.position, transfer.offset)
             yield transfer
+        yield from (one for one in self._pending_reversals(account) if reference_of(one.position, one.offset) < oldest)
+
+    def _pending_reversals(self, account: int) -> Iterator[StoredTransfer]:
         waiting = self._store.waiting_references((TransferCode.REVERSAL,), debit_account=account)[-RECENT_WALK_MAX:]
-        yield from (self._store.transfer_at(reference) for reference in reversed(waiting) if reference < oldest)
+        yield from map(self._store.transfer_at, reversed(waiting))
 
     def _left_minor(self, stored: StoredPayment, transfers: Sequence[StoredTransfer]) -> int:
         """Return how much of the payment can still be returned."""

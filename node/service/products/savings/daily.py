@@ -109,12 +109,13 @@ class _OneDay:
             # What a reversal or a court has reserved or taken is not released.
             free_minor = rows[:, Column.CREDITS_POSTED] - rows[:, Column.DEBITS_POSTED] - rows[:, Column.DEBITS_PENDING]
             due = partial(self._due, day, before, release_to, np.minimum(balances_minor, free_minor))
+            is_held = (free_minor == 0) & (rows[:, Column.DEBITS_PENDING] > 0)  # Only its interest is released.
             earned, released_minor = due(is_refused)
             transfers, places = self._transfers(accounts, earned, release_to, released_minor)
             if self._store.rules >= ATOMIC_GROUPS:
                 transaction.transfers = self._with_unused_ids(transfers).tobytes()
                 after = DailyPage(self._day, earned.carry, accounts, accounts[is_due & (~day.is_paid | is_refused)])
-                self._write(transaction, key, after, owners, released_minor)
+                self._write(transaction, key, after, owners, released_minor * ~is_held)
                 (is_paid,), applied = await submit_each(self._admission, [transaction], term=self._raft_term)
                 is_cause = ~np.isin(applied.replies["status"], (Status.OK, Status.LINKED_CHAIN_FAILED))
                 if not is_paid and not is_cause.any():
@@ -165,6 +166,8 @@ class _OneDay:
             earns[at] &= not chosen.declines_interest
             if is_locked[at] and (lock := chosen.lock) is not None:
                 rates_bps[at], is_early[at] = lock.rate_bps, lock.is_early
+                if lock.last_day < self._day and rows[at, Column.DEBITS_PENDING]:
+                    rates_bps[at] = ORDINARY
                 savings = self._index.of(owner, AccountKind.SAVINGS)
                 release_to[at] = savings if lock.last_day <= self._day and self._is_open(savings) else 0
         can_move = (rows[:, Column.FLAGS] & _SHUT == 0) & (self._is_open(self._bank) and self._is_open(self._tax))

@@ -57,8 +57,13 @@ PAGE = RecordType("savings-page", TEXT_KEY, _CODEC, is_finished=never)  # by cur
 
 def check_closing(store: LedgerStore, wallet: int) -> None:
     """Refuse to close a wallet whose emptied savings are still owed a whole unit of interest, such as a shilling."""
+    for kind in AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS:
+        _check_interest(store, wallet, kind)
+
+
+def _check_interest(store: LedgerStore, wallet: int, kind: AccountKind) -> None:
     ledger = store.columns.item(wallet, Column.LEDGER)
-    account = store.account_by_handle(ledger, OWNER, f"{wallet}/{AccountKind.SAVINGS:d}")
+    account = store.account_by_handle(ledger, OWNER, f"{wallet}/{kind:d}")
     if not account or is_closed(store, account) or ledger not in BY_NUMBER:
         return
     if store.columns[account, Column.CREDITS_POSTED] != store.columns[account, Column.DEBITS_POSTED]:
@@ -71,6 +76,6 @@ def check_closing(store: LedgerStore, wallet: int) -> None:
     page = page_at(bisect_left(range(account), account, key=lambda at: max(page_at(at).accounts[-1:], default=account)))
     if page.carry["accrued"][np.flatnonzero(page.accounts == account)].sum() >= PARTS * currency.minor_per_unit:
         raise InvalidRequestError(
-            f"account_number: account {wallet} is still owed interest on its savings; wait for the nightly "
+            f"account_number: account {wallet} is still owed interest on its savings; wait for its "
             f"posting and withdraw it, or close the savings account {account} first to give it up"
         )

@@ -11,6 +11,8 @@ from node.service.installed import PRODUCTS
 from node.service.payments.holdings import DECLARED, Holdings, fund_accounts
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.products.holdings import court_holds
+from node.service.products.reversals.reversible_payments import PaymentReturns
+from node.service.products.savings.choices import NOTICE
 from node.service.products.savings.daily import daily_run
 from tests.service.one_node import PIN
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank
@@ -156,8 +158,12 @@ async def test_receiver_agrees_to_a_reversal_from_savings_and_sees_the_wallets_b
     await saver.reverse()
     bank.town.fund([(saver.party.account, 700)])
     (waiting,) = (await bank.call("ListWaiting", msisdn=saver.party.phone, currency="KES")).reversals
+    returns = PaymentReturns(saver.lending.view)
+    (asked,) = returns.of_customer("KES", saver.party.phone)
+    assert (asked.is_asked, asked.amount_minor) == (True, 100_000)
     outcome = await saver.lending.make(saver.payment("REVERSAL", 0, original_payment_id=waiting.payment_id))
     assert (outcome.status_name, outcome.amount_minor, outcome.payer_available_minor) == ("ok", 100_000, 700)
+    assert returns.numbered("KES", saver.party.phone, asked.number) == waiting.payment_id
     ended = bank.feed.read(outcome.position, 0, outcome.position, payments=True, transfers=False).events[-1].payment
     assert (ended.payer_available_minor, ended.payee_amount_minor) == (700, 100_000)
 
@@ -200,6 +206,17 @@ async def test_lock_of_a_frozen_person_ends_with_interest_but_keeps_the_held_par
     listed = await saver.listed()
     assert (listed["locked_savings"], listed["court_hold"]) == (10_000, 60_000)
     assert listed["savings"] > 70_000
+    notices = NOTICE.version(saver.bank.store, saver.party.account)
+    await saver.pass_days(2)
+    assert NOTICE.version(saver.bank.store, saver.party.account) == notices
+
+
+async def test_proposed_raw_reversal_cannot_be_approved_during_a_legal_freeze(saver):
+    saver.bank.ask_for_two('transfers = ["other"]')
+    proposed = await saver.bank.debit(debit_account=saver.accounts[1], code=TransferCode.REVERSAL)
+    await saver.call("SetLegalFreeze", AMINA, is_frozen=True)
+    with pytest.raises(AbortedError, match="frozen"):
+        await saver.bank.second(proposed.proposal_id)
 
 
 async def test_bad_court_hold_changes_nothing(saver):

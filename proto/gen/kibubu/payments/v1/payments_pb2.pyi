@@ -2130,7 +2130,7 @@ class Profile(_message.Message):
     """empty = none chosen"""
     pin_state: Global___PinState.ValueType
     has_reserved: _builtins.bool
-    """false = the customer has no cancellable payment and no pending reversal"""
+    """false = the wallet itself has no cancellable payment and no pending reversal"""
     last_pay_time_ns: _builtins.int
     """0 = the account has never paid, so GetHabits has nothing to return"""
     as_of_ns: _builtins.int
