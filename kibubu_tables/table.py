@@ -147,10 +147,15 @@ def says_total(cell: str) -> bool:
     return any(folded(word) in _TOTAL for word in cell.split(None, 2)[:2])
 
 
-def read_table(path: Path, columns: Sequence[Column], saved: ReadOptions = AS_FOUND) -> Table:
-    """Read a CSV file or a workbook into a `Table`. Raise TableError if the file as a whole is unusable."""
+def read_table(path: Path, columns: Sequence[Column], saved: ReadOptions = AS_FOUND, *, line_break: str = "") -> Table:
+    """Read a CSV file or a workbook into a `Table`. Raise TableError if the file as a whole is unusable.
+
+    `line_break` replaces each line break within a cell, which otherwise becomes a space.
+    """
     known = (*columns, PROBLEM)
     separator, cells = _opened(path, known, saved)
+    if line_break:
+        cells = ((number, [line_break.join(one.strip().splitlines()) for one in raw]) for number, raw in cells)
     lines = list(_cleaned(_within_limits(cells)))
     header = best_header(lines, known)
     if missing := header.missing(known):

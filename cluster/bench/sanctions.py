@@ -16,6 +16,10 @@ from console.compliance.sanctions.subjects import subject_of
 from kibubu_admin.vocabulary import AccountKind
 
 CUSTOMERS, LISTED_NAMES = 1_000_000, 20_000
+_TITLES = {
+    "recall": "recall", "recall_name_only": "name only", "false_matches": "false matches",
+    "false_matches_unverified": "unverified", "false_matches_name_only": "name only", "namesakes": "namesakes",
+}  # fmt: skip
 _PAGE, _NAME_ONLY_MAX = 1_000, 50_000
 
 
@@ -40,11 +44,7 @@ class ScreeningResult:
     listed_names: int
     cpu_s: float = 0.0  # for indexing the list, decoding the ledger's pages and matching
     wall_s: float = 0.0
-    rates: dict[str, Rate] = field(
-        default_factory=lambda: {
-            name: Rate() for name in ("recall", "recall_name_only", "false_matches", "false_matches_name_only")
-        }
-    )
+    rates: dict[str, Rate] = field(default_factory=lambda: {name: Rate() for name in _TITLES})
 
     def as_json(self) -> dict[str, Any]:
         percent = {one: {name: rate.percent(one) for name, rate in self.rates.items()} for one in TRADITIONS}
@@ -52,14 +52,13 @@ class ScreeningResult:
         return sizes | {"cpu_s": round(self.cpu_s, 1), "wall_s": round(self.wall_s, 1), "percent": percent}
 
     def lines(self) -> list[str]:
-        rows = [("naming tradition", "recall", "name only", "false matches", "name only")]
-        for one in TRADITIONS:
-            first, second, third, fourth = (f"{rate.percent(one):.2f} %" for rate in self.rates.values())
-            rows.append((one, first, second, third, fourth))
+        rows = [("naming tradition", *_TITLES.values())]
+        rows += [(one, *(f"{rate.percent(one):.2f} %" for rate in self.rates.values())) for one in TRADITIONS]
         return [
             f"{self.customers:,} customers against {self.listed_names:,} names: {self.cpu_s:.1f} s of CPU, "
             f"{self.wall_s:.1f} s elapsed",
             *(f"{label:22}" + "".join(f"{cell:>15}" for cell in cells) for label, *cells in rows),
+            "Dates of birth are verified unless a column says otherwise. Namesakes have exactly a listed name.",
             "All names and their variations are generated. Real customers and lists will give other figures.",
         ]
 
@@ -69,6 +68,7 @@ def measure_screening(customers: int, listed_names: int, half: int = REPORTED, s
     people, result = People(half, seed), ScreeningResult(customers, listed_names)
     wanted = [people.person(is_listed=True) for _ in range(listed_names)]
     listed = [_listed(people, number, person) for number, person in enumerate(wanted)]
+    listed_texts = {person.name for person in wanted}
     began = time.process_time(), time.monotonic()
     matcher = Matcher(listed)
     _add_time(result, began)
@@ -82,11 +82,13 @@ def measure_screening(customers: int, listed_names: int, half: int = REPORTED, s
         for person, matches in zip(page, found, strict=True):
             result.rates["false_matches"].count(person, has_matched=bool(matches))
             if first < _NAME_ONLY_MAX:
-                has_matched = bool(matcher.matches(Subject((person.name,))))
-                result.rates["false_matches_name_only"].count(person, has_matched=has_matched)
+                result.rates["namesakes"].count(person, has_matched=person.name in listed_texts)
+                for rate, born in (("false_matches_unverified", person.birth_date), ("false_matches_name_only", "")):
+                    result.rates[rate].count(person, has_matched=bool(matcher.matches(Subject((person.name,), born))))
     for person, own in zip(wanted, listed, strict=True):
         names = (people.written_differently(person),)
-        for rate, subject in (("recall", Subject(names, person.birth_date)), ("recall_name_only", Subject(names))):
+        for rate, born in (("recall", person.birth_date), ("recall_name_only", "")):
+            subject = Subject(names, born, is_verified=True)
             has_matched = any(one.listed is own for one in matcher.matches(subject))
             result.rates[rate].count(person, has_matched=has_matched)
     return result
@@ -104,7 +106,7 @@ def _packed(page: list[Person], first: int) -> bytes:
     for number, person in enumerate(page, first + 1):
         response.holders.add(
             account_number=number, kind=AccountKind.CUSTOMER, name=person.name, birth_date=person.birth_date,
-            id_kind="national_id", id_number=str(20_000_000 + number),
+            id_kind="national_id", id_number=str(20_000_000 + number), id_was_seen=True,
         )  # fmt: skip
     return response.SerializeToString()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from kibubu.compliance.v1 import compliance_pb2 as pb
@@ -49,7 +50,7 @@ def _evidence(ctx: RequestContext, stored: StoredAlert) -> Mapping[str, object]:
         entry = lists.entry_of(db, str(figures["list"]), str(figures["digest"]))
         is_listed = lists.is_listed(db, str(figures["list"]), entry.reference)
     if stored.alert.rule == subjects.OUTSIDE_RULE:
-        payment = ctx.ask(pb.GetOutsidePaymentRequest(payment_id=bytes.fromhex(str(figures["payment_id"])))).payment
+        payment = ctx.ask(subjects.party_request(stored.alert)).payment
     details = subjects.fingerprint(ctx.parts.records.secret, accounts[0]) if accounts else ""
     return {
         "entry": entry, "is_listed": is_listed, "accounts": accounts, "payment": payment,
@@ -61,20 +62,35 @@ def _freeze(ctx: RequestContext, stored: StoredAlert) -> None:
     """Freeze at once. If the ledger is away, the worker does it later, because the decision is stored first."""
     if not (accounts := _accounts(ctx, stored)):
         raise RefusedError(N_("This alert has no customer's account to freeze."))
-    figures = stored.alert.figures
-    match = {"alert": stored.number, "case_number": stored.case_number}
-    match_and_entry = {**match, "list_name": figures["list"], "reference": figures["reference"]}
     with ctx.parts.records.transaction(freezes.LOCK) as db:
-        freezes.add_freezes(db, match_and_entry, accounts, ctx.parts.time_ns())
+        freezes.add_freezes(db, _match_of(stored), accounts, ctx.parts.time_ns())
     # With the officer's own certificate, the ledger's audit log would show auditors that there is a case.
     with ctx.parts.roster.own_caller() as console, reason(""):
         for holder in accounts:
             ask_leader(console, pb.SetLegalFreezeRequest(account_number=holder.account_number, is_frozen=True))
+    if stored.alert.rule == subjects.OUTSIDE_RULE:
+        _block(ctx, stored, with_name=True)
 
 
-def _confirm(ctx: RequestContext, stored: StoredAlert) -> None:
+def _match_of(stored: StoredAlert) -> dict[str, Any]:
+    entry = {"list_name": stored.alert.figures["list"], "reference": stored.alert.figures["reference"]}
+    return {"alert": stored.number, "case_number": stored.case_number, **entry}
+
+
+def _block(ctx: RequestContext, stored: StoredAlert, *, with_name: bool) -> None:
+    """Block the outside party at once, in the same way. A party without a number can only be blocked by name."""
+    party = ctx.ask(subjects.party_request(stored.alert))
+    marks = [*party.number_marks, *(party.name_marks if with_name or not party.number_marks else ())]
+    with ctx.parts.records.transaction(freezes.LOCK) as db:
+        row = freezes.add_block(db, _match_of(stored), marks, ctx.parts.time_ns())
+    with ctx.parts.roster.own_caller() as console, reason(""):
+        ask_leader(console, freezes.block_request(row))
+
+
+def _confirm(ctx: RequestContext, stored: StoredAlert, *, with_name: bool = True) -> None:
     if stored.alert.rule != subjects.OUTSIDE_RULE:
         raise RefusedError(N_("A customer who is on a list must be frozen."))
+    _block(ctx, stored, with_name=with_name)
 
 
 VIEW = AlertView(
@@ -86,6 +102,10 @@ VIEW = AlertView(
             "confirm", N_("Confirm and freeze"), N_("Confirmed and frozen"), _freeze,
             N_("No money can enter or leave the customer's accounts until two compliance officers lift the freeze."),
         ),
-        AlertDecision("confirm_only", N_("Confirm the outside party only"), N_("Outside party confirmed"), _confirm),
+        AlertDecision("confirm_only", N_("Block the outside party"), N_("Outside party confirmed"), _confirm),
+        AlertDecision(
+            "confirm_number", N_("Block only its number"), N_("Outside party confirmed"),
+            partial(_confirm, with_name=False),
+        ),
     ],
 )  # fmt: skip

@@ -19,6 +19,9 @@ _YEAR_LAST = re.compile(r"(\w+?)(?:st|nd|rd|th)?[-/. ]+(\w+?)(?:st|nd|rd|th)?[-/
 _ROUGHLY = re.compile(r"\b(?:circa|ca?|approx\w*|about|around)\b|~")
 ROUGH_YEARS = 2  # how far an approximate year of birth may be off
 ID_CHARACTERS_MIN = 5  # shorter numbers would match by chance
+_WHOLE_ID_CHARACTERS_MIN = 7  # A shorter group is only a part of a number.
+PHONE_DIGITS_MIN, _PHONE_DIGITS_MAX = 8, 15
+_PHONE = re.compile(r"[0-9][0-9 ().\u2010-\u2015-]*")
 
 
 class Born(msgspec.Struct, frozen=True, order=True):
@@ -43,6 +46,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     weak_aliases: tuple[str, ...] = ()  # the list says that these are not enough to identify anybody
     born: tuple[Born, ...] = ()
     id_numbers: tuple[str, ...] = ()
+    phones: tuple[str, ...] = ()  # digits without leading zeros, and with a country code only if the list gives one
 
     @property
     def digest(self) -> str:
@@ -64,7 +68,7 @@ class SanctionsList(NamedTuple):
 
 def make_entry(
     reference: str, name: str, *, is_person: bool, aliases: Iterable[str] = (), weak_aliases: Iterable[str] = (),
-    born: Iterable[Born] = (), id_numbers: Iterable[str] = (),
+    born: Iterable[Born] = (), id_numbers: Iterable[str] = (), phones: Iterable[str] = (),
 ) -> Entry:  # fmt: skip
     """Return an entry whose repeated fields are sorted, because their order in the file means nothing."""
     name = " ".join(name.split())
@@ -74,13 +78,30 @@ def make_entry(
         reference=reference, name=name, is_person=is_person, aliases=tuple(sorted(strong)),
         weak_aliases=tuple(sorted(weak)), born=tuple(sorted(set(born))),
         id_numbers=tuple(sorted({id_form(one) for text in id_numbers for one in _numbers_in(text)} - {""})),
+        phones=tuple(sorted({one for text in phones for one in phones_in(text)})),
     )  # fmt: skip
 
 
 def _numbers_in(text: str) -> list[str]:
     """Return a document's number, or each word if there are others beside it, as in "Kenyan passport A123456"."""
     has_words = any(word.isalpha() and len(word) > 3 for word in text.split())
-    return text.split() if has_words else [text]
+    whole = [one for one in re.split(r"[\s/;,&:]", text) if len(id_form(one)) >= _WHOLE_ID_CHARACTERS_MIN]
+    return [*whole, *(text.split() if has_words else [text] if len(whole) < 2 else [])]
+
+
+def phones_in(text: str) -> list[str]:
+    """Return the digits of each phone number in a text. A list does not say in which country a number is dialled."""
+    found = []
+    for run in _PHONE.findall(unicodedata.normalize("NFKC", text).replace("(0)", "")):
+        groups = re.findall("[0-9]+", run)
+        is_several = len("".join(groups).lstrip("0")) > _PHONE_DIGITS_MAX
+        found.append("")
+        for group in groups:
+            begins = group[0] == "0" or len(group) >= PHONE_DIGITS_MIN
+            if is_several and begins and len(found[-1]) >= PHONE_DIGITS_MIN:
+                found.append("")
+            found[-1] = (found[-1] + group).lstrip("0")
+    return [one for one in found if PHONE_DIGITS_MIN <= len(one) <= _PHONE_DIGITS_MAX]
 
 
 def id_form(number: str) -> str:

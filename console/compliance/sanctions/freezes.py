@@ -1,4 +1,4 @@
-"""This module records which accounts must be frozen. The worker makes the ledger agree with it."""
+"""This module records which accounts must be frozen and which outside parties blocked. The worker enforces it."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 import sqlalchemy as sa
-from kibubu.compliance.v1.compliance_pb2 import AccountHolder
+from kibubu.compliance.v1.compliance_pb2 import AccountHolder, SetPartyBlockRequest
 
 from console.database.columns import insert_new
 from console.database.tables.sanctions import sanctions_freezes as freezes
 
 LOCK = "sanctions freezes"
+OUTSIDE = 0  # the account of a row that blocks an outside party
 _OF_MATCH = ("alert", "case_number", "list_name", "reference")
 
 
@@ -27,6 +28,20 @@ def add_freezes(db: sa.Connection, match: Mapping[Any, Any], holders: Iterable[A
     for holder in holders:
         own = {"account": holder.account_number, "opened_ns": holder.create_time_ns, "frozen_ns": now_ns}
         insert_new(db, freezes, {name: match[name] for name in _OF_MATCH} | own)
+
+
+def add_block(db: sa.Connection, match: Mapping[Any, Any], marks: Iterable[str], now_ns: int) -> sa.Row[Any]:
+    """Record that a confirmed match's outside party has these marks, and return the row."""
+    own = {"alert": match["alert"], "account": OUTSIDE}
+    insert_new(db, freezes, {name: match[name] for name in _OF_MATCH} | own | {"opened_ns": 0, "frozen_ns": now_ns})
+    db.execute(freezes.update().filter_by(**own).values(party_marks=" ".join(marks)))
+    return db.execute(freezes.select().filter_by(**own)).one()
+
+
+def block_request(row: sa.Row[Any]) -> SetPartyBlockRequest:
+    """The ID includes the time, because a restore of the console's database gives alert numbers out again."""
+    marks = () if row.lifted_ns else row.party_marks.split()
+    return SetPartyBlockRequest(block_id=f"{row.alert}-{row.frozen_ns}", marks=marks)
 
 
 def all_freezes(db: sa.Connection) -> list[sa.Row[Any]]:

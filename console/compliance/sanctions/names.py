@@ -19,6 +19,7 @@ _TITLES = "mr mrs ms miss dr prof col gen sheikh shaykh shaikh cheikh mullah mau
 _PARTICLES = "al el ul bin ibn bint ould van von de da du do dos das la le of the and بن ابن بنت"
 _LEGAL_FORMS = "ltd limited llc plc inc co company corp corporation sa sarl lda jsc ooo fze"
 _IGNORED = frozenset(f"{_TITLES} {_PARTICLES} {_LEGAL_FORMS}".split())
+_TITLE_WORDS = frozenset(_TITLES.split())
 _SERVANT_OF = frozenset({"abd", "abdul", "abdel", "abdal", "abdoul", "abdur", "عبد"})  # never a name by itself
 _ARABIC = re.compile("[\u0600-\u06ff]")
 _SYLLABLE = re.compile("([\u3400-\u9fff\uac00-\ud7a3])")  # Chinese and Korean are written without spaces.
@@ -39,6 +40,17 @@ def readings_of(name: str) -> set[tuple[str, ...]]:
     """Return a name's words, and also their Somali reading, in which Maxamed Cali is Mahamed Ali."""
     somali = _SOMALI_C.sub("", lower := name.lower()).replace("x", "h")
     return {words_of(name)} if somali == lower else {words_of(name), words_of(somali)}
+
+
+def exact_forms(name: str) -> set[str]:
+    """Return a name without case, accents, punctuation and titles. "Okello, Brian" has both orders."""
+    surname, _, given = name.partition(",")
+    typed = _BETWEEN.split(_SILENT.sub("", anyascii(f"{given} {surname}")).lower())
+    words = [word for word in typed if word and word not in _TITLE_WORDS]
+    forms = {" ".join(words)}
+    if given:
+        forms |= exact_forms(name.replace(",", " "))
+    return forms - {""}
 
 
 def words_of(name: str) -> tuple[str, ...]:

@@ -12,7 +12,10 @@ from kibubu_tables.table import Line
 
 OFAC = "OFAC"
 NOT_ACCOUNT_HOLDERS = ("vessel", "aircraft")
-ID_WORDS = re.compile(r"Passport|\bID\b|Identi|Cedula|Licen[cs]e|Refugee|Voter|Resident", re.IGNORECASE)
+ID_WORDS = re.compile(
+    r"Passport|\bID\b|Identi|Cedula|Licen[cs]e|Refugee|Voter|Residen|Travel Doc|SSN|National No", re.IGNORECASE
+)
+PHONE = re.compile(r"\b(?:(?:tele)?phone|tel|mobile)\b(?: numbers?| no)?[.: ]*([0-9+(][0-9+() .,/-]*)", re.IGNORECASE)
 _EMPTY, _SDN_COLUMNS, _ALT_COLUMNS = "-0-", 12, 5
 _END_OF_FILE = "\x1a"
 _WEAK_ALIAS = re.compile(r"[afn]\.k\.a\. ['\"](.+)['\"]")  # The remarks have the aliases that alt.csv leaves out.
@@ -66,5 +69,5 @@ def _entry(cells: list[str], aliases: list[str]) -> Entry:
         cells[0], cells[1], is_person=cells[2].lower() not in ("", "entity"), aliases=aliases,
         weak_aliases=(found[1] for part in remarks if (found := _WEAK_ALIAS.fullmatch(part))),
         born=(one for part in remarks if part.startswith("DOB ") for one in read_born(part[4:])),
-        id_numbers=(found[0] for found in papers if found),
+        id_numbers=(found[0] for found in papers if found), phones=PHONE.findall(cells[-1]),
     )  # fmt: skip

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Any
 
@@ -18,9 +19,9 @@ from kibubu.compliance.v1 import compliance_pb2 as pb
 from kibubu.compliance.v1.compliance_pb2_grpc import ComplianceServiceStub
 from kibubu.feed.v1 import feed_pb2
 
-from console.compliance.cases.alerts import open_case
+from console.compliance.cases.alerts import alerts_of, open_case
 from console.compliance.sanctions import freezes, lists, subjects
-from console.compliance.sanctions.matching import Match, Matcher, Subject
+from console.compliance.sanctions.matching import Match, Matcher
 from console.compliance.worker import Check, Worker
 from console.database.columns import insert_new
 from console.database.engine import take_lock
@@ -28,6 +29,7 @@ from console.database.tables.sanctions import sanctions_progress as progress
 from console.feed_reading import reading_ahead
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
+from kibubu_client.errors import OlderReleaseError
 from kibubu_client.feed import Feed
 from kibubu_process.tasks import in_thread
 from node.ledger.columns import AccountFlag
@@ -105,7 +107,7 @@ class Screening(Check):
         for holder in holders:
             if not holder.flags & AccountFlag.CLOSED.value:
                 of_holders += ((holder, match) for match in matcher.matches(subjects.subject_of(holder)))
-        of_payments = [(one, match) for one in payments for match in matcher.matches(Subject((one.name,)))]
+        of_payments = [(one, match) for one in payments for match in matcher.matches(subjects.party_of(one))]
         with self.worker.writing() as db:
             for holder, match in of_holders:
                 list_name, entry = match.listed
@@ -195,7 +197,10 @@ class Screening(Check):
             rows = await in_thread(self._freezes)
             if rows != enforced or self._needs_enforcing or time.monotonic() >= due_s:
                 self._needs_enforcing, enforced, due_s = False, rows, time.monotonic() + ENFORCE_EVERY_S
-                await self._enforce(rows)
+                await self._enforce([row for row in rows if row.account != freezes.OUTSIDE])
+                with suppress(OlderReleaseError):  # Screening must go on during an upgrade.
+                    for row in (row for row in rows if row.account == freezes.OUTSIDE):
+                        await self._enforce_block(row)
             await asyncio.sleep(LOOK_EVERY_S)
 
     def _freezes(self) -> list[sa.Row[Any]]:
@@ -222,6 +227,25 @@ class Screening(Check):
                 ]
                 if new:
                     await in_thread(self._add_freezes, row, new)
+
+    async def _enforce_block(self, row: sa.Row[Any]) -> None:
+        """Set or lift a block. A confirmation from release 0.3.0 has no marks yet, and blocks the party's number."""
+        call = self.worker.leader.call
+        if row.party_marks:
+            await call(ComplianceServiceStub, "SetPartyBlock", freezes.block_request(row), LEDGER_DEADLINE_S)
+        elif not row.lifted_ns:
+            request = await in_thread(self._party_request, row)
+            party = await call(ComplianceServiceStub, "GetOutsidePayment", request, LEDGER_DEADLINE_S)
+            await in_thread(self._add_block, row, party.number_marks or party.name_marks)
+
+    def _party_request(self, row: sa.Row[Any]) -> pb.GetOutsidePaymentRequest:
+        with self.worker.records.reading() as db:
+            (alert,) = (one.alert for one in alerts_of(db, row.case_number) if one.number == row.alert)
+        return subjects.party_request(alert)
+
+    def _add_block(self, row: sa.Row[Any], marks: Sequence[str]) -> None:
+        with self.worker.writing() as db:
+            freezes.add_block(db, row._mapping, marks, row.frozen_ns)
 
     def _add_freezes(self, row: sa.Row[Any], holders: Sequence[pb.AccountHolder]) -> None:
         with self.worker.writing() as db:

@@ -10,10 +10,11 @@ from __future__ import annotations
 import hmac
 
 import sqlalchemy as sa
-from kibubu.compliance.v1.compliance_pb2 import AccountHolder
+from kibubu.compliance.v1.compliance_pb2 import AccountHolder, GetOutsidePaymentRequest
 from kibubu.feed.v1.feed_pb2 import OutsidePayment
 
 from console.compliance.cases.alerts import SANCTIONS, Alert
+from console.compliance.sanctions.entries import phones_in
 from console.compliance.sanctions.matching import Match, Subject
 from console.database.tables.cases import case_alerts
 from console.index.tables import place_of
@@ -29,7 +30,18 @@ _FINGERPRINT_BYTES = 4  # enough to notice a change, and too few to recover eras
 
 def subject_of(holder: AccountHolder) -> Subject:
     names = (holder.name, holder.registered_name) if holder.registered_name else (holder.name,)
-    return Subject(names, holder.birth_date, holder.id_number, holder.kind == _CUSTOMER and bool(holder.id_number))
+    is_person = holder.kind == _CUSTOMER and bool(holder.id_number)
+    return Subject(names, holder.birth_date, holder.id_number, is_person, holder.id_was_seen, tuple(holder.msisdns))
+
+
+def party_of(payment: OutsidePayment) -> Subject:
+    return Subject((payment.name,), phones=tuple(phones_in(payment.number)))
+
+
+def party_request(alert: Alert) -> GetOutsidePaymentRequest:
+    """Return the request for the outside party that an alert is about."""
+    payment_id, named_party = str(alert.figures["payment_id"]), int(alert.figures.get("named_party", 0))
+    return GetOutsidePaymentRequest(payment_id=bytes.fromhex(payment_id), named_party=named_party)
 
 
 def fingerprint(secret: bytes, holder: AccountHolder) -> str:
@@ -55,13 +67,14 @@ def payment_alert(db: sa.Connection, secret: bytes, payment: OutsidePayment, mat
         return None
     return Alert(
         key=f"{party}:{payment.payment_id.hex()}", kind=SANCTIONS, rule=OUTSIDE_RULE, account=payment.account_number,
-        currency=payment.currency, places=(place_of(payment.position, payment.offset),),
+        currency=payment.currency, places=(place_of(payment.position, payment.offset),) if payment.position else (),
         from_ns=payment.timestamp_ns, to_ns=payment.timestamp_ns,
-        figures=_figures(match) | {"payment_id": payment.payment_id.hex()},
+        figures=_figures(match) | {"payment_id": payment.payment_id.hex(), "named_party": payment.named_party},
     )  # fmt: skip
 
 
 def _key(account: int, details: str, match: Match) -> str:
+    details += "+phone" * match.has_same_phone  # Clearing a name does not clear a listed number that is added later.
     return f"{SANCTIONS}:{account}:{details}:{match.listed.list_name}:{match.listed.entry.digest}"
 
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from console.compliance.sanctions.entries import Born, Entry, SanctionsList, make_entry, read_born
 from console.compliance.sanctions.names import words_of
 from kibubu_tables import values
-from kibubu_tables.header import Column, spellings
+from kibubu_tables.header import Column, folded, name_and_unit, spellings
 from kibubu_tables.problems import TableError, quoted
 from kibubu_tables.table import Line, ReadOptions, Table, read_table, says_total
 
@@ -36,61 +38,104 @@ _KINDS = {
     "organisation": spellings("organization, entity, company, business, group, shirika, entité, entidade"),
 }
 _UNKNOWN = spellings("n/a, none, unknown, null, nil, nan, haijulikani, inconnu")
-_LISTED = re.compile(r"[;|]")
+_PHONE = Column(
+    "phone", "phone number, phone no, telephone, telephone number, telephone no, tel, tel no, mobile, mobile number, "
+    "mobile no, msisdn, simu, nambari ya simu, numéro de téléphone, telefone",
+)  # fmt: skip
+_REPEATABLE = (_ALIASES, _WEAK, _BORN, _ID, _PASSPORT, _PHONE)
+_FURTHER = re.compile(r"^(?:alternative|alternate|alt|other|additional|second|previoustres?)|s?[0-9]*$")
+_BREAK = "¶"  # stands for a line break within a cell
+_LISTED = re.compile(r"[;|•]")
+_NUMBERING = re.compile(r"(?:^|(?<=[ ,;¶]))(?:\(?(?:[1-9]|[a-z]|[ivx]{2,4})\)|[1-9][0-9]?\.(?![0-9]))")
+_FIRST_NUMBER = re.compile(r"\(?[1ai]\)|1\.")
+_BETWEEN_DATES = re.compile(r"(?i)¶| (?:or|ou) |(?:(?<=[0-9]{4})|(?<=-[0-9]{2}))(?:,| / )")
+_BETWEEN_NAMES = re.compile(r"(?i) (?:alias|a\.?k\.?a\.?|@) ")
+T = TypeVar("T")
+Places = dict[Column, list[int]]
 
 
 def read_table_list(path: Path, options: ReadOptions) -> tuple[SanctionsList, list[str]]:
     """Return the list, and the titles of the columns that were not read. Raises TableError if any line is invalid."""
-    table = read_table(path, COLUMNS, options)
+    table = read_table(path, COLUMNS, options, line_break=_BREAK)
+    places = _repeatable_places(table)
     by_reference: dict[str, tuple[Entry, int]] = {}
     for line in table.lines:
         if not table.text(line, NAME) and any(map(says_total, line.cells)):
             continue
-        entry = _entry(table, line)
+        entry = _entry(table, line, places)
         first, number = by_reference.setdefault(entry.reference, (entry, line.number))
         if first != entry:
             table.refuse(line, _REFERENCE, f"{quoted(entry.reference)} is already used on line {number}")
     table.check()
     if not by_reference:
         raise TableError("the file has no rows")
-    unread = [title for title in table.unread().values() if title]
+    read = {at for found in places.values() for at in found}
+    unread = [title.replace(_BREAK, " ") for at, title in table.unread().items() if title and at not in read]
     return SanctionsList("", "", [entry for entry, _ in by_reference.values()]), unread
 
 
-def _entry(table: Table, line: Line) -> Entry:
-    name, *aliases = re.split(r"(?i) (?:alias|a\.?k\.?a\.?|@) ", table.text(line, NAME))
-    name = " ".join((name, table.text(line, _MIDDLE), table.text(line, _SURNAME)))
+def _repeatable_places(table: Table) -> Places:
+    """Return the indexes of each column, with those of further ones such as "Alias 2" or "Alternative DOB"."""
+    places = {column: [table.places[column]] if column in table.places else [] for column in _REPEATABLE}
+    for at, title in table.unread().items():
+        stem = _FURTHER.sub("", folded(name_and_unit(title)[0]))
+        for column in _REPEATABLE:
+            if stem in {_FURTHER.sub("", one) for one in column.titles}:
+                places[column].append(at)
+    return places
+
+
+def _entry(table: Table, line: Line, places: Places) -> Entry:
+    def text(column: Column) -> str:
+        return " ".join(table.text(line, column).replace(_BREAK, " ").split())
+
+    def every(column: Column, read: Callable[[str], list[T]]) -> list[T]:
+        try:
+            return [one for at in places[column] if at < len(line.cells) for one in read(line.cells[at])]
+        except ValueError as error:
+            table.refuse(line, column, str(error))
+            return []
+
+    name, *aliases = _BETWEEN_NAMES.split(text(NAME))
+    name = " ".join((name, text(_MIDDLE), text(_SURNAME)))
     if not words_of(name):
         table.refuse(line, NAME, f"must be a name, is {quoted(name.strip())}")
     entry = make_entry(
-        table.text(line, _REFERENCE), name,
-        is_person=table.value(line, _KIND, lambda text: values.choice(text, _KINDS)) != "organisation",
-        aliases=[*aliases, *_names(table.text(line, _ALIASES))], weak_aliases=_names(table.text(line, _WEAK)),
-        born=table.value(line, _BORN, _born) or (),
-        id_numbers=[one for column in (_ID, _PASSPORT) for one in table.value(line, column, _numbers) or ()],
+        text(_REFERENCE), name,
+        is_person=table.value(line, _KIND, lambda kind: values.choice(kind, _KINDS)) != "organisation",
+        aliases=[*aliases, *every(_ALIASES, _names)], weak_aliases=every(_WEAK, _names), born=every(_BORN, _born),
+        id_numbers=every(_ID, _numbers) + every(_PASSPORT, _numbers), phones=every(_PHONE, _numbers),
     )  # fmt: skip
     # A row number would be no reference, because removing one row would renumber the others.
     return entry if entry.reference else replace(entry, reference=entry.digest[:8])
 
 
 def _parts(text: str) -> list[str]:
-    parts = (part.strip() for part in _LISTED.split(text))
+    if _FIRST_NUMBER.match(text):  # "23. June 1984" is not numbered.
+        text = _NUMBERING.sub(";", text)
+    parts = (part.strip(f" ,{_BREAK}") for part in _LISTED.split(text))
     return [part for part in parts if spellings(part) - _UNKNOWN]
 
 
 def _names(text: str) -> list[str]:
     """Split a list of names. A comma separates them too, except in a name such as "Okello, Brian"."""
     found = []
-    for part in _parts(text):
-        pieces = part.split(",")
-        found += pieces if all(len(piece.split()) > 1 for piece in pieces) or len(pieces) > 2 else [part]
+    for part in _parts(_BETWEEN_NAMES.sub(";", text).replace(" / ", ";")):
+        lines = [one.strip(" ,") for one in part.split(_BREAK)]
+        if len(lines) > 1 and any(len(one.split()) == 1 for one in lines):  # It may be one name that was wrapped.
+            lines.append(" ".join(lines))
+        for one in lines:
+            pieces = one.split(",")
+            found += pieces if all(len(piece.split()) > 1 for piece in pieces) or len(pieces) > 2 else [one]
     return found
 
 
 def _born(text: str) -> list[Born]:
     found = []
     for part in _parts(text):
-        if not (born := read_born(part)):
+        dates = [read_born(one) for one in _BETWEEN_DATES.split(part)]
+        is_list = all(dates) and not re.search(r"(?i)\b(?:to|and)\b|[-–]¶", part)  # A range may be wrapped too.
+        if not (born := [one for each in dates for one in each] if is_list else read_born(part.replace(_BREAK, " "))):
             raise ValueError(f"must be a day such as 1980-01-31 or a year with four digits, is {quoted(part)}")
         found += born
     return found
@@ -98,7 +143,7 @@ def _born(text: str) -> list[Born]:
 
 def _numbers(text: str) -> list[str]:
     found = []
-    for part in _parts(text):
+    for part in _parts(text.replace(_BREAK, ";")):
         if values.EXPONENT.fullmatch(part) and "+" in part:
             raise ValueError(f"a spreadsheet has rounded {quoted(part)}: format the column as text and type it again")
         is_grouped = re.fullmatch(r"[0-9]{1,3}(?:,[0-9]{3})+", part)

@@ -9,7 +9,7 @@ from xml.etree.ElementTree import Element, ParseError
 from defusedxml import DefusedXmlException, ElementTree
 
 from console.compliance.sanctions.entries import ROUGH_YEARS, Born, Entry, SanctionsList, make_entry, read_born, years
-from console.compliance.sanctions.ofac_csv import ID_WORDS, NOT_ACCOUNT_HOLDERS, OFAC
+from console.compliance.sanctions.ofac_csv import ID_WORDS, NOT_ACCOUNT_HOLDERS, OFAC, PHONE
 from kibubu_tables.problems import TableError, quoted
 
 UN = "UN"
@@ -56,20 +56,24 @@ def _text(element: Element, path: str) -> str:
 
 def _un_entry(record: Element) -> Entry:
     aliases, weak_aliases = [_text(record, "NAME_ORIGINAL_SCRIPT")], list[str]()
+    born = [one for birth in record.iterfind("INDIVIDUAL_DATE_OF_BIRTH") for one in _un_born(birth)]
     for alias in record.iterfind(f"{record.tag}_ALIAS"):
+        if born:  # Otherwise the date of one alias would count against all other names.
+            born += read_born(_text(alias, "DATE_OF_BIRTH"))
         is_weak = _text(alias, "QUALITY").lower() == "low"
         (weak_aliases if is_weak else aliases).extend(_text(alias, "ALIAS_NAME").split(";"))
     return make_entry(
         _text(record, "REFERENCE_NUMBER") or _text(record, "DATAID"),
         " ".join(_text(record, part) for part in _UN_NAMES),
         is_person=record.tag == "INDIVIDUAL", aliases=aliases, weak_aliases=weak_aliases,
-        born=(one for birth in record.iterfind("INDIVIDUAL_DATE_OF_BIRTH") for one in _un_born(birth)),
+        born=born, phones=PHONE.findall(_text(record, "COMMENTS1")),
         id_numbers=(_text(paper, "NUMBER") for paper in record.iterfind("INDIVIDUAL_DOCUMENT")),
     )  # fmt: skip
 
 
 def _un_born(birth: Element) -> list[Born]:
     text = _text(birth, "DATE")[:10] or " ".join(_text(birth, part) for part in ("YEAR", "FROM_YEAR", "TO_YEAR"))
+    text = text.strip() or _text(birth, "NOTE")
     if _text(birth, "TYPE_OF_DATE").upper() != "APPROXIMATELY":
         return read_born(text)
     return [years(int(one.first[:4]) - ROUGH_YEARS, int(one.last[:4]) + ROUGH_YEARS) for one in read_born(text)]
@@ -79,6 +83,7 @@ def _ofac_entry(record: Element) -> Entry:
     aliases, weak_aliases = list[str](), list[str]()
     for alias in record.iterfind("akaList/aka"):
         (weak_aliases if _text(alias, "category").lower() == "weak" else aliases).append(_ofac_name(alias))
+    details = [f"{_text(one, 'idType')} {_text(one, 'idNumber')}" for one in record.iterfind("idList/id")]
     return make_entry(
         _text(record, "uid"), _ofac_name(record), is_person=_text(record, "sdnType").lower() == "individual",
         aliases=aliases, weak_aliases=weak_aliases,
@@ -86,6 +91,7 @@ def _ofac_entry(record: Element) -> Entry:
         id_numbers=(
             _text(one, "idNumber") for one in record.iterfind("idList/id") if ID_WORDS.search(_text(one, "idType"))
         ),
+        phones=PHONE.findall("; ".join([*details, _text(record, "remarks")])),
     )  # fmt: skip
 
 

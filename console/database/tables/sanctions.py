@@ -42,7 +42,8 @@ sanctions_progress = sa.Table(
     sa.Column("accounts_total", Int64, nullable=False),
     sa.Column("finished_ns", Int64, nullable=False),  # 0 until all accounts have been screened
 )
-# The accounts that must be frozen. All accounts of one confirmed match have the same `alert`.
+# The accounts that must be frozen. All accounts of one confirmed match have the same `alert`. The account 0 stands
+# for the alert's outside party, which must be blocked.
 sanctions_freezes = sa.Table(
     "sanctions_freezes",
     metadata,
@@ -56,4 +57,6 @@ sanctions_freezes = sa.Table(
     sa.Column("lift_asked_by", Text, nullable=False, server_default=""),
     sa.Column("lift_reason", Text, nullable=False, server_default=""),
     sa.Column("lifted_ns", Int64, nullable=False, server_default="0"),
+    # Hashes of the outside party's number and name, separated by spaces. A restore of the ledger may lose its payment.
+    sa.Column("party_marks", Text, nullable=False, server_default=""),
 )

@@ -27,7 +27,7 @@ from node.storage.books.personal_data import Fields
 NAMES_MAX, NAME_BYTES_MAX = 6, 160  # for one payment; the rest of a longer name is not screened
 
 
-class Person(Struct, frozen=True):
+class NamedPerson(Struct, frozen=True):
     name: str
     is_sender: bool
 
@@ -36,7 +36,7 @@ class Named(JsonRecord, frozen=True):
     account: int  # the payment's customer, or else its payer; this account's key encrypts the names
     amount_minor: int
     currency: str
-    people: tuple[Person, ...]
+    people: tuple[NamedPerson, ...]
 
 
 def _personal(fields: Fields, _: str, named: Named) -> Named:
@@ -56,7 +56,7 @@ def keep(
     for one in names:
         name = "".join(filter(str.isprintable, " ".join(one.name.split())))
         if name and name_marks(name) != name_marks(view.parties.name_of(payer if one.is_sender else payee)):
-            people.append(Person(name.encode()[:NAME_BYTES_MAX].decode(errors="ignore"), one.is_sender))
+            people.append(NamedPerson(name.encode()[:NAME_BYTES_MAX].decode(errors="ignore"), one.is_sender))
     if people and view.store.rules >= ATOMIC_GROUPS:  # An older node would not know that the record is personal.
         account = payee if payee and view.parties.kind_of(payee) == AccountKind.CUSTOMER else payer
         draft.overwrite(NAMED, first_id, Named(account, payment.amount_minor, payment.currency, tuple(people)))

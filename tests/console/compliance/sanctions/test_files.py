@@ -66,6 +66,38 @@ def test_a_table_may_have_other_titles_and_separators(tmp_path):
 
 
 @pytest.mark.parametrize(
+    "form", ["1. {}\n2. {}", "1.{} 2.{}", "a) {} b) {}", "(i) {}, (ii) {}", "{}\r\n{}", "{}, {}", "{} / {}", '{}","{}']
+)
+def test_every_value_in_a_cell_or_a_further_column_is_read(tmp_path, form):
+    values = {
+        "Aliases,Alias 2": ("Jabali Nyerongo", "Kiplimo Sagalla"), "ID Number,Other IDs": ("A1234567", "B7654321"),
+        "Date of Birth,Alternative Date of Birth": ("Feb 14 1979", "Sep 30 1985"),
+        "Telephone Number,Mobile": ("+254 (0) 733 100004", "(0722) 100-005"),
+    }  # fmt: skip
+    cells = (f'"{form.format(*pair)}"' + ",n/a" * ('"' not in form) for pair in values.values())
+    (path := tmp_path / "list.csv").write_text(
+        f'"Full\nName",{",".join(values)}\n"Tendeka\nMorungwe",{",".join(cells)}'
+    )
+    found, unread = read_list([path])
+    (entry,) = found.entries
+    assert (entry.name, entry.aliases, entry.id_numbers) == ("Tendeka Morungwe", *[*values.values()][:2])
+    assert (entry.born, entry.phones) == ((day("1979-02-14"), day("1985-09-30")), ("254733100004", "722100005"))
+    assert not unread
+
+
+def test_the_published_lists_give_phone_numbers_and_the_dates_of_aliases(tmp_path):
+    for name, before, added in (
+        ("sdn.csv", b"DOB 28", b"Phone Number 252615000001; "),
+        ("sdn.xml", b"</idList>", b"<id><idType>Phone Number</idType><idNumber>+252 615000001</idNumber></id>"),
+        ("un.xml", b"</INDIVIDUAL_ALIAS>", b"<DATE_OF_BIRTH>1975-05-20</DATE_OF_BIRTH>"),
+    ):
+        (tmp_path / name).write_bytes((SAMPLES / name).read_bytes().replace(before, added + before, 1))
+    for files in ([tmp_path / "sdn.csv", "alt.csv"], [tmp_path / "sdn.xml"]):
+        assert read(*files).entries[0].phones == ("252615000001",)
+    assert read(tmp_path / "un.xml").entries[0].born == (day("1971-03-14"), day("1975-05-20"))
+
+
+@pytest.mark.parametrize(
     ("text", "expected"),
     [("23 June 1984", day("1984-06-23")), ("Jun 23, 1984", day("1984-06-23")),
      ("1984-06-23 00:00:00", day("1984-06-23")), ("Jun 1984", years(1984, 1984)),

@@ -24,11 +24,14 @@ MATCHER = Matcher(Listed("sample", entry) for entry in ENTRIES)
         (Subject(("عبدالرحمن قردماني",)), "ZZi.001"),
         (Subject(("Somebody Else", "Tolvanezi Rahman")), "ZZi.001"),
         (Subject(("Abdirahman Yusuf Qardamani",), "1999-01-01"), "ZZi.001"),  # the whole name outweighs the date
-        (Subject(("Rahman Tolvanezi",), "1999-01-01"), None),
+        (Subject(("Rahman Tolvanezi",), "1999-01-01", is_verified=True), "ZZi.001"),
+        (Subject(("Tolvanezi Rahmann",), "1999-01-01"), "ZZi.001"),
+        (Subject(("John Rahman Tolvanezi",), "1971-03-14", is_verified=True), "ZZi.001"),
         (Subject(("Peter Yusuf Qardamani",), "1971-03-14"), "ZZi.001"),
         (Subject(("Peter Yusuf Qardamani",)), None),
         (Subject(("Yusuf Otieno",), "1971-03-14"), None),
-        (Subject(("Abu Zarkesh",)), None),  # a weak alias needs the date of birth too
+        (Subject(("Abu Zarkesh",)), "ZZi.001"),
+        (Subject(("Abu Zarkish Juma",)), None),  # a weak alias that is not exact needs the date of birth too
         (Subject(("Abu Zarkesh",), "1971-03-14"), "ZZi.001"),
         (Subject(("Grace Otieno",), "1990-01-01", "zp-0041977"), "ZZi.001"),
         (Subject(("Mbakurenzi",)), "ZZi.002"),
@@ -58,6 +61,32 @@ def test_two_common_names_inside_a_longer_one_need_the_date_of_birth():
     assert [one.listed.entry.reference for one in matcher.matches(Subject(("Muhammad Ali",), "1950-05-06"))] == [
         "barbzani"
     ]
+
+
+def test_only_a_verified_date_of_birth_clears_an_exact_common_name():
+    names = ["ALI, Mohamed", *(f"Mohamed Ali {letter}ozani" for letter in "abcdefghijklmnopqrstuvwxyz")]
+    matcher = Matcher(Listed("sample", make_entry(one, one, is_person=True, born=read_born("1960"))) for one in names)
+    for name in ("Mohamed Ali", "Mr. ali  MOHAMÉD"):
+        assert [one.listed_name for one in matcher.matches(Subject((name,), "1990-01-01"))] == ["ALI, Mohamed"]
+        assert not matcher.matches(Subject((name,), "1990-01-01", is_verified=True))
+
+
+def test_a_listed_phone_number_matches_in_its_national_and_its_international_form():
+    entry = make_entry("1", "Dalmus Kerongwa", is_person=True, phones=["0733 100004", "+256 772 100005"])
+    matcher = Matcher([Listed("sample", entry)])
+    phones = ("254733100004", "256772100005", "254772100005", "254133100004")
+    assert [len(matcher.matches(Subject(("Peter Njoroge",), phones=(one,)))) for one in phones] == [1, 1, 0, 0]
+
+
+def test_common_words_are_not_enough_evidence_against_a_registered_customer():
+    people = People(TUNING, seed=3)
+    persons = [people.person(is_listed=True) for _ in range(3_000)]
+    matcher = Matcher(Listed("sample", make_entry("1", one.name, is_person=True)) for one in persons[:2_000])
+    dated, undated = (
+        sum(bool(matcher.matches(Subject((one.name,), born, is_verified=True))) for one in persons[2_000:])
+        for born in ("1980-01-01", "")
+    )
+    assert dated < 0.7 * undated
 
 
 def test_candidate_selection_misses_nothing_that_scoring_every_name_finds(monkeypatch):

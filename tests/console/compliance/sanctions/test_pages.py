@@ -10,7 +10,11 @@ from console.compliance.cases.alerts import open_case
 from console.compliance.sanctions import freezes, lists, subjects
 from console.compliance.sanctions.matching import Matcher, Subject
 from node.service.accounts.freezes import has_legal_freeze
+from node.service.payments.blocked_parties import BlockedParties
+from node.service.payments.named_parties import NAMED, Named, NamedPerson
 from tests.console.compliance.sanctions.test_files import SAMPLES
+from tests.service.products.compliance.test_servicer import receive, screening
+from tests.service.products.rails.exchange import payment_in_suspense
 
 pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler
 PAGE, NAME = "/compliance/sanctions", "Barasa Wamulitse"
@@ -73,6 +77,30 @@ def test_a_confirmed_match_freezes_at_once_and_only_two_officers_lift_it(office)
     shown = second.get(case)
     assert all(text in shown for text in ("amina: asked to lift the freeze", "Delisted.", "baraka: lifted the freeze"))
     assert "Delisted." not in second.get("/compliance/log")  # An erasure could not remove a name from that log.
+
+
+def test_confirming_an_outside_party_blocks_it_at_once(office):
+    officer, bank, records = office.user("amina", "compliance"), office.bank, office.served.parts.records
+    upload(officer, "list.csv", f"name\nTesfaye Bekele\n{NAME}".encode(), list="KE")
+    office.run(payment_in_suspense(bank, bank.business.parts))
+    start, blocked = bank.store.applied_position, BlockedParties(bank.store)
+    for reference in "23":
+        office.run(receive(bank, bank.me, reference))
+    named = Named(bank.me.account, 700, "KES", (NamedPerson("Grace Otieno", False), NamedPerson(NAME.upper(), True)))
+    office.run(bank.business.parts.admission.submit(commands=[NAMED.put(77, named)]))
+    with records.transaction() as db:
+        for payment in screening(bank, start).outside_payments:
+            for match in Matcher(lists.current_entries(db)).matches(subjects.party_of(payment)):
+                number = open_case(db, subjects.payment_alert(db, records.secret, payment, match), 1)
+    case = f"/compliance/cases/{number}"
+    assert NAME.upper() in officer.get(case)
+    for alert, decision in enumerate(("confirm_number", "confirm_only", "confirm_only"), 1):
+        officer.post(f"{case}/alerts", decision=decision, alert=alert, **{f"why_{alert}": "The bank confirmed it."})
+        found = [blocked.has("0011"), blocked.has(name="Tesfaye Bekele"), blocked.has(name=NAME)]
+        assert found == [True, alert > 1, alert > 2]
+    assert not has_legal_freeze(bank.store, bank.me.account)
+    assert not office.run(bank.listed(method="SetPartyBlock"))
+    assert officer.get(PAGE).count("Outside party") == 3
 
 
 def test_an_alert_about_a_payment_does_not_freeze_an_account_that_was_opened_after_it(office):

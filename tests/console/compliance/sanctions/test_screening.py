@@ -2,6 +2,7 @@
 
 import pytest
 import sqlalchemy as sa
+from alembic.command import stamp, upgrade
 from kibubu.compliance.v1.compliance_pb2 import AccountHolder
 from kibubu.rails.v1 import rails_pb2
 
@@ -10,10 +11,12 @@ from console.compliance.sanctions import freezes, lists, screening, subjects
 from console.compliance.sanctions.entries import SanctionsList, make_entry
 from console.compliance.sanctions.matching import Listed, Match
 from console.compliance.sanctions.screening import Screening
+from console.database import schema
 from console.database.tables.cases import case_alerts, cases
 from console.database.tables.sanctions import sanctions_freezes, sanctions_progress
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
+from node.service.payments.blocked_parties import BLOCK, Block, BlockedParties
 from node.service.product import NodeParts
 from node.service.products.customers.public import CustomerStates
 from node.service.products.rails import routes
@@ -142,6 +145,32 @@ async def test_each_payment_from_a_listed_outside_party_raises_an_alert_until_it
         site.change(case_alerts.update().where(case_alerts.c.number == 2).values(decision="confirm_only"))
         assert await receive("5", "MWACHENGULA SALEEM") == [customer] * 3
     assert {(one.rule, len(one.places)) for one in site.alerts()} == {(subjects.OUTSIDE_RULE, 1)}
+
+    # Release 0.3.0 left its confirmations in this state. After an upgrade, they block.
+    with site.records.transaction() as db:
+        db.exec_driver_sql("ALTER TABLE sanctions_freezes DROP COLUMN party_marks")
+        (config := schema._config()).attributes["connection"] = db
+        stamp(config, "9")
+        upgrade(config, "10")
+    blocked = BlockedParties(site.node.store)
+    async with working(made, site.records, Screening):
+        await until(lambda: blocked.has(name="Saleem Mwachengula"))
+    (stored,) = BLOCK.page(site.node.store)
+    site.node.command(put_document=BLOCK.put(stored.key, Block()).put_document)  # as a restore of the ledger would
+    async with working(made, site.records, Screening):
+        await until(lambda: blocked.marks)
+        site.change(sanctions_freezes.update().values(lifted_ns=2))
+        await until(lambda: not blocked.marks)
+
+
+async def test_a_listed_phone_number_opens_a_case_even_if_the_name_was_cleared(site):
+    account, entry = site.open(LISTED), make_entry("1", LISTED, is_person=True, phones=["0733100004"])
+    lists.import_list(site.records, SanctionsList("KE", "", [entry]), "", "amina", 1)
+    async with working(site.books, site.records, Screening):
+        assert await site.screened() == [account]
+        site.change(case_alerts.update().values(decision=subjects.CLEAR))
+        site.node.add_handle(account, "msisdn", "254733100004")
+        assert await site.screened() == [account] * 2
 
 
 async def test_the_worker_keeps_every_account_of_a_confirmed_person_frozen_until_it_is_lifted(site):

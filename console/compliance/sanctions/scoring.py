@@ -1,0 +1,169 @@
+"""This module decides whether one listed name may be a subject's name.
+
+It asks two questions. The score says how alike the names and dates are. The evidence says how unlikely it is that they
+agree by chance: as in Fellegi and Sunter's record linkage, each word counts for more bits the rarer it is on the lists.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from enum import Enum
+from itertools import pairwise
+from typing import NamedTuple
+
+from rapidfuzz.distance import OSA, Indel
+
+from console.compliance.sanctions.entries import Entry
+from console.compliance.sanctions.names import UNVOWELLED, consonants
+
+SCORE_MIN = 85  # of 100; a lower score opens no case
+TYPO_LETTERS_MIN = 5  # in a shorter word, another consonant makes another name
+COMMON_NAMES_MIN = 20  # a word in this many listed names identifies nobody
+# The evidence that is needed with this many listed names. It falls by a bit for each halving of the lists.
+_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 11.0, 20_000
+_UNVOWELLED_SCORE, _LOOSE_SCORE_MIN = 94.0, 50.0
+# Points that are added to or taken from the mean similarity of the words.
+_EXTRA_WORD, _EXTRA_WORD_IF_COMMON, _OTHER_WORD, _SINGLE_WORD, _WEAK_ALIAS = -5, -17, -17, -27, -15
+_OTHER_YEAR_IF_WHOLE = -12
+# The weights in bits were fitted on the tuning half of cluster/bench/sanctions_names.py.
+_RESPELT_BITS, _PER_POINT_BITS, _RARER_SPELLING_SHARE = 14.0, 0.95, 0.6
+_PER_WORD_BITS, _SHUFFLED_BITS = 0.5, 6.5
+_UNPAIRED_BITS, _AT_END_BITS = 6.0, 8.5  # People omit a middle name more often than another.
+_THREE_WORDS_BIRTH_BITS = -8.0  # the most that a date of birth takes from three or more words
+
+
+class Birth(Enum):
+    """How a date of birth agrees with an entry's, with the points and the bits that this is worth."""
+
+    SAME_DAY = 15, 25.0
+    SAME_YEAR = 10, 10.0
+    UNKNOWN = 0, 0.0
+    NEAR_YEAR = -10, -13.0
+    OTHER_YEAR = -25, -13.0
+
+    def __init__(self, points: int, bits: float) -> None:
+        self.points, self.bits = points, bits
+
+
+class Word(NamedTuple):
+    """One of a subject's words, with the listed words that resemble it and the set of names that contain those."""
+
+    text: str
+    scores: Mapping[str, float]
+    names: int
+
+
+class ListedName(NamedTuple):
+    words: tuple[str, ...]
+    text: str
+    is_weak: bool
+    entry: int
+
+
+Pair = tuple[int, int, float]  # the places of a subject's word and of a listed word, and their similarity
+
+
+class Scorer:
+    def __init__(self, counts: Mapping[str, int], names_total: int) -> None:
+        """`counts` gives the number of listed names that contain each word."""
+        self._counts, self._names_total = counts, max(names_total, _LONG_LISTS_NAMES)
+        self._bits_min = _EVIDENCE_BITS_MIN + math.log2(max(names_total, 1) / self._names_total)
+
+    def score(
+        self, words: Sequence[Word], name: ListedName, birth: Birth, *, is_dated: bool, is_verified: bool
+    ) -> float:
+        """Return the score, or 0 if the agreement may well be chance.
+
+        A subject without a date of birth needs no evidence, because nothing but the name could find that person.
+        """
+        pairs = _pairs(words, name, is_loose=birth.points > 0)
+        shorter, longer = sorted((len(words), len(name.words)))
+        if (count := len(pairs)) < min(shorter, 2 if birth is Birth.SAME_DAY else 3):
+            return 0.0
+        points = sum(score for _, _, score in pairs) / count + _OTHER_WORD * (shorter - count)
+        is_common = all(self._counts[name.words[place]] >= COMMON_NAMES_MIN for _, place, _ in pairs)
+        if count == 1 and longer > 1:
+            points += _SINGLE_WORD
+        elif longer > shorter:
+            first_extra = _EXTRA_WORD_IF_COMMON if is_common and count == 2 else _EXTRA_WORD
+            points += first_extra + _EXTRA_WORD * (longer - shorter - 1)
+        # A document can be false too, so no date of birth outweighs a whole, unusual name.
+        is_whole = count == longer > 1 and not is_common
+        points += _OTHER_YEAR_IF_WHOLE if is_whole and birth is Birth.OTHER_YEAR else birth.points
+        points += _WEAK_ALIAS if name.is_weak else 0
+        if points < SCORE_MIN or not is_dated:
+            return points
+        for_birth = max(birth.bits, _THREE_WORDS_BIRTH_BITS) if count > 2 else birth.bits
+        bits = self._bits(words, name, pairs) + (for_birth if is_verified else max(for_birth, 0))
+        return points if bits >= self._bits_min else 0.0
+
+    def _bits(self, words: Sequence[Word], name: ListedName, pairs: Sequence[Pair]) -> float:
+        own, places, _ = zip(*pairs, strict=True)
+        bits = -_PER_WORD_BITS * len(pairs) - _UNPAIRED_BITS * (len(words) + len(name.words) - 2 * len(pairs))
+        bits -= _AT_END_BITS * (len({0, len(words) - 1} - {*own}) + len({0, len(name.words) - 1} - {*places}))
+        if sum(first > second for first, second in pairwise((*places, places[0]))) > 1:  # not just the surname first
+            bits -= _SHUFFLED_BITS
+        for at, place, score in pairs:
+            count = self._counts[name.words[place]]
+            if score == 100:
+                bits += math.log2(self._names_total / count)
+            else:  # A rare form of a common word is probably that word, whereas two common words are two names.
+                rarer_bits = abs(math.log2(count / (self._counts.get(words[at].text, 0) + 1)))
+                bits += _RESPELT_BITS - _PER_POINT_BITS * (100 - score) + _RARER_SPELLING_SHARE * rarer_bits
+        return bits
+
+
+def _pairs(words: Sequence[Word], name: ListedName, *, is_loose: bool) -> list[Pair]:
+    """Pair each word with the most similar word of the listed name, and return the pairs in the subject's order.
+
+    With `is_loose`, one further pair need share only half of its letters, if the others are close.
+    """
+    close = [
+        (-score, at, place)
+        for at, one in enumerate(words)
+        for place, word in enumerate(name.words)
+        if (score := one.scores.get(word))
+    ]
+    pairs, own, listed = list[Pair](), dict(enumerate(words)), dict(enumerate(name.words))
+    for score, at, place in sorted(close):
+        if at in own and place in listed:
+            pairs.append((at, place, -score))
+            del own[at], listed[place]
+    if is_loose and pairs and own and listed:
+        score, at, place = max((_loosely(own[at].text, listed[place]), at, place) for at in own for place in listed)
+        if score >= _LOOSE_SCORE_MIN:
+            pairs.append((at, place, score))
+    return sorted(pairs)
+
+
+def similarity(word: str, other: str) -> float:
+    """Return 100 for equal words, less for probable spellings of the same name, and 0 for other words."""
+    has_same_consonants = consonants(word) == consonants(other)
+    if UNVOWELLED in (word[0], other[0]):
+        return _UNVOWELLED_SCORE if has_same_consonants else 0.0
+    letters = max(len(word), len(other))
+    edits_max = (letters // 3 if letters > 3 else 0) if has_same_consonants else int(letters >= TYPO_LETTERS_MIN)
+    edits = OSA.distance(word, other, score_cutoff=edits_max)
+    return 100 - (60 if has_same_consonants else 90) * edits / letters if edits <= edits_max else 0.0
+
+
+def _loosely(word: str, other: str) -> float:
+    if UNVOWELLED in (word[0], other[0]):
+        word, other = consonants(word), consonants(other)
+    return 100 * Indel.normalized_similarity(word, other)
+
+
+def birth_of(entry: Entry, birth_date: str) -> Birth:
+    """Return the best agreement with any of the entry's dates of birth."""
+    if not (birth_date and entry.born):
+        return Birth.UNKNOWN
+    best, year = Birth.OTHER_YEAR, int(birth_date[:4])
+    for born in entry.born:
+        if born.first == birth_date == born.last:
+            return Birth.SAME_DAY
+        if born.first <= birth_date <= born.last:
+            best = Birth.SAME_YEAR
+        elif best is Birth.OTHER_YEAR and int(born.first[:4]) - 1 <= year <= int(born.last[:4]) + 1:
+            best = Birth.NEAR_YEAR
+    return best
