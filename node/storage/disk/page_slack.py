@@ -25,7 +25,7 @@ def clear_slack(path: Path, page_bytes: int) -> None:
     with path.open("r+b") as file:
         while True:
             start = file.seek(number * page_bytes)
-            chunk, ends = memoryview(bytearray(file.read(PAGES_AT_ONCE * page_bytes))), []
+            chunk, ends = memoryview(bytearray(file.read(PAGES_AT_ONCE * page_bytes))), list[tuple[int, int]]()
             if len(chunk) < page_bytes:
                 return
             while (at := number * page_bytes - start) + page_bytes <= len(chunk):
