@@ -3,20 +3,23 @@
 A gateway that sends only the newest input, without a token, sends the same bytes for both. An input that equals the one
 before it is therefore always read as a repeated request. A customer who means it puts a 0 in front, and the screen
 shows that: after the key `1`, the next screen lists its own first line under `01`.
+
+A customer who types from memory misses the 0 and is then a screen ahead. The session pauses before such inputs can
+become another payment.
 """
 
 from __future__ import annotations
 
 import re
 
-from ussd_edge.menu import fields, texts
+from ussd_edge.menu import fields, paying, texts
 from ussd_edge.menu.marks import stoppable_s
-from ussd_edge.menu.paging import Screen
-from ussd_edge.menu.state import BACK
+from ussd_edge.menu.paging import NEXT, Screen
+from ussd_edge.menu.state import BACK, GO_ON, HOME
 from ussd_edge.menu.words import Words
 from ussd_edge.records import Context
 from ussd_edge.septets import length
-from ussd_edge.sessions import LastInput, Sealer
+from ussd_edge.sessions import Doubt, LastInput, Sealer
 
 _KEY = re.compile("[0-9]{1,3}")
 _AFTER_KEY = re.compile(r"(?m)^([0-9]+:?) ")
@@ -32,9 +35,42 @@ def meant(typed: str, last: LastInput, sealer: Sealer, context: Context) -> str 
         return None if len(typed) >= _PIN_CHARACTERS_MIN else typed
     if sealer.digest(*context, typed) == last.digest:
         return None
-    plain = BACK if typed == _BACK_AGAIN else typed[1:]
-    is_again = last.takes_zero and typed == _again(plain) and sealer.digest(*context, plain) == last.digest
-    return plain if is_again else typed
+    return _plain(typed) if last.takes_zero and is_again(typed, last, sealer, context) else typed
+
+
+def is_again(typed: str, last: LastInput, sealer: Sealer, context: Context) -> bool:
+    """Return whether this is the last input with a 0 in front."""
+    return typed == _again(_plain(typed)) and sealer.digest(*context, _plain(typed)) == last.digest
+
+
+def doubt_after_skip(typed: str, screen: Screen, words: Words) -> Doubt:
+    """Return the doubt after `typed` was ignored at this screen. There is none if it could not have led further."""
+    if typed == BACK or screen.expected is fields.LANGUAGE:  # both lead out of the journey
+        return Doubt.ASTRAY
+    is_value = not screen.expected.is_secret and screen.expected.accepts(typed, words.currency)
+    return Doubt.SKIPPED if is_value or (typed not in (NEXT, HOME) and _may_be_key(typed, screen)) else Doubt.NONE
+
+
+def doubt_after_input(doubt: int, typed: str, screen: Screen, words: Words) -> Doubt:
+    """Return the doubt after a new input at this screen, in a session that has skipped an input."""
+    field = screen.expected
+    if doubt == Doubt.PAUSED:
+        return Doubt.NONE if typed == GO_ON else Doubt.PAUSED
+    if typed == HOME or screen.ends:
+        return Doubt.NONE
+    # A customer who is ahead answers the confirmation, with a key or the PIN, where the amount is asked for.
+    confirms = field is fields.AMOUNT and (len(typed) == 1 or paying.may_be_pin(typed, words.currency))
+    if doubt == Doubt.ASTRAY or typed == BACK or confirms:
+        return Doubt.PAUSED
+    if field.accepts(typed, words.currency):
+        return Doubt.NONE if field.is_secret else Doubt.SKIPPED
+    return Doubt.SKIPPED if _may_be_key(typed, screen) else Doubt.PAUSED
+
+
+def pause(screen: Screen, words: Words) -> LastInput:
+    """Replace the screen's text by the request to read it, and return a record that matches no input."""
+    screen.text = f"{words(texts.COUNTED_ONCE)}\n{GO_ON} {words(texts.CONTINUE)}"
+    return LastInput("", takes_zero=False, doubt=Doubt.PAUSED)
 
 
 def offer_again(screen: Screen, typed: str, words: Words, septets_max: int, *, explains: bool) -> bool:
@@ -50,6 +86,8 @@ def offer_again(screen: Screen, typed: str, words: Words, septets_max: int, *, e
         if count:
             excess = length(text) - septets_max
             screen.text = text if excess <= 0 else _AFTER_KEY.sub(r"\1", text, count=excess)[:septets_max]
+            if explains and length(text := f"{words(texts.SAME_AGAIN)}\n{screen.text}") <= septets_max:
+                screen.text = text
             return True
     may_be_pin = field is fields.AMOUNT and fields.PIN.accepts(typed, words.currency)
     hint = words(texts.MAY_BE_THE_PIN if may_be_pin else texts.SAME_AGAIN)
@@ -67,6 +105,15 @@ def digest_of(typed: str, screen: Screen, sealer: Sealer, context: Context) -> s
     typed = typed.strip()
     is_pin = len(typed) >= _PIN_CHARACTERS_MIN and stoppable_s(screen.path)
     return _ANY_PIN if is_pin else sealer.digest(*context, typed)
+
+
+def _may_be_key(typed: str, screen: Screen) -> bool:
+    """Return whether the screen lists this key, or has more pages that may."""
+    return bool(_KEY.fullmatch(typed) and re.search(rf"(?m)^({typed}|{NEXT}):? ", screen.text))
+
+
+def _plain(typed: str) -> str:
+    return BACK if typed == _BACK_AGAIN else typed[1:]
 
 
 def _again(typed: str) -> str:

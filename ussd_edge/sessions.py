@@ -15,6 +15,7 @@ import os
 import re
 import stat
 from collections.abc import Callable
+from enum import IntEnum
 from pathlib import Path
 from typing import Any
 
@@ -74,11 +75,21 @@ class DroppedSession(Struct, frozen=True, gc=False):
     at_ms: int = 0  # the time of its last step, known only at the next dial
 
 
+class Doubt(IntEnum):
+    """Whether the customer may be a screen ahead, because an input that they meant was read as a repeated request."""
+
+    NONE = 0
+    SKIPPED = 1  # an input that fits the screen is accepted
+    ASTRAY = 2  # an input may fit the screen by chance, so none is accepted
+    PAUSED = 3  # the customer has been asked to read the screen
+
+
 class LastInput(Struct, frozen=True, gc=False):
     """What repeated_inputs.py needs to recognise a session's last input."""
 
     digest: str
     takes_zero: bool  # the same input with a 0 in front stands for that input
+    doubt: int = Doubt.NONE
 
 
 class StoredSession(Struct, frozen=True, gc=False):
@@ -170,7 +181,7 @@ def _plain(kept: StoredSession) -> dict[str, Any]:
     if kept.origin.after_ns or kept.origin.doubted_ms:
         plain["a"] = [kept.origin.after_ns, kept.origin.doubted_ms]
     if kept.last is not None:
-        plain["l"] = [kept.last.digest, kept.last.takes_zero]
+        plain["l"] = [kept.last.digest, kept.last.takes_zero, kept.last.doubt]
     if kept.decided_inputs:
         plain["n"] = [kept.decided_inputs, kept.decided_ns]
     if kept.ended:

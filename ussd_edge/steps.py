@@ -51,7 +51,7 @@ from ussd_edge.menu.state import GO_ON, Phone
 from ussd_edge.menu.words import Words
 from ussd_edge.records import Context, Records
 from ussd_edge.session_position import SessionPosition, after_resume_choice
-from ussd_edge.sessions import EVER_MS, DroppedSession, LastInput, Origin, StoredSession
+from ussd_edge.sessions import EVER_MS, Doubt, DroppedSession, LastInput, Origin, StoredSession
 from ussd_edge.store import StoreDownError
 from ussd_edge.store_loss import StoreLossDetector
 
@@ -76,6 +76,8 @@ class _Call(Struct, gc=False):
     inputs: tuple[Input, ...] | None
     kept: StoredSession | None = None  # the session's record before this step
     is_input_ignored: bool = False
+    is_repeat_slow: bool = False  # the input equals the last one, and a person had the time to type it
+    doubt: int = Doubt.NONE
     screen: Screen | None = None  # a final screen is shown in any case, because what it reports has happened
 
     def fallback(self) -> Screen:
@@ -134,9 +136,7 @@ class Steps:
             live = await self._read_phone(gateway, step)
         live.holder.begin_step()
         words = call.words = self._words_of[live.phone.language]
-        place = await (
-            self._whole(gateway, step, call, live) if step.phase is Phase.PATH else self._stepwise(gateway, step, call)
-        )
+        place = await (self._whole if step.phase is Phase.PATH else self._stepwise)(gateway, step, call, live)
         if place is None or (place.pin_dialled and step.phase is Phase.PATH and await _may_have_paid(live.holder)):
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
         if place.pin_dialled:
@@ -175,7 +175,7 @@ class Steps:
 
     # --- finding the session ----------------------------------------------------------------------------------------
 
-    async def _stepwise(self, gateway: Gateway, step: Step, call: _Call) -> SessionPosition | None:
+    async def _stepwise(self, gateway: Gateway, step: Step, call: _Call, live: _Live) -> SessionPosition | None:
         """Return the session for a gateway that sends only the last input, or None if it is lost."""
         context = call.context
         if step.phase is Phase.BEGIN:
@@ -188,6 +188,7 @@ class Steps:
             kept, may_be_stale = await self._records.get_session(context, SESSION_S_MAX)
         if step.tail is not None and (kept is None or kept.ended or not (kept.inputs or kept.offered)):
             return await self._begun(gateway, step, context)  # a gateway that does not say which request is the first
+        call.doubt = kept.last.doubt if kept and kept.last and not kept.ended else Doubt.NONE
         # An ended session has no later step to lose, unless the next session may have the same number.
         is_final = kept is not None and kept.ended and step.session_id and not gateway.numbers_come_again
         if may_be_stale and not is_final:
@@ -201,12 +202,24 @@ class Steps:
             return SessionPosition(
                 kept.origin, kept.inputs, kept.offered, is_repeated=True
             )  # the gateway's retry of that input
-        if kept.last is not None:
-            typed = repeated_inputs.meant(step.inputs[0], kept.last, self._records.sealer, context)
-        else:
-            typed = None if self._is_replay(kept, step.inputs[0]) else step.inputs[0]
+        typed = await self._new_input(step.inputs[0], kept, call, live)
         call.kept, call.is_input_ignored = kept, typed is None
         return SessionPosition(kept.origin, kept.inputs if typed is None else (*kept.inputs, typed), kept.offered)
+
+    async def _new_input(self, sent: str, kept: StoredSession, call: _Call, live: _Live) -> str | None:
+        """Return the input that the customer means, or None if the request is a repeat or the session is paused."""
+        if kept.last is None:
+            return None if self._is_replay(kept, sent) else sent
+        sealer, doubt = self._records.sealer, call.doubt
+        typed = repeated_inputs.meant(sent, kept.last, sealer, call.context)
+        if typed is None:
+            call.is_repeat_slow = self._clock_ms() - kept.at_ms >= REPLAY_MS_MAX
+        elif doubt and not repeated_inputs.is_again(sent.strip(), kept.last, sealer, call.context):
+            shown = await self._converse(SessionPosition(kept.origin, kept.inputs), live, call)
+            call.doubt = repeated_inputs.doubt_after_input(doubt, typed, shown, call.words)
+        else:
+            call.doubt = Doubt.NONE
+        return None if Doubt.PAUSED in (doubt, call.doubt) else typed
 
     async def _whole(self, gateway: Gateway, step: Step, call: _Call, live: _Live) -> SessionPosition | None:
         """Return the session for a gateway that sends all inputs. This also works without the store."""
@@ -397,14 +410,16 @@ class Steps:
         """Return the record of this step's input, and show on the screen how it is entered again."""
         if screen.ends or not step.inputs:
             return call.kept.last if call.kept else None
-        may_be_meant = place.is_repeated or bool(
-            call.is_input_ignored and call.kept and self._clock_ms() - call.kept.at_ms >= REPLAY_MS_MAX
-        )
-        typed, words = step.inputs[0], self._words_of.get(screen.language, call.words)
+        typed, words, doubt = step.inputs[0].strip(), self._words_of.get(screen.language, call.words), call.doubt
+        if doubt == Doubt.PAUSED:
+            return repeated_inputs.pause(screen, words)
+        if call.is_repeat_slow and place.offered is None:
+            doubt = max(doubt, repeated_inputs.doubt_after_skip(typed, screen, words))
         takes_zero = repeated_inputs.offer_again(
-            screen, typed, words, gateway.screen_septets_max, explains=may_be_meant
+            screen, typed, words, gateway.screen_septets_max, explains=place.is_repeated or call.is_repeat_slow
         )
-        return LastInput(repeated_inputs.digest_of(typed, screen, self._records.sealer, call.context), takes_zero)
+        digest = repeated_inputs.digest_of(typed, screen, self._records.sealer, call.context)
+        return LastInput(digest, takes_zero, doubt)
 
 
 def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None, decided_ns: int) -> Origin:

@@ -10,9 +10,11 @@ from tests.ussd_edge.edge import SharedStore, running_edge
 from tests.ussd_edge.streets import FARE
 from tests.ussd_edge.wires import WIRES, Arkesel, Nalo, replay
 from ussd_edge.app import GatewaySettings
+from ussd_edge.menu import texts
 from ussd_edge.septets import length
 
 HINT = "Same again? Start with 0.\n"
+PAUSE = f"{texts.COUNTED_ONCE}\n99 Continue"
 JOURNEYS = {
     f"5 1357 {PIN}": "Your balance is",
     f"2 123456 1500 1357 {PIN}": "Paid KES 1,500.00",
@@ -23,6 +25,40 @@ JOURNEYS = {
 }
 
 
+async def keys(streets, edge, phone, inputs):
+    """Type exactly these inputs at a person's pace, and return the last screen."""
+    for text in inputs.split():
+        streets.pass_s(3)
+        shown = await phone.send(edge, phone.typed(text))
+    return shown
+
+
+@pytest.mark.parametrize(
+    "inputs",
+    ["1 1 500", "1 1 2", "1 1 2 1", "3 888880 500 500", "3 888880 500 500 1", "3 888880 A7 0 0 888880 471 50",
+     "1 0712000002 50 0 0 1 500", "1 1 0 2 123456 50", "6 6 2 1 1 50"],
+)  # fmt: skip
+async def test_keys_typed_from_memory_pay_nothing_after_one_was_ignored(streets, inputs):
+    await streets.town.leader.pay(1)
+    async with streets.edge(SharedStore()) as edge:
+        await Nalo(session="earlier").journey(edge, "1", "0712000003", "20", PIN)
+        phone, balance = Nalo(), streets.balance("wanjiku")
+        await phone.dial(edge)
+        shown = await keys(streets, edge, phone, f"{inputs} {PIN} {PIN}")
+    assert streets.balance("wanjiku") == balance
+    assert shown.text == PAUSE
+
+
+async def test_a_paused_session_continues_where_the_input_was_ignored(streets):
+    await streets.town.leader.pay(1)
+    async with streets.edge() as edge:
+        phone = Arkesel()
+        await phone.dial(edge)
+        assert (await keys(streets, edge, phone, "1 1")).exact.startswith(HINT)
+        assert "\n1 Otieno" in (await keys(streets, edge, phone, "70 99")).exact
+        assert (await keys(streets, edge, phone, f"1 70 {PIN}")).text.startswith("Sent KES 70.00 to Otieno")
+
+
 @pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.__name__)
 async def test_every_request_sent_three_times_has_the_effect_of_one(wire, streets):
     async with streets.edge(SharedStore()) as edge:
@@ -31,6 +67,10 @@ async def test_every_request_sent_three_times_has_the_effect_of_one(wire, street
             for text in (None, *inputs.split()):
                 streets.pass_s(3)
                 shown = await (phone.type(edge, text) if text else phone.dial(edge))
+                if shown.text == PAUSE:
+                    assert "0" in inputs.split()  # without Back, these journeys are never interrupted
+                    shown = await keys(streets, edge, phone, f"99 {text}")
+                    phone.last = text
                 balance = streets.balance("wanjiku")
                 for seconds in (2, 16):
                     streets.pass_s(seconds)
@@ -51,9 +91,7 @@ async def test_the_screen_shows_how_to_enter_the_same_again(streets):
         )):  # fmt: skip
             phone = Nalo(session=f"s{number}")
             await phone.dial(edge)
-            for text in inputs.split():
-                streets.pass_s(3)
-                shown = await phone.send(edge, phone.typed(text))
+            shown = await keys(streets, edge, phone, inputs)
             assert expected in shown.exact
             assert length(shown.exact) <= 120
 

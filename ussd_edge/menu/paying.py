@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from kibubu_client.currencies import Currency
 from ussd_edge.menu import challenges, fields, payment_texts, pins, quoting, texts
 from ussd_edge.menu.answers import (
     CHALLENGED,
@@ -42,6 +43,10 @@ _STOP_KEYS = (GO_ON, "1")  # directly after the PIN, 1 is also a released key fo
 _ROUND_UNITS = 50
 _REQUEST_IS_OVER = ("request_was_declined", "request_expired")
 _DISPUTED = N_("You disputed the reversal. The money stays on hold. You will get an SMS by {day}.")
+
+
+def may_be_pin(amount: str, currency: Currency) -> bool:
+    return fields.PIN.accepts(amount, currency) and int(amount) % _ROUND_UNITS != 0
 
 
 def is_too_early(at: MenuState, text: str, page: int) -> bool:
@@ -118,7 +123,7 @@ def _choose(at: MenuState, order: Order, accepted: tuple[str, ...]) -> None:
 def _correct(at: MenuState, index: int, text: str) -> None:
     """Replace the refused field with the new input, and keep the other fields."""
     expected, place = at.place.field_at(index), len(at.accepted) - len(at.place.given) + index
-    if expected is fields.AMOUNT and fields.PIN.accepts(text, at.words.currency) and int(text) % _ROUND_UNITS:
+    if expected is fields.AMOUNT and may_be_pin(text, at.words.currency):
         at.reject(texts.MAY_BE_THE_PIN)
     elif expected.accepts(text, at.words.currency):
         at.go((*at.accepted[:place], text, *at.filled_in[place + 1 :]))

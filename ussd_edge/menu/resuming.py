@@ -28,7 +28,7 @@ from ussd_edge.menu.words import Words
 STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")
 _DONE_ONCE = N_("Already paid at {time}: {amount} to {name}.")
 _LAST_PAID = N_("Your last payment was at {time}.")
-_GO_ON, _LOOK_AGAIN = N_("Continue"), N_("Check again")
+_LOOK_AGAIN = N_("Check again")
 _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the resumed session continues after this mark
     "pin_wrong": lambda answer: WrongPin(min(answer.tries_left, 9)),
     CHALLENGED: lambda answer: Challenged(min(answer.question, 9)),
@@ -63,7 +63,7 @@ def look_up(
     order = yield from quoting.shown_order(at)
     if order is None or at.permit:
         recap = yield from _unfinished(at, words, was_tried=tried_s is not None)
-        return DroppedState(inputs, _with_key(words, recap, _GO_ON))
+        return DroppedState(inputs, _with_key(words, recap, texts.CONTINUE))
     answer = yield AskDroppedPayment(order, at.paid_step if at.is_stoppable or at.question is not None else len(inputs))
     may_still_come = answer.status in (NOT_MADE, CHALLENGED) and tried_s is not None and tried_s < UNSURE_S_MAX
     if answer.status in (UNKNOWN, NOT_APPLIED) or (may_still_come and (answer.status == NOT_MADE or at.question)):
@@ -126,7 +126,7 @@ def _unpaid(words: Words, sentence: str, order: Order) -> Asking[tuple[str, str]
     if quote.earlier_ns:
         recap = payment_texts.about(words, _DONE_ONCE, order, quote, time=words.time(quote.earlier_ns))
         return recap, journeys.PAY_AGAIN.item
-    return (yield from _with_last_payment(words, _about(words, sentence, texts.NOT_PAID, order, quote))), _GO_ON
+    return (yield from _with_last_payment(words, _about(words, sentence, texts.NOT_PAID, order, quote))), texts.CONTINUE
 
 
 def _with_last_payment(words: Words, recap: str) -> Asking[str]:
