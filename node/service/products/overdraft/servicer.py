@@ -177,7 +177,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
                 return pb.SetOverdraftLimitsResponse(refusal=error.refusal)
             if terms is None or not lender:
                 raise InvalidRequestError("currency: no overdraft is offered in this currency")
-            limits, problems = self._checked(request, min(terms.limit_max_minor, most_minor))
+            limits, problems = self._checked(request, lender, min(terms.limit_max_minor, most_minor))
             if problems:
                 return pb.SetOverdraftLimitsResponse(problems=problems)
             transaction = Transaction(self._store, self._view.time_ns(), author)
@@ -207,7 +207,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
         return key.key_id, own.approval_above_minor if own.HasField("approval_above_minor") else AMOUNT_MINOR_MAX
 
     def _checked(
-        self, request: pb.SetOverdraftLimitsRequest, limit_max_minor: int
+        self, request: pb.SetOverdraftLimitsRequest, lender: int, limit_max_minor: int
     ) -> tuple[dict[int, int], list[pb.LimitProblem]]:
         limits, problems, ledger = dict[int, int](), [], CURRENCIES[request.currency].number
         for index, row in enumerate(request.limits):
@@ -223,6 +223,9 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
                 problems.append(pb.LimitProblem(index=index, field=field, rule="must not be listed twice"))
             elif not 0 <= row.limit_minor <= limit_max_minor:
                 rule = f"must be from 0 to {CURRENCIES[request.currency].text(limit_max_minor)}"
+                problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
+            elif row.limit_minor and write_offs.awaits_lender(self._store, wallet, lender):
+                rule = "must be 0, because this customer's debt was written off; after that it can be raised again"
                 problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
             limits[wallet] = row.limit_minor
         return limits, problems

@@ -23,6 +23,7 @@ from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore
 
+_ENDED = Limit()  # Unlike a lender's own limit of zero, it names no lender.
 _CAUSES: dict[int, str] = {
     pb.CAUSE_UNRECOVERABLE: "it cannot be recovered",
     pb.CAUSE_DEATH: "the customer has died",
@@ -46,8 +47,14 @@ def proposed_commands(
     )  # fmt: skip
     return [
         WRITE_OFF.put(own.wallet, write_off, request_id=request_id, author=maker),
-        LIMIT.put(own.wallet, Limit(lender=own.lender), request_id=derived_id(request_id, "limit"), author=maker),
+        LIMIT.put(own.wallet, _ENDED, request_id=derived_id(request_id, "limit"), author=maker),
     ]
+
+
+def awaits_lender(store: LedgerStore, wallet: int, lender: int) -> bool:
+    """Return whether this lender has set no limit since its debt was written off."""
+    write_off = WRITE_OFF.read(store, wallet)
+    return write_off is not None and write_off.lender == lender and LIMIT.read(store, wallet) == _ENDED
 
 
 def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:

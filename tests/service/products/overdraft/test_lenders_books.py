@@ -64,6 +64,28 @@ async def test_write_off_that_a_repayment_overtakes_changes_nothing(world, me, m
     assert await world.approve(await world.propose_write_off(me)) == "ok"
 
 
+@pytest.mark.parametrize("verdicts", [(True, True), (True, False), (False, True)])
+async def test_simultaneous_decisions_write_off_all_or_nothing_and_say_which(world, me, verdicts):
+    await world.pay(me, 60_000)
+    call, fields = world.bank.call, {"proposal_id": await world.propose_write_off(me)}
+    fields["digest"] = (await call("GetProposal", AMINA, **fields)).proposal.digest
+    answers = await asyncio.gather(*(call("DecideProposal", AMINA, approve=one, **fields) for one in verdicts))
+    (outcome,), own = {one.proposal.outcome for one in answers}, await world.of(me)
+    expected = (0, 0, 50_500) if outcome == "ok" else (50_500, 200_000, 0)
+    assert (own.owed_minor, own.limit_minor, own.written_off_minor) == expected
+    assert verdicts[0] or not outcome
+
+
+async def test_limit_returns_after_a_write_off_only_once_the_lender_has_set_it_to_zero(world, me):
+    await world.pay(me, 60_000)
+    await world.approve(await world.propose_write_off(me))
+    (problem,) = (await world.set_limits((me.phone, 200_000))).problems
+    assert ("written off" in problem.rule, (await world.of(me)).limit_minor) == (True, 0)
+    for limit_minor in (0, 200_000):
+        await world.set_limits((me.phone, limit_minor))
+    assert (await world.of(me)).available_minor == 200_000
+
+
 async def test_customer_id_keeps_a_limit_from_the_next_owner_of_a_number(world, me):
     handle = {"account_number": me.account, "handle": {"key": "msisdn", "value": me.phone}}
     world.town.commands([raft_pb2.Command(remove_handle=handle)])
