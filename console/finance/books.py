@@ -22,7 +22,7 @@ from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.vocabulary import CODE_INTEREST, CODE_OPERATOR
+from kibubu_admin.vocabulary import CODE_INTEREST, CODE_OPERATOR, AccountKind
 from kibubu_client.currencies import Currency
 from node.ledger.statuses import TransferCode
 
@@ -73,6 +73,11 @@ class _Posting(NamedTuple):
     transfers: int
     debits_minor: int
     credits_minor: int
+
+    @property
+    def account_code(self) -> str:
+        """General ledgers map this code, so both sides of debts keep the one that release 0.3.0 gave them."""
+        return f"{self.kind}-{0 if self.kind == AccountKind.DEBT else self.account}"
 
     def amounts(self, currency: Currency) -> tuple[Amount, Amount]:
         return Amount(self.debits_minor, currency), Amount(self.credits_minor, currency)
@@ -163,7 +168,7 @@ def _journal(ctx: RequestContext) -> Response:
     rows: list[list[Cell]] = [
         [
             f"{currency.letters}-{one.day:%Y%m%d}-{one.code}", str(one.day), type_name(ctx, one.code),
-            f"{one.kind}-{one.account}", one.name, currency.letters, *one.amounts(currency),
+            one.account_code, one.name, currency.letters, *one.amounts(currency),
         ]
         for one in _postings(ctx, first, last)
     ]  # fmt: skip

@@ -61,6 +61,8 @@ def test_trial_balances_and_the_return_show_both_sides(office, world, monkeypatc
     assert (found["Summary"]["Value of payments"], found["Tie-out"]["Difference"]) == ([1_200], [0])
     assert found["Payments"]["Not in the total: Overdraft repayment"][:2] == [1, 100]
     assert "debts 405.00 0.00 101.00 506.00" in finance.get("/books")
+    finance.get("/books/journal?from=2026-11-01&to=2026-11-30&as=csv")
+    assert all(f",14-0,{name}," in finance.last.text for name in names[2:])
     monkeypatch.setattr(books, "usual_caller", lambda: nullcontext(_Caller(office, "operator/amina")))
     for words, debts in ((["--day", "2026-11-30"], "405.00"), ([], "506.00")):
         shown = CliRunner().invoke(books.trial_balance, words, env={"COLUMNS": "200"}).output
