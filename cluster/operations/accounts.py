@@ -54,6 +54,8 @@ def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
     if name.startswith("#"):
         if not (name[1:].isascii() and name[1:].isdecimal()):
             raise AccountNameError(f"{name}: an account number is digits after the #")
+        if len(name[1:].lstrip("0")) > 18:
+            raise AccountNameError(f"there is no account {name}")
         found = _looked_up(caller, ledger_pb2.LookupAccountsRequest(account_numbers=[int(name[1:])]))
     else:
         currency = home_currency()

@@ -8,13 +8,14 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger import layout
-from node.ledger.columns import Column
+from node.ledger.columns import AccountKind, Column
 from node.ledger.records import Records, TransferFlag, asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.payments.kinds import BUSINESS_KEYS, KINDS, Agent, KindTerms, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.plan import funding_id
 from node.payments.receipts import ParsedReceipt
+from node.service.accounts.sub_accounts import SubAccounts
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import id_of, original_of, reference_text
 from node.service.payments.long_references import whole_reference
@@ -78,7 +79,8 @@ class StoredPayments:
         outcome = self.outcome_in(stored)
         outcome.duplicate = True
         add_details(outcome, order)
-        if order.promise.borrowing[0] and not outcome.gsma_code:
+        has_overdraft = self._view.cached(SubAccounts).of(order.payer_account, AccountKind.DEBT)
+        if (has_overdraft or order.promise.borrowing[0]) and not outcome.gsma_code:
             funding = self._store.lookup_transfer(funding_id(id_of(stored), 0))
             if funding is not None and funding.position == stored.position:
                 outcome.borrowed_minor = int(funding.record["amount_minor"])

@@ -99,6 +99,9 @@ def test_command_sets_limits_and_reports_debts(office, world, tmp_path, monkeypa
     words = ["write-off", f"#{world.me.account}", "--cause", "fraud"]
     assert "proposal approve" in CliRunner().invoke(command.overdraft, words).output
 
+    words[1] = f"#{1 << 64}"
+    assert "there is no account" in CliRunner().invoke(command.overdraft, words).output
+
     phone = office.run(world.borrower()).phone
     assert "pin_wrong" in run("show", phone, "--pin", "1357")
     assert "opted out" in run("opt-out", phone, "--pin", PIN)
@@ -108,6 +111,9 @@ def test_command_sets_limits_and_reports_debts(office, world, tmp_path, monkeypa
         shown = CliRunner().invoke(pay, [*words, *more]).output
         assert all(text in shown for text in ("600.00 for 6.00 plus up to 6.00 a day", "due 2027-01-24", result)), shown
     assert "owes KES 606.00" in run("show", phone, "--pin", PIN)
+    words[3] = "1300"
+    for _ in range(2):  # The retry's quote offers no draw, because the limit is used up.
+        assert "borrowed 1,300.00" in CliRunner().invoke(pay, [*words, "--borrow", "--id", "ab" * 16]).output
 
 
 def test_demo_gets_a_lender_and_limits_once(office):
