@@ -26,7 +26,7 @@ class LenderFunds:
         )
         for currency in sorted(self._timeline.currencies):
             if (terms := self._timeline.in_force(currency, self._time_ns())) is not None:
-                row = self._store.applied_table([lender_of(self._store, terms)])[0].tolist()
-                funds.add_metric([currency], 0 if row[Column.FLAGS] & SHUT else available_minor(row))
+                row = self._store.applied_table([lender := lender_of(self._store, terms)])[0].tolist()
+                funds.add_metric([currency], 0 if not lender or row[Column.FLAGS] & SHUT else available_minor(row))
                 limit.add_metric([currency], terms.limit_max_minor)
         yield from (funds, limit)

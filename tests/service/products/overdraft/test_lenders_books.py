@@ -148,3 +148,6 @@ async def test_metrics_show_what_the_lender_can_lend(world, me):
     for flags, funds_minor in ((0, 9_950_000), (AccountFlag.FROZEN, 0)):
         world.town.set_flags(world.lender.account, flags)
         assert [one.samples[0].value for one in LenderFunds(world.view).collect()] == [funds_minor, 7_000_000]
+    handle = {"account_number": world.lender.account, "handle": {"key": "paybill", "value": world.lender.number}}
+    world.town.commands([raft_pb2.Command(remove_handle=handle)])
+    assert next(LenderFunds(world.view).collect()).samples[0].value == 0
