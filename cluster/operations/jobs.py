@@ -22,7 +22,7 @@ def listed(caller: Caller) -> Report:
     for job in answer.jobs:
         state = "paused" if job.is_paused else "running" if job.can_pause else "running, cannot be paused"
         failures = f"; failures: {job.failures}, last error: {job.last_error}" if job.failures else ""
-        lines += [f"{job.name:18}{state}{failures}", *(f"{'':18}set aside: {item}" for item in job.set_aside)]
+        lines += [f"{job.name:20} {state}{failures}", *(f"{'':21}set aside: {item}" for item in job.set_aside)]
     return Report("\n".join(lines), jobs=list(answer.jobs))
 
 

@@ -15,6 +15,7 @@ def test_pause_outlives_the_leader(kibubu, cluster, operator):
     def paused():
         return [one["name"] for one in json.loads(kibubu("job", "list", "-o", "json"))["jobs"] if one["is_paused"]]
 
+    assert "overdraft-reminders" in kibubu("job", "list").split()
     assert "must be a job that can be paused" in kibubu("job", "pause", "interest", fails=True)
     assert "savings is paused" in kibubu("job", "pause", "savings")
     try:
