@@ -46,7 +46,7 @@ FAULTS = {
         "products.overdraft.collecting:Collector._charge", "debt.agreed(versions, currency).terms",
         "terms_now(self._view, currency)",
     ),
-    "write_off_keeps_limit": ("products.overdraft.write_offs:proposed_commands", "Limit(", "Limit(limit_minor=1, "),
+    "write_off_keeps_limit": ("products.overdraft.write_offs:proposed_commands", "_ENDED", "Limit(limit_minor=1)"),
     "repayment_leaves_a_cent": (
         "products.overdraft.collecting:Collector._repayment", "control, amount_minor,",
         "control, amount_minor - 1,",
