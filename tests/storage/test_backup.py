@@ -166,3 +166,15 @@ def test_two_backups_of_a_stopped_node_at_once_are_both_whole(
     take(tmp_path / "n1", tmp_path / "first", config())
     assert [check_backup(tmp_path / name).position for name in ("first", "second")] == [position, position]
     assert files_of(tmp_path / "n1") == before
+
+
+def test_no_backup_appears_if_clearing_its_pages_has_changed_a_value(node: Kept, tmp_path: Path, monkeypatch) -> None:
+    def clear_too_much(path: Path, page_bytes: int) -> None:
+        path.write_bytes(path.read_bytes().replace(b"254700000099", b"25470000009\0"))
+
+    node.store.checkpoint(wait=True)
+    node.die()
+    monkeypatch.setattr("node.storage.books.ledger_db.clear_slack", clear_too_much)
+    with pytest.raises(DamagedDataError):
+        take(tmp_path / "n1", tmp_path / "backup", config())
+    assert not list(tmp_path.glob("backup*"))

@@ -7,6 +7,7 @@ The layouts are those of LMDB 0.9 on a 64-bit machine. The caller must verify th
 
 from __future__ import annotations
 
+import os
 import struct
 from collections.abc import Iterator
 from pathlib import Path
@@ -44,6 +45,8 @@ def clear_slack(path: Path, page_bytes: int) -> None:
             for page, used_bytes in ends:
                 file.seek(page * page_bytes + used_bytes)
                 file.write(bytes(max(page_bytes - used_bytes, 0)))
+            file.flush()
+            os.fsync(file.fileno())  # One sync of the whole copy could stall a journal on the same disk.
 
 
 def _overflows(leaf: memoryview, lower: int) -> Iterator[tuple[int, int]]:
