@@ -14,7 +14,6 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.records import OFFSET_BITS
 from node.service.accounts.closings import close_time_ns, is_closed
 from node.service.accounts.customer_records import REGISTRATION
-from node.service.accounts.freezes import has_legal_freeze
 from node.service.accounts.legal_holds import NOT_ERASABLE, erased_by
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
@@ -56,7 +55,7 @@ def _check(store: LedgerStore, person: Person, now_ns: int) -> None:
     for account in person.accounts:
         if not is_closed(store, account):
             raise InvalidRequestError(f"person: account #{account} is still open{_unsettled(store, account)}")
-    if references_of(store, hold_keys(store, person)) or any(has_legal_freeze(store, one) for one in person.accounts):
+    if references_of(store, hold_keys(store, person)):
         raise InvalidRequestError(NOT_ERASABLE)
     for one in person.attempts:
         if now_ns <= one.expire_time_ns and one == REGISTRATION.read(store, f"{person.currency}/{one.customer.msisdn}"):

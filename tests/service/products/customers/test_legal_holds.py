@@ -97,3 +97,17 @@ async def test_bad_references_and_ways_around_the_second_operator_are_refused(ba
         await hold(bank, "B")
     with pytest.raises(AbortedError, match="have changed"):
         await bank.second(proposal_id, BARAKA)
+
+
+async def test_a_legal_freeze_keeps_the_account_open_and_so_prevents_an_erasure(bank):
+    account = await bank.join()
+    await bank.call("SetLegalFreeze", AMINA, account_number=account, is_frozen=True)
+    with pytest.raises(AbortedError, match="closed at present"):
+        await bank.close(account)
+    with pytest.raises(AbortedError, match="still open"):
+        await bank.propose(**BY_PHONE)
+    await bank.call("SetLegalFreeze", AMINA, account_number=account, is_frozen=False)
+    await bank.close(account)
+    late = await bank.call("SetLegalFreeze", AMINA, account_number=account, is_frozen=True)
+    assert not late.holder.has_legal_freeze  # Only a hold protects a closed account.
+    await bank.erase(**BY_PHONE)
