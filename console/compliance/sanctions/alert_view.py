@@ -78,9 +78,11 @@ def _match_of(stored: StoredAlert) -> dict[str, Any]:
 
 
 def _block(ctx: RequestContext, stored: StoredAlert, *, with_name: bool) -> None:
-    """Block the outside party at once, in the same way. A party without a number can only be blocked by name."""
+    """Block the outside party at once, in the same way."""
     party = ctx.ask(subjects.party_request(stored.alert))
-    marks = [*party.number_marks, *(party.name_marks if with_name or not party.number_marks else ())]
+    if party.name_marks and not (with_name or party.number_marks):
+        raise RefusedError(N_("This party has no number, so it can only be blocked by name."))
+    marks = [*party.number_marks, *(party.name_marks if with_name else ())]
     with ctx.parts.records.transaction(freezes.LOCK) as db:
         row = freezes.add_block(db, _match_of(stored), marks, ctx.parts.time_ns())
     with ctx.parts.roster.own_caller() as console, reason(""):
@@ -102,7 +104,10 @@ VIEW = AlertView(
             "confirm", N_("Confirm and freeze"), N_("Confirmed and frozen"), _freeze,
             N_("No money can enter or leave the customer's accounts until two compliance officers lift the freeze."),
         ),
-        AlertDecision("confirm_only", N_("Block the outside party"), N_("Outside party confirmed"), _confirm),
+        AlertDecision(
+            "confirm_only", N_("Block the outside party"), N_("Outside party confirmed"), _confirm,
+            N_("Every outside party with this name or number is blocked until two compliance officers lift the block."),
+        ),
         AlertDecision(
             "confirm_number", N_("Block only its number"), N_("Outside party confirmed"),
             partial(_confirm, with_name=False),

@@ -9,7 +9,7 @@ import hashlib
 import re
 import unicodedata
 
-from kibubu_client.phones import normalised
+from kibubu_client.phones import national, normalised
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
@@ -34,6 +34,12 @@ def number_marks(number: str, sender_currency: str = "") -> set[str]:
     forms = (number, normalised(number, sender_currency)) if sender_currency else (number,)
     compact = ("".join(filter(str.isalnum, one)).upper().lstrip("0") for one in forms)
     return {_mark("number", one) for one in compact if one and not one.isalpha()}  # Banks write NOTPROVIDED.
+
+
+def marks_to_block(number: str, currency: str) -> set[str]:
+    """Return the marks of every form of a number. Some banks and billers take a phone number as the account number."""
+    msisdn = normalised(number, currency)
+    return number_marks(number, currency) | number_marks(msisdn and national(msisdn, currency))
 
 
 def name_marks(name: str) -> set[str]:

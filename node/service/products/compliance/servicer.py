@@ -88,7 +88,7 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
             payment = outside_payment(store, stored)
         if payment is None:
             return pb.GetOutsidePaymentResponse()
-        numbers = blocked_parties.number_marks(payment.number, payment.currency if payment.is_incoming else "")
+        numbers = blocked_parties.marks_to_block(payment.number, payment.currency)
         return pb.GetOutsidePaymentResponse(
             payment=payment, number_marks=sorted(numbers), name_marks=blocked_parties.name_marks(payment.name)
         )

@@ -55,7 +55,7 @@ def test_a_confirmed_match_freezes_at_once_and_only_two_officers_lift_it(office)
     shown = first.get(case)
     assert all(text in shown for text in (NAME, "Barasa Nyondekwa Wamulitse", "1984-06-23", "KE-001"))
     decide = {"alert": 1, "why_1": "Seen in person."}
-    assert "must be frozen" in first.post(f"{case}/alerts", decision="confirm_only", **decide)
+    assert "must be frozen" in first.post(f"{case}/alerts", decision="confirm_number", **decide)
     first.post(f"{case}/alerts", decision="confirm", **decide)
     assert not has_legal_freeze(bank.store, bank.me.account)
     assert "Confirmed and frozen" in first.confirm()
@@ -94,8 +94,11 @@ def test_confirming_an_outside_party_blocks_it_at_once(office):
                 number = open_case(db, subjects.payment_alert(db, records.secret, payment, match), 1)
     case = f"/compliance/cases/{number}"
     assert NAME.upper() in officer.get(case)
+    assert "has no number" in officer.post(f"{case}/alerts", decision="confirm_number", alert=3, why_3="It is him.")
     for alert, decision in enumerate(("confirm_number", "confirm_only", "confirm_only"), 1):
         officer.post(f"{case}/alerts", decision=decision, alert=alert, **{f"why_{alert}": "The bank confirmed it."})
+        if decision == "confirm_only":
+            officer.confirm()
         found = [blocked.has("0011"), blocked.has(name="Tesfaye Bekele"), blocked.has(name=NAME)]
         assert found == [True, alert > 1, alert > 2]
     assert not has_legal_freeze(bank.store, bank.me.account)

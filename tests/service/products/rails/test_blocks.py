@@ -79,6 +79,16 @@ async def test_a_blocked_number_gets_neither_queued_nor_new_payments_until_every
     assert len(await hub.claims()) == 1
 
 
+@pytest.mark.parametrize("first", [WALLET, BILL | {"payee": "0733000007"}])
+async def test_a_phone_number_is_blocked_in_each_form_that_a_biller_may_take(hub: Hub, first):
+    assert (await hub.leader.pay(1, **first)).status_name == RESERVED
+    request = compliance_pb2.GetOutsidePaymentRequest(payment_id=raw(1))
+    party = await ComplianceServicer(hub.parts).GetOutsidePayment(request, Context("operator/amina"))
+    await block(hub.parts, party.number_marks)
+    for number, payment in enumerate((WALLET, BILL | {"payee": "0733-000 007"}, BILL | {"payee": PHONE}), 2):
+        assert (await hub.leader.pay(number, **payment, amount_minor=20_000)).status_name == "payee_frozen"
+
+
 async def test_a_blocked_name_is_not_paid_at_another_institution(hub: Hub):
     quote, _ = await hub.quote(WALLET)
     assert (await hub.leader.pay(1, **WALLET, quote=quote.quote)).status_name == RESERVED
