@@ -82,9 +82,12 @@ class OrderStore:
 
     def next_day(self, stored: pb.StoredOrder) -> int:
         """Return the next day for which the order can still be paid. After downtime, that day may have passed."""
+        return schedule.next_day(stored.terms, self._from_day(stored))
+
+    def _from_day(self, stored: pb.StoredOrder) -> int:
         today, run = self.today(stored.terms.currency), RUN.read(self._view.store, stored.terms.currency)
         from_day = max(stored.active_from_day, today if run is None else run.day + 1)
-        return schedule.next_day(stored.terms, from_day if stored.state == pb.ORDER_STATE_ACTIVE else today + 1)
+        return from_day if stored.state == pb.ORDER_STATE_ACTIVE else today + 1
 
     def is_over(self, stored: pb.StoredOrder) -> bool:
         has_expired = stored.state == pb.ORDER_STATE_REQUESTED and self.draft.now_ns >= stored.expire_time_ns
@@ -146,9 +149,7 @@ class OrderStore:
         An order that was not paused keeps the instalments that are due, as `next_day` has shown.
         """
         if self.state(stored, fee_minor) != pb.ORDER_STATE_ACTIVE:
-            if stored.state != pb.ORDER_STATE_ACTIVE:
-                stored.active_from_day = self.today(stored.terms.currency) + 1
-            stored.approve_time_ns = self.draft.now_ns
+            stored.active_from_day, stored.approve_time_ns = self._from_day(stored), self.draft.now_ns
             stored.state, stored.fee_max_minor = pb.ORDER_STATE_ACTIVE, fee_minor
             stored.pin_set_ns, stored.sim_swap_s = credentials
 

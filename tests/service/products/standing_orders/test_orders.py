@@ -13,7 +13,7 @@ from kibubu.business.v1.operations_pb2 import Order
 from kibubu.raft.v1 import raft_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
-from kibubu_client.country_clock import day_of_date
+from kibubu_client.country_clock import date_of_day, day_of_date
 from node.ledger import fraud_stops
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision
@@ -286,6 +286,15 @@ async def test_an_order_that_is_resumed_on_its_due_day_pays_on_the_day_shown(cus
     assert await customer.change(ACTIVE) == "ok"
     await customer.next_day(0)
     assert await customer.results() == ["ok"]
+
+
+async def test_the_sms_of_a_resumed_order_names_its_next_due_day(customer: Customer) -> None:
+    await customer.create(every_days=0, every_months=1)
+    await customer.next_day()
+    new_pin(customer)
+    due = date_of_day((await customer.orders())[0].next_day)
+    assert await customer.change(ACTIVE) == "ok"
+    assert f"is due on {due.day}/{due.month}/" in customer.new_texts()[-1]
 
 
 async def test_the_pin_does_not_resume_an_order_from_another_day_than_was_shown(customer: Customer) -> None:
