@@ -65,7 +65,8 @@ class _EmbeddedRecords(Records):
         if context not in self._kept:
             return None
         at_ms, seconds, value = self._kept[context]
-        return value if (self.clock_ms() - at_ms) / 1_000 <= min(seconds, age_s_max) else None
+        age_s = (self.clock_ms() - at_ms) / 1_000
+        return value if age_s <= seconds and age_s <= age_s_max else None
 
     async def put(self, context: Context, value: object, seconds: int) -> None:
         kept = self._kept

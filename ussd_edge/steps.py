@@ -73,17 +73,17 @@ class _Call(Struct, gc=False):
     until_s: float  # the deadline of ledger calls, by the event loop's clock
     words: Words
     # All inputs, once the session is found. Until then, the step may be the retry of one that paid.
-    inputs: tuple[Input, ...] | None
+    inputs: tuple[Input, ...] | None = None
     kept: StoredSession | None = None  # the session's record before this step
     is_input_ignored: bool = False
     is_repeat_slow: bool = False  # the input equals the last one, and a person had the time to type it
     doubt: int = Doubt.NONE
     screen: Screen | None = None  # a final screen is shown in any case, because what it reports has happened
 
-    def fallback(self) -> Screen:
+    def fallback(self, step: Step) -> Screen:
         typed, currency = [text_of(one) for one in self.inputs or ()], self.words.currency
         may_have_paid = (
-            self.inputs is None
+            (self.inputs is None and step.phase is not Phase.BEGIN)
             or has_pin(typed, currency, self.words.numbering)
             or any(not one or fields.SECRET.accepts(one, currency) for one in typed)
         )
@@ -115,29 +115,25 @@ class Steps:
         """Return the screen, and the token for a gateway that carries one. It returns within `within_s`, even if the
         store or the ledger hangs."""
         context = ("session", gateway.name, step.session_id, step.msisdn)
-        call = _Call(
-            context,
-            self._loop.time() + within_s - KEEPING_S_MAX,
-            self._words,
-            () if step.phase is Phase.BEGIN else None,
-        )
+        call = _Call(context, self._loop.time() + within_s - KEEPING_S_MAX, self._words)
         try:
             if not self._records.store.is_remote:
                 return await self._taken(gateway, step, call)
             async with asyncio.timeout(within_s):
                 return await self._taken(gateway, step, call)
         except (StoreDownError, TimeoutError):
-            return call.fallback(), ""
+            return call.fallback(step), ""
 
     async def _taken(self, gateway: Gateway, step: Step, call: _Call) -> tuple[Screen, str]:
         live = self._live.pop(call.context, None)  # so two concurrent steps of a session never share it
-        is_dial = not step.inputs if step.phase is Phase.PATH else step.tail is not None
+        is_whole = step.phase is Phase.PATH
+        is_dial = not step.inputs if is_whole else step.tail is not None
         if live is None or is_dial or live.until_ms < self._clock_ms():
             live = await self._read_phone(gateway, step)
         live.holder.begin_step()
         words = call.words = self._words_of[live.phone.language]
-        place = await (self._whole if step.phase is Phase.PATH else self._stepwise)(gateway, step, call, live)
-        if place is None or (place.pin_dialled and step.phase is Phase.PATH and await _may_have_paid(live.holder)):
+        place = await (self._whole if is_whole else self._stepwise)(gateway, step, call, live)
+        if place is None or (place.pin_dialled and is_whole and await _may_have_paid(live.holder)):
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
         if place.pin_dialled:
             return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
@@ -160,7 +156,13 @@ class Steps:
             self._live[call.context] = live
             if len(self._live) > LIVE_SESSIONS_MAX:
                 self._live.popitem(last=False)
-        return screen, await self._kept_for_next(gateway, step, place, screen, call, live)
+        if place.offered is None and (step.inputs or step.tail):  # a first screen does not replace the dropped session
+            await self._dropped.remember(step.msisdn, place.origin, screen)
+        if not is_whole:
+            return screen, await self._kept_for_next(gateway, step, place, screen, call)
+        if place.is_unknown or screen.ends or (screen.path and type(screen.path[-1]) is not str):
+            await self._keep_whole(step, place, screen, call, live)
+        return screen, ""
 
     async def _read_phone(self, gateway: Gateway, step: Step) -> _Live:
         holder = PhoneReader(self._client, step.msisdn, self._currency.letters)
@@ -355,31 +357,32 @@ class Steps:
 
     # --- storing the session ----------------------------------------------------------------------------------------
 
+    async def _keep_whole(self, step: Step, place: SessionPosition, screen: Screen, call: _Call, live: _Live) -> None:
+        """Store a session's start, or that it reached a PIN or ended, for a gateway that sends all inputs."""
+        before = call.kept
+        if place.is_unknown:
+            kept = StoredSession(place.origin, (), self._clock_ms())
+        elif before is not None and before.origin.begun_ms != EVER_MS:
+            kept = replace(
+                before, at_ms=self._clock_ms(), ended=screen.ends,
+                decided_inputs=max(before.decided_inputs, len(step.inputs)),
+                decided_ns=max(before.decided_ns, live.holder.decided_ns),
+            )  # fmt: skip
+        else:
+            return
+        try:
+            await self._records.put(call.context, kept, SHOWN_SCREEN_S_MAX)
+        except StoreDownError:
+            return
+
     async def _kept_for_next(
-        self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, call: _Call, live: _Live
+        self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, call: _Call
     ) -> str:
         """Store the session for the next step, and return the token for a gateway that carries one.
 
         An ended session is stored without its last input, so that a retry of that input is the same step.
         """
-        if place.offered is None and (step.inputs or step.tail):  # a first screen does not replace the dropped session
-            await self._dropped.remember(step.msisdn, place.origin, screen)
-        context, before = call.context, call.kept
-        if step.phase is Phase.PATH:
-            is_decided = screen.ends or (screen.path and type(screen.path[-1]) is not str)
-            if place.is_unknown:
-                kept = StoredSession(place.origin, (), self._clock_ms())
-            elif before is not None and before.origin.begun_ms != EVER_MS and is_decided:
-                kept = replace(
-                    before, at_ms=self._clock_ms(), ended=screen.ends,
-                    decided_inputs=max(before.decided_inputs, len(step.inputs)),
-                    decided_ns=max(before.decided_ns, live.holder.decided_ns),
-                )  # fmt: skip
-            else:
-                return ""
-            with contextlib.suppress(StoreDownError):
-                await self._records.put(context, kept, SHOWN_SCREEN_S_MAX)
-            return ""
+        context = call.context
         if screen.ends and gateway.carries_token:
             return ""
         path = (

@@ -149,7 +149,8 @@ def screen_of(at: MenuState, view: View) -> Screen:
     if view.ends:
         outcome, recap = "continue" if page else view.outcome, _recap(at)
         return Screen(pages[page], page == len(pages) - 1, outcome, tuple(at.path), at.language, 0, recap)
-    return Screen(pages[page], False, view.outcome, tuple(at.path), at.language, _depth(at), _recap(at), _expected(at))
+    expected = _expected(at) if at.phone.repeats_need_zero else fields.CHOICE
+    return Screen(pages[page], False, view.outcome, tuple(at.path), at.language, _depth(at), _recap(at), expected)
 
 
 def _expected(at: MenuState) -> fields.Field:
