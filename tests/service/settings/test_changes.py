@@ -7,6 +7,7 @@ import datetime
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
+from cluster.setup import qr_codes
 from node.payments.tariff_changes import Changes
 from node.service.fraud.rules import FraudRules, rules_of
 from node.service.settings.changes import DESCRIBERS, DocumentChanges
@@ -55,6 +56,17 @@ def test_the_first_rate_of_a_direction_must_fit_the_other(node: OneNode) -> None
     assert changes(node, "rates", b'rate = "0.0345"', key="UGX/KES").unusual == []
     (line,) = changes(node, "rates", b'rate = "28.45"', key="UGX/KES").unusual
     assert line == "rate: is inconsistent with the rate for KES/UGX, 28.45"
+
+
+@pytest.mark.parametrize("apps", [b'["wallet-app"]', b"[]"])
+def test_payer_apps_wait_for_all_nodes(node: OneNode, apps: bytes) -> None:
+    body = qr_codes.SAMPLE + b"payer_apps = " + apps
+    node.put_rules(4)
+    assert changes(node, "qr", qr_codes.SAMPLE).lines
+    with pytest.raises(ValueError, match="payer_apps: a node still runs an older release"):
+        changes(node, "qr", body)
+    node.put_rules()
+    assert any(line.startswith("payer_apps") for line in changes(node, "qr", body).lines)
 
 
 def test_an_age_that_an_older_release_cannot_read_waits_for_all_nodes(node: OneNode) -> None:
