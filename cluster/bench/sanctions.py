@@ -17,8 +17,9 @@ from kibubu_admin.vocabulary import AccountKind
 
 CUSTOMERS, LISTED_NAMES = 1_000_000, 20_000
 _TITLES = {
-    "recall": "recall", "recall_name_only": "name only", "false_matches": "false matches",
-    "false_matches_unverified": "unverified", "false_matches_name_only": "name only", "namesakes": "namesakes",
+    "recall": "recall", "recall_undated_entry": "undated entry", "recall_name_only": "name only",
+    "false_matches": "false matches", "false_matches_unverified": "unverified", "false_matches_name_only": "name only",
+    "namesakes": "namesakes",
 }  # fmt: skip
 _PAGE, _NAME_ONLY_MAX = 1_000, 50_000
 
@@ -91,6 +92,8 @@ def measure_screening(customers: int, listed_names: int, half: int = REPORTED, s
             subject = Subject(names, born, is_verified=True)
             has_matched = any(one.listed is own for one in matcher.matches(subject))
             result.rates[rate].count(person, has_matched=has_matched)
+            if born and not own.entry.born:
+                result.rates["recall_undated_entry"].count(person, has_matched=has_matched)
     return result
 
 

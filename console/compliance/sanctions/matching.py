@@ -79,6 +79,7 @@ class Matcher:
         self._ones, self._twos = (
             _bits(at for at, name in enumerate(self._names) if len(name.words) == count) for count in (1, 2)
         )
+        self._undated = _bits(at for at, name in enumerate(self._names) if not self._listed[name.entry].entry.born)
         self._alike = lru_cache(_CACHED_WORDS_MAX)(self._find_alike)
         self._born = cache(self._find_born)
         self._scorer = Scorer({word: len(names) for word, names in self._by_word.items()}, len(self._names))
@@ -155,9 +156,8 @@ class Matcher:
     def _find_alike(self, word: str) -> Word:
         near = {other for key in _keys(word) for other in self._by_key.get(key, ())}
         scores = {other: score for other in near if (score := similarity(word, other))}
-        return Word(
-            word, scores, reduce(or_, (self._common.get(one) or _bits(self._by_word[one]) for one in scores), 0)
-        )
+        names = reduce(or_, (self._common.get(one) or _bits(self._by_word[one]) for one in scores), 0)
+        return Word(word, scores, names, self._common.keys().isdisjoint(scores))
 
     def _find_born(self, year: int) -> tuple[Bits, Bits]:
         """Return the names that may be born in or beside this year, and those whose listed range includes it."""
@@ -169,18 +169,21 @@ class Matcher:
 
     def _candidates(self, alike: Sequence[Word], birth_date: str) -> Iterator[ListedName]:
         """Yield the names that can reach SCORE_MIN, judged by how many words they share and by the year of birth."""
-        once = twice = thrice = 0
-        for _, _, names in alike:
+        once = twice = thrice = rare = 0
+        for _, _, names, is_rare in alike:
             thrice |= twice & names
             twice |= once & names
             once |= names
+            if is_rare:
+                rare |= names
         found = once & self._ones | (twice if len(alike) == 2 else twice & self._twos | thrice)
         if birth_date:
             near, within = self._born(int(birth_date[:4]))
             found &= near
             found |= within & (once if len(alike) == 2 else once & self._twos | twice)  # One pair may be loose.
+            found |= self._undated & (rare if len(alike) == 2 else rare & self._twos | twice)
             found |= once & _bits(self._by_day.get(birth_date, ()))
-            if twice and any(self._common.keys().isdisjoint(one.scores) for one in alike):
+            if twice and any(one.is_rare for one in alike):
                 found |= reduce(and_, (one.names for one in alike), self._twos if len(alike) == 2 else thrice)
         while found:
             found ^= 1 << (number := found.bit_length() - 1)

@@ -21,15 +21,17 @@ SCORE_MIN = 85  # of 100; a lower score opens no case
 TYPO_LETTERS_MIN = 5  # in a shorter word, another consonant makes another name
 COMMON_NAMES_MIN = 20  # a word in this many listed names identifies nobody
 # The evidence that is needed with this many listed names. It falls by a bit for each halving of the lists.
-_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 11.0, 20_000
+_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 3.3, 20_000
 _UNVOWELLED_SCORE, _LOOSE_SCORE_MIN = 94.0, 50.0
+_UNDATED_SCORE_MIN = 60  # No date can add points to an entry without one, so evidence may make up the rest.
 # Points that are added to or taken from the mean similarity of the words.
 _EXTRA_WORD, _EXTRA_WORD_IF_COMMON, _OTHER_WORD, _SINGLE_WORD, _WEAK_ALIAS = -5, -17, -17, -27, -15
 _OTHER_YEAR_IF_WHOLE = -12
 # The weights in bits were fitted on the tuning half of cluster/bench/sanctions_names.py.
-_RESPELT_BITS, _PER_POINT_BITS, _RARER_SPELLING_SHARE = 14.0, 0.95, 0.6
-_PER_WORD_BITS, _SHUFFLED_BITS = 0.5, 6.5
-_UNPAIRED_BITS, _AT_END_BITS = 6.0, 8.5  # People omit a middle name more often than another.
+_RESPELT_BITS, _PER_POINT_BITS, _PER_LETTER_BITS = 15.0, 1.4, 0.65
+_LOOSE_BITS, _PER_LOOSE_POINT_BITS, _RARER_SPELLING_WEIGHT = 1.5, 0.5, 1.75
+_PER_WORD_BITS, _SHUFFLED_BITS = 2.9, 11.0
+_UNPAIRED_BITS, _AT_END_BITS = 8.2, 14.0  # People omit a middle name more often than another.
 _THREE_WORDS_BIRTH_BITS = -8.0  # the most that a date of birth takes from three or more words
 
 
@@ -37,7 +39,7 @@ class Birth(Enum):
     """How a date of birth agrees with an entry's, with the points and the bits that this is worth."""
 
     SAME_DAY = 15, 25.0
-    SAME_YEAR = 10, 10.0
+    SAME_YEAR = 10, 4.0
     UNKNOWN = 0, 0.0
     NEAR_YEAR = -10, -13.0
     OTHER_YEAR = -25, -13.0
@@ -52,6 +54,7 @@ class Word(NamedTuple):
     text: str
     scores: Mapping[str, float]
     names: int
+    is_rare: bool  # none of those words is common
 
 
 class ListedName(NamedTuple):
@@ -77,7 +80,10 @@ class Scorer:
 
         A subject without a date of birth needs no evidence, because nothing but the name could find that person.
         """
-        pairs = _pairs(words, name, is_loose=birth.points > 0)
+        is_undated_entry = is_dated and birth is Birth.UNKNOWN and not name.is_weak
+        pairs = _pairs(words, name)
+        if pairs and (birth.points > 0 or (is_undated_entry and (len(pairs) > 1 or words[pairs[0][0]].is_rare))):
+            pairs = _with_loose_pair(words, name, pairs)
         shorter, longer = sorted((len(words), len(name.words)))
         if (count := len(pairs)) < min(shorter, 2 if birth is Birth.SAME_DAY else 3):
             return 0.0
@@ -92,6 +98,8 @@ class Scorer:
         is_whole = count == longer > 1 and not is_common
         points += _OTHER_YEAR_IF_WHOLE if is_whole and birth is Birth.OTHER_YEAR else birth.points
         points += _WEAK_ALIAS if name.is_weak else 0
+        if is_undated_entry and count > 1 and _UNDATED_SCORE_MIN <= points < SCORE_MIN:
+            return SCORE_MIN if self._bits(words, name, pairs) >= max(self._bits_min, _EVIDENCE_BITS_MIN) else 0.0
         if points < SCORE_MIN or not is_dated:
             return points
         for_birth = max(birth.bits, _THREE_WORDS_BIRTH_BITS) if count > 2 else birth.bits
@@ -105,36 +113,50 @@ class Scorer:
         if sum(first > second for first, second in pairwise((*places, places[0]))) > 1:  # not just the surname first
             bits -= _SHUFFLED_BITS
         for at, place, score in pairs:
-            count = self._counts[name.words[place]]
+            word, listed = words[at], name.words[place]
+            count = self._counts[listed]
             if score == 100:
                 bits += math.log2(self._names_total / count)
-            else:  # A rare form of a common word is probably that word, whereas two common words are two names.
-                rarer_bits = abs(math.log2(count / (self._counts.get(words[at].text, 0) + 1)))
-                bits += _RESPELT_BITS - _PER_POINT_BITS * (100 - score) + _RARER_SPELLING_SHARE * rarer_bits
+                continue
+            # A rare form of a common word is probably that word, whereas two common words are two names.
+            bits += _RARER_SPELLING_WEIGHT * abs(math.log2(count / (self._counts.get(word.text, 0) + 1)))
+            if listed in word.scores:
+                letters = min(len(word.text), len(listed))
+                bits += _RESPELT_BITS - _PER_POINT_BITS * (100 - score) + _PER_LETTER_BITS * letters
+            else:
+                bits += _LOOSE_BITS - _PER_LOOSE_POINT_BITS * (100 - score)
         return bits
 
 
-def _pairs(words: Sequence[Word], name: ListedName, *, is_loose: bool) -> list[Pair]:
-    """Pair each word with the most similar word of the listed name, and return the pairs in the subject's order.
-
-    With `is_loose`, one further pair need share only half of its letters, if the others are close.
-    """
+def _pairs(words: Sequence[Word], name: ListedName) -> list[Pair]:
+    """Pair each word with the most similar word of the listed name, and return the pairs in the subject's order."""
     close = [
         (-score, at, place)
         for at, one in enumerate(words)
         for place, word in enumerate(name.words)
         if (score := one.scores.get(word))
     ]
-    pairs, own, listed = list[Pair](), dict(enumerate(words)), dict(enumerate(name.words))
+    pairs, own, listed = list[Pair](), set[int](), set[int]()
     for score, at, place in sorted(close):
-        if at in own and place in listed:
+        if at not in own and place not in listed:
             pairs.append((at, place, -score))
-            del own[at], listed[place]
-    if is_loose and pairs and own and listed:
-        score, at, place = max((_loosely(own[at].text, listed[place]), at, place) for at in own for place in listed)
-        if score >= _LOOSE_SCORE_MIN:
-            pairs.append((at, place, score))
+            own.add(at)
+            listed.add(place)
     return sorted(pairs)
+
+
+def _with_loose_pair(words: Sequence[Word], name: ListedName, pairs: list[Pair]) -> list[Pair]:
+    """Add the most similar pair of the remaining words, if they share half of their letters."""
+    own, listed, _ = zip(*pairs, strict=True)
+    others = [
+        (_loosely(one.text, word), at, place)
+        for at, one in enumerate(words)
+        if at not in own
+        for place, word in enumerate(name.words)
+        if place not in listed
+    ]
+    score, at, place = max(others, default=(0.0, 0, 0))
+    return sorted([*pairs, (at, place, score)]) if score >= _LOOSE_SCORE_MIN else pairs
 
 
 def similarity(word: str, other: str) -> float:

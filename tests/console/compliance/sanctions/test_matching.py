@@ -63,6 +63,12 @@ def test_two_common_names_inside_a_longer_one_need_the_date_of_birth():
     ]
 
 
+def test_a_rare_word_finds_an_entry_without_a_date_of_birth_despite_a_slip_in_a_short_word():
+    matcher = Matcher([Listed("sample", make_entry("1", "Ruth Adhiambo Kerongwa", is_person=True))])
+    names = ("Rukh Adhiambo Kerongwa", "Grace Adhiambo Kerongwa", "Kerongwa")
+    assert [len(matcher.matches(Subject((one,), "1980-01-01", is_verified=True))) for one in names] == [1, 0, 0]
+
+
 def test_only_a_verified_date_of_birth_clears_an_exact_common_name():
     names = ["ALI, Mohamed", *(f"Mohamed Ali {letter}ozani" for letter in "abcdefghijklmnopqrstuvwxyz")]
     matcher = Matcher(Listed("sample", make_entry(one, one, is_person=True, born=read_born("1960"))) for one in names)
