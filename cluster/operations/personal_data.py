@@ -67,6 +67,7 @@ def export(
     for account in found.accounts:
         fields = fields_of(account) | in_console.get("accounts", {}).get(str(account.account_number), {})
         fields["standing_orders"] = [_standing_order(order) for order in account.standing_orders]
+        fields["holdings"] = [fields_of(one, "payment_kind") for one in account.holdings]
         fields["statement"] = _statement(caller, account.account_number)["statement"]
         fields["sub_accounts"] = [_statement(caller, number) for number in account.sub_accounts]
         accounts.append(fields)

@@ -24,8 +24,9 @@ async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfSavings) -> Answer
     response = await holder.client.manage_savings(request)
     found = response.savings
     savings = Savings(
-        found.savings_account > 0, found.balance_minor, found.declines_interest, found.locked_minor,
-        found.target_minor, found.release_time_ns,
+        found.savings_account > 0, found.balance_minor - found.reserved_minor, found.declines_interest,
+        found.locked_minor - found.locked_reserved_minor, found.target_minor, found.release_time_ns,
+        found.reserved_minor + found.locked_reserved_minor,
     )  # fmt: skip
     return Answer(
         response.status_name, tries_left=response.pin_tries_left, savings=None if response.status else savings

@@ -91,6 +91,7 @@ class Savings(Struct, frozen=True, gc=False):
     locked_minor: int
     target_minor: int
     release_time_ns: int
+    reserved_minor: int = 0  # not included in the two balances
 
 
 class Overdraft(Struct, frozen=True, gc=False):

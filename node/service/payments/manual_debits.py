@@ -43,7 +43,7 @@ class ManualDebit(NamedTuple):
 
 
 def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
-    """Return the manual debits of one entry that moved money, in order."""
+    """Return the manual debits of one entry that moved money, in order, and then its payouts of court holds."""
     entry, batch = opened.entry, opened.batch
     codes, is_manual = entry.transfers["code"], np.zeros(len(entry.transfers), np.bool_)
     for record in raft_pb2.Commands.FromString(entry.commands).audit:
@@ -52,7 +52,9 @@ def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
                 is_manual[first:end] = record.method == "DecideProposal" or codes[first:end] == MANUAL_CODE
     if not is_manual.any():
         return []
-    is_manual &= (batch.outcomes[:, 0] & _STATUS_AND_FLAGS == 0) & (entry.transfers["flags"] & _RESERVES_OR_ENDS == 0)
+    is_manual &= batch.outcomes[:, 0] & _STATUS_AND_FLAGS == 0
+    to_court = is_manual & (codes == TransferCode.COURT_HOLD) & (entry.transfers["flags"] & TransferFlag.POST > 0)
+    is_manual &= entry.transfers["flags"] & _RESERVES_OR_ENDS == 0
     offsets = np.flatnonzero(is_manual)
     debited = entry.transfers["debit_account"][offsets].astype(np.int64)
     kinds = store.columns[debited, Column.KIND]
@@ -69,7 +71,9 @@ def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
             receipt = store.receipts.of(batch.position, number, batch.timestamp_ns, ledger)
             number += 1
         debits.append(ManualDebit(stored_transfer(opened, offset), receipt))
-    return debits
+    return debits + [
+        ManualDebit(store.filled(stored_transfer(opened, at)), "") for at in np.flatnonzero(to_court).tolist()
+    ]
 
 
 def _debits_at(store: LedgerStore, position: int) -> list[ManualDebit]:

@@ -33,8 +33,14 @@ def recent_payments(
 ) -> list[payments_pb2.RecentPayment]:
     """Return the latest payments, newest first. At most RECENT_WALK_MAX transfers are read."""
     moves = _moves(view, account, with_reserved=with_reserved)
-    groups = groupby(moves, lambda move: payment_id_of(move.leg) or (move.leg.position, move.leg.offset))
+    groups = groupby(moves, _line_key)
     return [_line(view, account, list(group)) for _, group in islice(groups, count)]
+
+
+def _line_key(move: _Move) -> int | tuple[int, int]:
+    """A draw has its payment's ID but its own line, or the two would add up to zero."""
+    is_draw = int(move.leg.record["code"]) == TransferCode.OVERDRAFT_DRAW
+    return (0 if is_draw else payment_id_of(move.leg)) or (move.leg.position, move.leg.offset)
 
 
 def _moves(view: LedgerView, account: int, *, with_reserved: bool) -> Iterator[_Move]:

@@ -15,11 +15,12 @@ from node.ledger.records import OFFSET_BITS
 from node.service.accounts.closings import close_time_ns, is_closed
 from node.service.accounts.customer_records import REGISTRATION
 from node.service.accounts.legal_holds import NOT_ERASABLE, erased_by
+from node.service.accounts.sub_accounts import sub_accounts_of
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.operations.personal_context import refused_registration_id
 from node.service.products.customers.legal_holds import hold_keys, references_of
-from node.service.products.customers.persons import Person, holder_of, listed, phones_of, settings_of, sub_accounts_of
+from node.service.products.customers.persons import Person, holder_of, listed, phones_of, settings_of
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore

@@ -19,6 +19,7 @@ from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT, TIER_MASK
 from node.service.accounts.closings import close_time_ns, is_closed
 from node.service.accounts.customer_records import CUSTOMER, EXPORT, Customer
+from node.service.accounts.sub_accounts import sub_accounts_of
 from node.service.approvals.maker_checker import State
 from node.service.approvals.proposals import ProposalPolicy, Proposals
 from node.service.operations.paging import EVER, appended
@@ -29,7 +30,7 @@ from node.service.products.customers.api_holders import NOTES
 from node.service.products.customers.back_office import registration_message
 from node.service.products.customers.erasing import ERASURE, erasure_commands
 from node.service.products.customers.legal_holds import RELEASE, hold_commands, hold_keys, references_of
-from node.service.products.customers.persons import Person, find_person, phones_of, sub_accounts_of
+from node.service.products.customers.persons import Person, find_person, phones_of
 from node.service.rpc.auth import person_of
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 

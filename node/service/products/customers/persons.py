@@ -14,8 +14,8 @@ from kibubu.customers.v1 import personal_data_pb2 as pb
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from kibubu_client.phones import normalised
-from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag, AccountKind, Column
-from node.ledger.commands import FORMER, OWNER, PHONE
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.commands import FORMER, PHONE
 from node.service.accounts import customer_settings
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION, Customer, Identity, Registration
 from node.service.accounts.customer_settings import NOTHING_OFFERED, CustomerSettings
@@ -74,12 +74,6 @@ def holder_of(store: LedgerStore, account: int) -> Person:
 def phones_of(store: LedgerStore, account: int, keys: Sequence[str] = (PHONE, FORMER + PHONE)) -> list[str]:
     profile = store.stored_profile(account)
     return [value for key, value in profile.handles if key in keys] if profile is not None else []
-
-
-def sub_accounts_of(store: LedgerStore, wallet: int) -> list[int]:
-    ledger = store.columns.item(wallet, Column.LEDGER)
-    found = (store.account_by_handle(ledger, OWNER, f"{wallet}/{kind:d}") for kind in SUB_ACCOUNT_KINDS)
-    return [account for account in found if account]
 
 
 def settings_of(store: LedgerStore, currency: str) -> CustomerSettings:

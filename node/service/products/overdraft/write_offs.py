@@ -11,6 +11,7 @@ from node.ledger.columns import Column
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, derived_id, pack_chain
+from node.service.accounts.sub_accounts import sub_accounts_of
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.daily_run import LAST_DAY
@@ -60,11 +61,14 @@ def awaits_lender(store: LedgerStore, wallet: int, lender: int) -> bool:
 def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     put = proposed.commands[0].put_document
     wallet, write_off = int(put.key), WRITE_OFF.decode(put.body)
-    amounts_minor = write_off.amount_minor, owed_minor(store, write_off.debt_account), store.newest_move(wallet)[0]
+    has_minor = sum(
+        store.newest_move(one)[0] for one in {wallet, *sub_accounts_of(store, wallet)} - {write_off.debt_account}
+    )
+    amounts_minor = write_off.amount_minor, owed_minor(store, write_off.debt_account), has_minor
     then, now, balance = (money_text(store.columns.item(wallet, Column.LEDGER), one) for one in amounts_minor)
     return Summary(
         f"Write off the overdraft of {account_text(store, wallet)}, {then} when proposed",
-        f"owes {now} to {account_text(store, write_off.lender)}\nhas {balance} in the wallet\n",
+        f"owes {now} to {account_text(store, write_off.lender)}\nhas {balance} in the wallet and savings\n",
         f"the whole debt is written off, because {_CAUSES[write_off.cause]}\nthe limit is zero\n",
     )
 

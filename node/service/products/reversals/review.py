@@ -11,6 +11,7 @@ from kibubu.review.v1 import review_pb2
 from node.ledger import layout
 from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import PaymentStatus, TransferCode
+from node.service.accounts.sub_accounts import owner_of
 from node.service.approvals import allowances
 from node.service.approvals.maker_checker import ApprovalRequest, Decision, MakerChecker, Objection, Policy, id_in
 from node.service.approvals.reservations import (
@@ -183,6 +184,11 @@ def _described(store: LedgerStore, stored: StoredPayment) -> review_pb2.Reversal
             principals["amount_minor"][principals["credit_account"] == record["payee_account"]].sum()
         ),
     )
+    for account in principals["debit_account"].tolist():
+        if owner_of(store, account):  # The approver sees the balance of all accounts that the money comes from.
+            savings = review_party(store, account)
+            reversal.receiver.balance_minor += savings.balance_minor
+            reversal.receiver.available_minor += savings.available_minor
     if (original := past.named(reference_as_id(record["reference"]))) is None:
         return reversal
     for one in past.reversals_of(original):

@@ -57,6 +57,8 @@ def savings_of(view: LedgerView, wallet: int) -> pb.Savings:
     savings = pb.Savings(
         savings_account=saved, balance_minor=balance_minor(view, saved), declines_interest=choices.declines_interest,
         locked_account=locked, locked_minor=balance_minor(view, locked),
+        reserved_minor=view.store.columns.item(saved, Column.DEBITS_PENDING),
+        locked_reserved_minor=view.store.columns.item(locked, Column.DEBITS_PENDING),
     )  # fmt: skip
     lock = choices.lock
     if lock is not None and (savings.locked_minor or lock.last_day >= today(view, wallet)):

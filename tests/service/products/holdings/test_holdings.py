@@ -2,6 +2,7 @@
 
 import pytest
 from kibubu.holdings.v1.holdings_pb2 import HOLDING_KIND_DEBT, HOLDING_KIND_FUNDS
+from kibubu.payments.v1.payments_pb2 import Payment
 from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
 
 from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag
@@ -9,7 +10,9 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
 from node.service.installed import PRODUCTS
 from node.service.payments.holdings import DECLARED, Holdings, fund_accounts
+from node.service.payments.mini_statement import recent_payments
 from node.service.payments.pipeline import FAST_PATH_FROM
+from node.service.payments.quotes import quote_of
 from node.service.products.holdings import court_holds
 from node.service.products.reversals.reversible_payments import PaymentReturns
 from node.service.products.savings.choices import NOTICE
@@ -128,7 +131,7 @@ async def test_staff_reversal_takes_from_all_accounts_of_a_frozen_person_or_from
     assert await saver.reverse(90_000) == "reversal_is_reserved"
     assert (saver.available(), (await saver.listed())["payment"]) == ([0, 0, 10_000], 90_000)
     (shown,) = (await bank.call("ListReversals", CARE)).reversals
-    assert (shown.amount_minor, shown.payer_amount_minor) == (90_000, 90_000)
+    assert (shown.amount_minor, shown.payer_amount_minor, shown.receiver.balance_minor) == (90_000, 90_000, 100_000)
     await saver.decide(verdict)
     if verdict == VERDICT_REFUSE:
         assert (saver.available(), bank.town.available(bank.me.account)) == ([20_000, 30_000, 50_000], before_minor)
@@ -192,6 +195,9 @@ async def test_court_hold_lasts_until_two_people_end_it(saver, pays_out):
     first, other = await saver.propose_end(pays_out=pays_out), await saver.propose_end(pays_out=not pays_out)
     assert saver.available() == [0, 0, 0]
     assert (await bank.second(first)).outcome == "ok"
+    events = bank.feed.read(1, 0, bank.store.applied_position, payments=False, transfers=False, notices=True).events
+    debits = [one.manual_debit.payment for one in events if one.manual_debit.payment.payer_msisdn == saver.party.phone]
+    assert sum(one.amount_minor for one in debits) == 60_000 * pays_out
     with pytest.raises(AbortedError, match="already ended"):
         await bank.second(other)
     assert await saver.hold(60_000, request_id=request_id) == 0
@@ -217,6 +223,18 @@ async def test_proposed_raw_reversal_cannot_be_approved_during_a_legal_freeze(sa
     await saver.call("SetLegalFreeze", AMINA, is_frozen=True)
     with pytest.raises(AbortedError, match="frozen"):
         await saver.bank.second(proposed.proposal_id)
+
+
+async def test_phone_shows_a_borrowed_payment_held_savings_and_no_credit_during_a_freeze(saver):
+    view, wallet = saver.lending.view, saver.party.account
+    await saver.lending.pay(saver.party, 70_000)
+    assert [one.amount_minor for one in recent_payments(view, wallet, 2, with_reserved=True)] == [-70_000, 50_000]
+    assert not quote_of(view, Payment(**saver.payment("WITHDRAW_SAVINGS", 30_000))).HasField("earlier")
+    await saver.hold(40_000)
+    savings = (await saver.call("GetSavings")).savings
+    assert (savings.reserved_minor, savings.locked_reserved_minor) == (30_000, 10_000)
+    saver.freeze()
+    assert (await saver.lending.of(saver.party)).available_minor == 0
 
 
 async def test_bad_court_hold_changes_nothing(saver):

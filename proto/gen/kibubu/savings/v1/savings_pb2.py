@@ -24,15 +24,15 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fkibubu/savings/v1/savings.proto\x12\x11kibubu.savings.v1\"4\n\x0cInterestBand\x12\x12\n\nfrom_minor\x18\x01 \x01(\x03\x12\x10\n\x08rate_bps\x18\x02 \x01(\r\"*\n\x08LockTerm\x12\x0c\n\x04\x64\x61ys\x18\x01 \x01(\r\x12\x10\n\x08rate_bps\x18\x02 \x01(\r\"*\n\x16GetSavingsTermsRequest\x12\x10\n\x08\x63urrency\x18\x01 \x01(\t\"\x8b\x02\n\x17GetSavingsTermsResponse\x12\x0c\n\x04\x62\x61nk\x18\x01 \x01(\t\x12.\n\x05\x62\x61nds\x18\x02 \x03(\x0b\x32\x1f.kibubu.savings.v1.InterestBand\x12\x1b\n\x13withholding_tax_bps\x18\x03 \x01(\r\x12*\n\x05locks\x18\x04 \x03(\x0b\x32\x1b.kibubu.savings.v1.LockTerm\x12\x18\n\x10unlock_wait_days\x18\x05 \x01(\r\x12\x19\n\x11\x62\x61lance_max_minor\x18\x06 \x01(\x03\x12\x14\n\x0c\x62\x61nk_account\x18\x07 \x01(\x04\x12\x1e\n\x16interest_paid_until_ns\x18\x08 \x01(\x03\"\xdf\x01\n\x07Savings\x12\x17\n\x0fsavings_account\x18\x01 \x01(\x04\x12\x15\n\rbalance_minor\x18\x02 \x01(\x03\x12\x19\n\x11\x64\x65\x63lines_interest\x18\x03 \x01(\x08\x12\x16\n\x0elocked_account\x18\x04 \x01(\x04\x12\x14\n\x0clocked_minor\x18\x05 \x01(\x03\x12\x14\n\x0ctarget_minor\x18\x06 \x01(\x03\x12\x15\n\rlock_rate_bps\x18\x07 \x01(\r\x12\x17\n\x0frelease_time_ns\x18\x08 \x01(\x03\x12\x15\n\runlocks_early\x18\t \x01(\x08\"\xb4\x01\n\x14ManageSavingsRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0b\n\x03pin\x18\x04 \x01(\t\x12\x30\n\x06\x61\x63tion\x18\x05 \x01(\x0e\x32 .kibubu.savings.v1.SavingsAction\x12\x11\n\tlock_days\x18\x06 \x01(\r\x12\x14\n\x0ctarget_minor\x18\x07 \x01(\x03\"\x81\x01\n\x15ManageSavingsResponse\x12\x0e\n\x06status\x18\x01 \x01(\r\x12\x13\n\x0bstatus_name\x18\x02 \x01(\t\x12\x16\n\x0epin_tries_left\x18\x03 \x01(\r\x12+\n\x07savings\x18\x04 \x01(\x0b\x32\x1a.kibubu.savings.v1.Savings\"+\n\x11GetSavingsRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"A\n\x12GetSavingsResponse\x12+\n\x07savings\x18\x01 \x01(\x0b\x32\x1a.kibubu.savings.v1.Savings\"\xbb\x01\n\x0cSavingsEvent\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x30\n\x06\x61\x63tion\x18\x02 \x01(\x0e\x32 .kibubu.savings.v1.SavingsAction\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\x12\x10\n\x08language\x18\x04 \x01(\t\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x06 \x01(\x03\x12\x17\n\x0frelease_time_ns\x18\x07 \x01(\x03*\x86\x02\n\rSavingsAction\x12\x1e\n\x1aSAVINGS_ACTION_UNSPECIFIED\x10\x00\x12\x17\n\x13SAVINGS_ACTION_READ\x10\x01\x12\x17\n\x13SAVINGS_ACTION_OPEN\x10\x02\x12#\n\x1fSAVINGS_ACTION_DECLINE_INTEREST\x10\x03\x12\"\n\x1eSAVINGS_ACTION_ACCEPT_INTEREST\x10\x04\x12\x1d\n\x19SAVINGS_ACTION_START_LOCK\x10\x05\x12\x1f\n\x1bSAVINGS_ACTION_UNLOCK_EARLY\x10\x06\x12\x1a\n\x16SAVINGS_ACTION_RELEASE\x10\x07\x32\xb9\x02\n\x0eSavingsService\x12h\n\x0fGetSavingsTerms\x12).kibubu.savings.v1.GetSavingsTermsRequest\x1a*.kibubu.savings.v1.GetSavingsTermsResponse\x12\x62\n\rManageSavings\x12\'.kibubu.savings.v1.ManageSavingsRequest\x1a(.kibubu.savings.v1.ManageSavingsResponse\x12Y\n\nGetSavings\x12$.kibubu.savings.v1.GetSavingsRequest\x1a%.kibubu.savings.v1.GetSavingsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fkibubu/savings/v1/savings.proto\x12\x11kibubu.savings.v1\"4\n\x0cInterestBand\x12\x12\n\nfrom_minor\x18\x01 \x01(\x03\x12\x10\n\x08rate_bps\x18\x02 \x01(\r\"*\n\x08LockTerm\x12\x0c\n\x04\x64\x61ys\x18\x01 \x01(\r\x12\x10\n\x08rate_bps\x18\x02 \x01(\r\"*\n\x16GetSavingsTermsRequest\x12\x10\n\x08\x63urrency\x18\x01 \x01(\t\"\x8b\x02\n\x17GetSavingsTermsResponse\x12\x0c\n\x04\x62\x61nk\x18\x01 \x01(\t\x12.\n\x05\x62\x61nds\x18\x02 \x03(\x0b\x32\x1f.kibubu.savings.v1.InterestBand\x12\x1b\n\x13withholding_tax_bps\x18\x03 \x01(\r\x12*\n\x05locks\x18\x04 \x03(\x0b\x32\x1b.kibubu.savings.v1.LockTerm\x12\x18\n\x10unlock_wait_days\x18\x05 \x01(\r\x12\x19\n\x11\x62\x61lance_max_minor\x18\x06 \x01(\x03\x12\x14\n\x0c\x62\x61nk_account\x18\x07 \x01(\x04\x12\x1e\n\x16interest_paid_until_ns\x18\x08 \x01(\x03\"\x96\x02\n\x07Savings\x12\x17\n\x0fsavings_account\x18\x01 \x01(\x04\x12\x15\n\rbalance_minor\x18\x02 \x01(\x03\x12\x19\n\x11\x64\x65\x63lines_interest\x18\x03 \x01(\x08\x12\x16\n\x0elocked_account\x18\x04 \x01(\x04\x12\x14\n\x0clocked_minor\x18\x05 \x01(\x03\x12\x14\n\x0ctarget_minor\x18\x06 \x01(\x03\x12\x15\n\rlock_rate_bps\x18\x07 \x01(\r\x12\x17\n\x0frelease_time_ns\x18\x08 \x01(\x03\x12\x15\n\runlocks_early\x18\t \x01(\x08\x12\x16\n\x0ereserved_minor\x18\n \x01(\x03\x12\x1d\n\x15locked_reserved_minor\x18\x0b \x01(\x03\"\xb4\x01\n\x14ManageSavingsRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0b\n\x03pin\x18\x04 \x01(\t\x12\x30\n\x06\x61\x63tion\x18\x05 \x01(\x0e\x32 .kibubu.savings.v1.SavingsAction\x12\x11\n\tlock_days\x18\x06 \x01(\r\x12\x14\n\x0ctarget_minor\x18\x07 \x01(\x03\"\x81\x01\n\x15ManageSavingsResponse\x12\x0e\n\x06status\x18\x01 \x01(\r\x12\x13\n\x0bstatus_name\x18\x02 \x01(\t\x12\x16\n\x0epin_tries_left\x18\x03 \x01(\r\x12+\n\x07savings\x18\x04 \x01(\x0b\x32\x1a.kibubu.savings.v1.Savings\"+\n\x11GetSavingsRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"A\n\x12GetSavingsResponse\x12+\n\x07savings\x18\x01 \x01(\x0b\x32\x1a.kibubu.savings.v1.Savings\"\xbb\x01\n\x0cSavingsEvent\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x30\n\x06\x61\x63tion\x18\x02 \x01(\x0e\x32 .kibubu.savings.v1.SavingsAction\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\x12\x10\n\x08language\x18\x04 \x01(\t\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x06 \x01(\x03\x12\x17\n\x0frelease_time_ns\x18\x07 \x01(\x03*\x86\x02\n\rSavingsAction\x12\x1e\n\x1aSAVINGS_ACTION_UNSPECIFIED\x10\x00\x12\x17\n\x13SAVINGS_ACTION_READ\x10\x01\x12\x17\n\x13SAVINGS_ACTION_OPEN\x10\x02\x12#\n\x1fSAVINGS_ACTION_DECLINE_INTEREST\x10\x03\x12\"\n\x1eSAVINGS_ACTION_ACCEPT_INTEREST\x10\x04\x12\x1d\n\x19SAVINGS_ACTION_START_LOCK\x10\x05\x12\x1f\n\x1bSAVINGS_ACTION_UNLOCK_EARLY\x10\x06\x12\x1a\n\x16SAVINGS_ACTION_RELEASE\x10\x07\x32\xb9\x02\n\x0eSavingsService\x12h\n\x0fGetSavingsTerms\x12).kibubu.savings.v1.GetSavingsTermsRequest\x1a*.kibubu.savings.v1.GetSavingsTermsResponse\x12\x62\n\rManageSavings\x12\'.kibubu.savings.v1.ManageSavingsRequest\x1a(.kibubu.savings.v1.ManageSavingsResponse\x12Y\n\nGetSavings\x12$.kibubu.savings.v1.GetSavingsRequest\x1a%.kibubu.savings.v1.GetSavingsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.savings.v1.savings_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_SAVINGSACTION']._serialized_start=1310
-  _globals['_SAVINGSACTION']._serialized_end=1572
+  _globals['_SAVINGSACTION']._serialized_start=1365
+  _globals['_SAVINGSACTION']._serialized_end=1627
   _globals['_INTERESTBAND']._serialized_start=54
   _globals['_INTERESTBAND']._serialized_end=106
   _globals['_LOCKTERM']._serialized_start=108
@@ -42,17 +42,17 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETSAVINGSTERMSRESPONSE']._serialized_start=197
   _globals['_GETSAVINGSTERMSRESPONSE']._serialized_end=464
   _globals['_SAVINGS']._serialized_start=467
-  _globals['_SAVINGS']._serialized_end=690
-  _globals['_MANAGESAVINGSREQUEST']._serialized_start=693
-  _globals['_MANAGESAVINGSREQUEST']._serialized_end=873
-  _globals['_MANAGESAVINGSRESPONSE']._serialized_start=876
-  _globals['_MANAGESAVINGSRESPONSE']._serialized_end=1005
-  _globals['_GETSAVINGSREQUEST']._serialized_start=1007
-  _globals['_GETSAVINGSREQUEST']._serialized_end=1050
-  _globals['_GETSAVINGSRESPONSE']._serialized_start=1052
-  _globals['_GETSAVINGSRESPONSE']._serialized_end=1117
-  _globals['_SAVINGSEVENT']._serialized_start=1120
-  _globals['_SAVINGSEVENT']._serialized_end=1307
-  _globals['_SAVINGSSERVICE']._serialized_start=1575
-  _globals['_SAVINGSSERVICE']._serialized_end=1888
+  _globals['_SAVINGS']._serialized_end=745
+  _globals['_MANAGESAVINGSREQUEST']._serialized_start=748
+  _globals['_MANAGESAVINGSREQUEST']._serialized_end=928
+  _globals['_MANAGESAVINGSRESPONSE']._serialized_start=931
+  _globals['_MANAGESAVINGSRESPONSE']._serialized_end=1060
+  _globals['_GETSAVINGSREQUEST']._serialized_start=1062
+  _globals['_GETSAVINGSREQUEST']._serialized_end=1105
+  _globals['_GETSAVINGSRESPONSE']._serialized_start=1107
+  _globals['_GETSAVINGSRESPONSE']._serialized_end=1172
+  _globals['_SAVINGSEVENT']._serialized_start=1175
+  _globals['_SAVINGSEVENT']._serialized_end=1362
+  _globals['_SAVINGSSERVICE']._serialized_start=1630
+  _globals['_SAVINGSSERVICE']._serialized_end=1943
 # @@protoc_insertion_point(module_scope)

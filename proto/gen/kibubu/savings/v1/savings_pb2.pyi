@@ -182,6 +182,8 @@ class Savings(_message.Message):
     LOCK_RATE_BPS_FIELD_NUMBER: _builtins.int
     RELEASE_TIME_NS_FIELD_NUMBER: _builtins.int
     UNLOCKS_EARLY_FIELD_NUMBER: _builtins.int
+    RESERVED_MINOR_FIELD_NUMBER: _builtins.int
+    LOCKED_RESERVED_MINOR_FIELD_NUMBER: _builtins.int
     savings_account: _builtins.int
     """0 = not opened"""
     balance_minor: _builtins.int
@@ -195,6 +197,10 @@ class Savings(_message.Message):
     release_time_ns: _builtins.int
     """the local midnight after which the locked savings move to the savings account"""
     unlocks_early: _builtins.bool
+    reserved_minor: _builtins.int
+    """the part of balance_minor that a reversal or a court order holds"""
+    locked_reserved_minor: _builtins.int
+    """the same for locked_minor"""
     def __init__(
         self,
         *,
@@ -207,10 +213,12 @@ class Savings(_message.Message):
         lock_rate_bps: _builtins.int = ...,
         release_time_ns: _builtins.int = ...,
         unlocks_early: _builtins.bool = ...,
+        reserved_minor: _builtins.int = ...,
+        locked_reserved_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["balance_minor", b"balance_minor", "declines_interest", b"declines_interest", "lock_rate_bps", b"lock_rate_bps", "locked_account", b"locked_account", "locked_minor", b"locked_minor", "release_time_ns", b"release_time_ns", "savings_account", b"savings_account", "target_minor", b"target_minor", "unlocks_early", b"unlocks_early"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["balance_minor", b"balance_minor", "declines_interest", b"declines_interest", "lock_rate_bps", b"lock_rate_bps", "locked_account", b"locked_account", "locked_minor", b"locked_minor", "locked_reserved_minor", b"locked_reserved_minor", "release_time_ns", b"release_time_ns", "reserved_minor", b"reserved_minor", "savings_account", b"savings_account", "target_minor", b"target_minor", "unlocks_early", b"unlocks_early"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
