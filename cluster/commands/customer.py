@@ -131,7 +131,7 @@ def erase(person: str, *, dry_run: bool, yes: bool, **wanted: Any) -> None:
 @click.option("--release", is_flag=True, help="Propose to release this hold. Another operator must approve.")
 @AS
 def legal_hold(reference: str, person: str, *, release: bool, **wanted: Any) -> None:
-    """Prevent the erasure of a person's data.
+    """Block the erasure of a person's data.
 
     The hold takes effect at once, also for an erasure that awaits approval. It does not affect payments.
     """

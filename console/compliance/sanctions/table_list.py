@@ -43,7 +43,7 @@ _PHONE = Column(
     "mobile no, msisdn, simu, nambari ya simu, numéro de téléphone, telefone",
 )  # fmt: skip
 _REPEATABLE = (_ALIASES, _WEAK, _BORN, _ID, _PASSPORT, _PHONE)
-_FURTHER = re.compile(r"^(?:alternative|alternate|alt|other|additional|second|previoustres?)|s?[0-9]*$")
+_FURTHER = re.compile(r"^(?:alternative|alternate|alt|other|additional|second|previous|autres?)|s?[0-9]*$")
 _BREAK = "¶"  # stands for a line break within a cell
 _LISTED = re.compile(r"[;|•]")
 _NUMBERING = re.compile(r"(?:^|(?<=[ ,;¶]))(?:\(?(?:[1-9]|[a-z]|[ivx]{2,4})\)|[1-9][0-9]?\.(?![0-9]))")

@@ -40,6 +40,7 @@ _STATUS_AND_FLAGS = 0xFFFF_FFFF  # These bits of an outcome are zero unless the 
 class ManualDebit(NamedTuple):
     transfer: StoredTransfer
     receipt: str  # Empty for another code, or if the entry has no receipt number left.
+    to_court_minor: int = 0  # The total of a court hold's payout, of which `transfer` is the last part.
 
 
 def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
@@ -71,9 +72,12 @@ def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
             receipt = store.receipts.of(batch.position, number, batch.timestamp_ns, ledger)
             number += 1
         debits.append(ManualDebit(stored_transfer(opened, offset), receipt))
-    return debits + [
-        ManualDebit(store.filled(stored_transfer(opened, at)), "") for at in np.flatnonzero(to_court).tolist()
-    ]
+    payouts: dict[int, ManualDebit] = {}
+    for part in (store.filled(stored_transfer(opened, at)) for at in np.flatnonzero(to_court).tolist()):
+        holder = owner_of(store, account := int(part.record["debit_account"])) or account
+        earlier_minor = payouts[holder].to_court_minor if holder in payouts else 0
+        payouts[holder] = ManualDebit(part, "", earlier_minor + int(part.record["amount_minor"]))
+    return [*debits, *payouts.values()]
 
 
 def _debits_at(store: LedgerStore, position: int) -> list[ManualDebit]:
@@ -118,13 +122,16 @@ def lookup_receipt(view: LedgerView, place: ParsedReceipt, receipt: str) -> paym
 
 def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
     stored, parties = debit.transfer, view.parties
-    record, amount_minor = stored.record, int(stored.record["amount_minor"])
+    record, amount_minor = stored.record, debit.to_court_minor or int(stored.record["amount_minor"])
     payer, payee, currency = (
         int(record["debit_account"]),
         int(record["credit_account"]),
         BY_NUMBER.get(int(record["ledger"])),
     )
     from_owner, to_owner = (owner_of(view.store, account) or account for account in (payer, payee))
+    available_minor = int(stored.outcome["debit_available_minor"])
+    if debit.to_court_minor:
+        payer, (_, available_minor) = from_owner, view.past.balances_at(from_owner, stored.position)
     payment = payments_pb2.Payment(
         payment_id=(int(record["id_hi"]) << 64 | int(record["id_lo"])).to_bytes(16, "big"),
         payer_msisdn=parties.handle_of(from_owner, "msisdn"), payer=parties.handle_of(payer, *_NUMBERS),
@@ -139,7 +146,7 @@ def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
         state=feed_pb2.PAYMENT_STATE_DONE, payment=payment, outcome=outcome, payer_account=payer, payee_account=payee,
         payer_name=parties.name_of(payer), payer_language=parties.language_of(from_owner),
         payee_msisdn=parties.handle_of(to_owner, "msisdn"), payee_language=parties.language_of(to_owner),
-        payer_available_minor=int(stored.outcome["debit_available_minor"]),
+        payer_available_minor=available_minor,
         payee_balance_minor=int(stored.outcome["credit_balance_minor"]),
         payee_available_minor=int(stored.outcome["credit_available_minor"]),
         payee_amount_minor=amount_minor, payee_currency=payment.currency,

@@ -150,7 +150,7 @@ class Repeats:
         kind, terms = int(stored.record["kind"]), order.terms
         if int(stored.record["amount_minor"]) != order.amount_minor or kind == PaymentKind.REVERSAL:
             return False
-        if terms.moves_to_payer and kind != terms.kind:  # A withdrawal has the same two accounts as a deposit.
+        if terms.moves_to_payer:  # What matches a withdrawal's payer and payee is a deposit.
             return False
         earlier = whole_reference(self._store, stored)
         reference = order.whole_reference or order.reference.decode(errors="replace")

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client.country_clock import clock_of
-from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.columns import AccountKind, Column
 from node.ledger.history import Int64s
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
@@ -87,8 +87,6 @@ class CustomerOverdraft(Struct, frozen=True, gc=False):
 
 def overdraft_of(view: LedgerView, wallet: int, now_ns: int) -> CustomerOverdraft:
     (own,) = overdrafts_of(view, np.array([wallet], np.int64), now_ns)
-    if view.store.columns.item(wallet, Column.FLAGS) & AccountFlag.FROZEN:
-        own = replace(own, available_minor=0)
     return replace(own, write_off=WRITE_OFF.newest(view.store, wallet)) if own.debt_account else own
 
 

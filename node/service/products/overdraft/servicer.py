@@ -13,7 +13,7 @@ from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
-from node.ledger.columns import AccountKind, Column
+from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import AMOUNT_MINOR_MAX
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments import pin as pin_rules
@@ -55,6 +55,13 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
     def _overdraft(self, wallet: int) -> CustomerOverdraft:
         return overdraft_of(self._view, wallet, self._view.time_ns())
 
+    def _shown(self, own: CustomerOverdraft) -> pb.Overdraft:
+        """A frozen wallet cannot borrow. Exports and lenders must not learn of a freeze, so they do not use this."""
+        shown = own.described(self._view.parties)
+        if self._store.columns.item(own.wallet, Column.FLAGS) & AccountFlag.FROZEN:
+            shown.available_minor = 0
+        return shown
+
     def _is_customer(self, account: int) -> bool:
         return 0 < account <= self._store.accounts_total and self._view.parties.kind_of(account) == AccountKind.CUSTOMER
 
@@ -74,7 +81,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
                 return _response(PaymentStatus.PIN_LOCKED)
             response = _response(await self._choose(wallet, request_id, request.action))
             if not response.status:
-                response.overdraft.CopyFrom(self._overdraft(wallet).described(self._view.parties))
+                response.overdraft.CopyFrom(self._shown(self._overdraft(wallet)))
             return response
 
     def _pin_try(self, wallet: int, request: pb.ManageOverdraftRequest) -> Order:
@@ -107,7 +114,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             await self._barrier()
             own = self._overdraft(request.account_number) if self._is_customer(request.account_number) else None
             is_known = own is not None and (own.debt_account or own.limit_minor)
-            return pb.GetOverdraftResponse(overdraft=own.described(self._view.parties) if own and is_known else None)
+            return pb.GetOverdraftResponse(overdraft=self._shown(own) if own and is_known else None)
 
     async def GetOverdraftTerms(
         self, request: pb.GetOverdraftTermsRequest, context: Any

@@ -79,11 +79,11 @@ class PaymentReturns:
         return next((_public_id(one) for one in found if number_of(id_of(one)) == number), b"")
 
     def _paid(self, account: int, transfers: Iterable[StoredTransfer]) -> Iterator[StoredPayment]:
-        """Yield the account's reversible outgoing payments, and the reversals that debit it, newest first."""
+        """Yield pending reversals of savings, then the reversible payments and reversals, newest first."""
         funds = fund_accounts(self._view, account)
         _, *savings = funds
         of_savings = (one for each in savings for one in islice(self._past.transfers(each), _SAVINGS_WALK_MAX))
-        for transfer in chain(transfers, *map(self._pending_reversals, savings), of_savings):
+        for transfer in chain(*map(self._pending_reversals, savings), transfers, of_savings):
             record = transfer.record
             if int(record["debit_account"]) not in funds or int(record["code"]) not in _CODES:
                 continue

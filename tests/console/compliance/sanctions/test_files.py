@@ -70,9 +70,9 @@ def test_a_table_may_have_other_titles_and_separators(tmp_path):
 )
 def test_every_value_in_a_cell_or_a_further_column_is_read(tmp_path, form):
     values = {
-        "Aliases,Alias 2": ("Jabali Nyerongo", "Kiplimo Sagalla"), "ID Number,Other IDs": ("A1234567", "B7654321"),
+        "Aliases,Alias 2": ("Jabali Nyerongo", "Kiplimo Sagalla"), "ID Number,Previous IDs": ("A1234567", "B7654321"),
         "Date of Birth,Alternative Date of Birth": ("Feb 14 1979", "Sep 30 1985"),
-        "Telephone Number,Mobile": ("+254 (0) 733 100004", "(0722) 100-005"),
+        "Telephone Number,Other Mobile": ("+254 (0) 733 100004", "(0722) 100-005"),
     }  # fmt: skip
     cells = (f'"{form.format(*pair)}"' + ",n/a" * ('"' not in form) for pair in values.values())
     (path := tmp_path / "list.csv").write_text(

@@ -196,8 +196,8 @@ async def test_court_hold_lasts_until_two_people_end_it(saver, pays_out):
     assert saver.available() == [0, 0, 0]
     assert (await bank.second(first)).outcome == "ok"
     events = bank.feed.read(1, 0, bank.store.applied_position, payments=False, transfers=False, notices=True).events
-    debits = [one.manual_debit.payment for one in events if one.manual_debit.payment.payer_msisdn == saver.party.phone]
-    assert sum(one.amount_minor for one in debits) == 60_000 * pays_out
+    debits = [one.manual_debit for one in events if one.manual_debit.payer_account == saver.party.account]
+    assert [(one.payment.amount_minor, one.payer_available_minor) for one in debits] == [(60_000, 0)] * pays_out
     with pytest.raises(AbortedError, match="already ended"):
         await bank.second(other)
     assert await saver.hold(60_000, request_id=request_id) == 0
@@ -235,6 +235,8 @@ async def test_phone_shows_a_borrowed_payment_held_savings_and_no_credit_during_
     assert (savings.reserved_minor, savings.locked_reserved_minor) == (30_000, 10_000)
     saver.freeze()
     assert (await saver.lending.of(saver.party)).available_minor == 0
+    (exported,) = (await saver.bank.call("ExportCustomer", AMINA, person={"account_number": wallet})).accounts
+    assert exported.overdraft.available_minor > 0
 
 
 async def test_bad_court_hold_changes_nothing(saver):
