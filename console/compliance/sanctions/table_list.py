@@ -104,7 +104,8 @@ def _entry(table: Table, line: Line, places: Places) -> Entry:
         text(_REFERENCE), name,
         is_person=table.value(line, _KIND, lambda kind: values.choice(kind, _KINDS)) != "organisation",
         aliases=[*aliases, *every(_ALIASES, _names)], weak_aliases=every(_WEAK, _names), born=every(_BORN, _born),
-        id_numbers=every(_ID, _numbers) + every(_PASSPORT, _numbers), phones=every(_PHONE, _numbers),
+        id_numbers=every(_ID, _numbers) + every(_PASSPORT, _numbers),
+        phones=[one.replace(",", "") for one in every(_PHONE, _numbers)],
     )  # fmt: skip
     # A row number would be no reference, because removing one row would renumber the others.
     return entry if entry.reference else replace(entry, reference=entry.digest[:8])

@@ -65,6 +65,11 @@ def test_a_table_may_have_other_titles_and_separators(tmp_path):
     assert read("domestic.csv").entries[0].aliases == ("Barasa Kitendwa", "Barry Wamulitse")
 
 
+def test_a_phone_number_that_a_spreadsheet_has_grouped_is_read(tmp_path):
+    (path := tmp_path / "list.csv").write_text('Name,Phone\nTendeka Morungwe,"254,733,100,004"')
+    assert read_list([path])[0].entries[0].phones == ("254733100004",)
+
+
 @pytest.mark.parametrize(
     "form", ["1. {}\n2. {}", "1.{} 2.{}", "a) {} b) {}", "(i) {}, (ii) {}", "{}\r\n{}", "{}, {}", "{} / {}", '{}","{}']
 )
