@@ -1,4 +1,4 @@
-"""Writes a debt off once a second person approves. One atomic group clears the debt and sets the limit to zero."""
+"""Writes a debt off after maker-checker approval. One atomic group clears the debt and sets the limit to zero."""
 
 from __future__ import annotations
 
