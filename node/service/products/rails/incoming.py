@@ -5,32 +5,28 @@ Every step can be repeated (incoming_states.py), so a call that fails halfway is
 
 from __future__ import annotations
 
-import asyncio
-import re
-
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
-from kibubu_client.bank_references import narrative_of, normalise
+from kibubu_client.bank_references import normalise
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import currency_of_phone, normalised
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
-from node.ledger.statuses import PaymentStatus, TransferCode
-from node.payments.kinds import BUSINESS_KEYS
-from node.payments.plan import Leg, content_hash, pack_chain
+from node.ledger.statuses import PaymentStatus
+from node.payments.plan import content_hash
 from node.service.accounts.blocks import SHUT
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.long_references import beginning
 from node.service.payments.order import OK, Order
 from node.service.product import NodeParts
 from node.service.products.rails import incoming_states, routes
+from node.service.products.rails.deposits import TrustDeposits
 from node.service.products.rails.destinations import HOLDER_LENGTH_MAX
 from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, IncomingState, standing_of
 from node.service.products.rails.kinds import RECEIVE_FROM_PARTNER
 from node.service.products.rails.plan import Partner
 from node.service.products.rails.states import printable
-from node.service.products.treasury.public import USED, BankReferences, Conflict
 from node.service.records.transaction import Transaction
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
 
@@ -38,17 +34,14 @@ REFERENCE_LENGTH_MAX, PAYEE_LENGTH_MAX, ACCOUNT_LENGTH_MAX, DIGEST_BYTES_MAX = 1
 AMOUNT_MINOR_MAX = 10**15
 STEPS_MAX = 4  # attempts in one call
 _AUTHOR = "connector"
-# The whole text must name the account. A number within other words could be an invoice number or a date.
-_DEPOSIT_TEXT = re.compile(r"(?:(agent|till|pay ?bill)[ .:#-]*(?:no[ .:]*)?)?([0-9]{3,10})", re.ASCII)
 
 
 class IncomingPayments:
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
         self._pipeline, self._routes = parts.pipeline, routes.routes_of(parts.view)
-        self._bank_references = BankReferences(self._store, self._admission, parts.view.time_ns)
         self._blocked = parts.view.cached(BlockedParties)
-        self._deposit_turn = asyncio.Lock()  # Checking a bank reference reads all pending proposals.
+        self._deposits = TrustDeposits(parts, self._suspense)
 
     def find_customer(self, request: pb.FindCustomerRequest) -> pb.FindCustomerResponse:
         view = self._view
@@ -143,8 +136,7 @@ class IncomingPayments:
             if not (standing := standing_of(self._view, facts)).next_id:
                 return standing.received
             if facts.is_trust_deposit:
-                async with self._deposit_turn:
-                    await self._issue_float(facts, standing.next_id)
+                await self._deposits.issue(facts, standing.next_id)
                 facts = INCOMING.read(self._store, facts.incoming_id) or facts
             else:
                 await self._credit(facts, standing)
@@ -175,41 +167,6 @@ class IncomingPayments:
             reference=beginning(facts.reference).encode(), refusal=refusal,
         )  # fmt: skip
         await self._pipeline.decide(order, "")
-
-    async def _issue_float(self, facts: Facts, transfer_id: int) -> None:
-        ledger = CURRENCIES[facts.currency].number
-        if not self._is_open(issuance := self._view.parties.system(ledger, "issuance")):
-            raise NotAppliedError("the issuance account is missing or frozen")
-        depositor = 0 if facts.is_from(self._blocked) else self._depositor(ledger, facts.payee)
-        payee = depositor or await self._suspense(facts)
-        other = await self._bank_references.claim(ledger, facts.reference, transfer_id)
-        if other is None and facts.batch_reference:
-            other = await self._claim_batch(ledger, facts, transfer_id)
-        if other is None:
-            narrative = narrative_of(facts.reference).encode()
-            leg = Leg(issuance, payee, facts.amount_minor, TransferCode.ISSUE, ledger, narrative=narrative)
-            await self._admission.submit(transfers=pack_chain(transfer_id, [leg]))
-        elif other.status_name == USED:
-            issued = replace(facts, issued_by=f"{other.transfer_id:032x}")
-            await self._admission.submit(commands=[INCOMING.put(facts.incoming_id, issued, author=_AUTHOR)])
-        else:
-            raise NotAppliedError("other float under this bank reference is in progress, or pending approval")
-
-    async def _claim_batch(self, ledger: int, facts: Facts, transfer_id: int) -> Conflict | None:
-        """The first payment of a batch uses the batch's reference up, so that nobody issues the whole batch again."""
-        other = await self._bank_references.claim(ledger, facts.batch_reference, transfer_id)
-        if other is None or other.status_name != USED:
-            return other
-        first = incoming_states.facts_of_attempt(self._store, other.transfer_id)
-        return None if first is not None and first.batch_reference == facts.batch_reference else other
-
-    def _depositor(self, ledger: int, text: str) -> int:
-        """Return the one open account that a deposit's text names, or 0."""
-        if (named := _DEPOSIT_TEXT.fullmatch(" ".join(text.lower().split()))) is None:
-            return 0
-        keys = [named[1].replace(" ", "")] if named[1] else BUSINESS_KEYS
-        accounts = {self._view.parties.account(ledger, key, named[2]) for key in keys} - {0}
-        return account if len(accounts) == 1 and self._is_open(account := accounts.pop()) else 0
 
     async def _suspense(self, facts: Facts) -> int:
         """Return the suspense account, after listing the payment there so that staff cannot miss it."""
