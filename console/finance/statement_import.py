@@ -14,8 +14,8 @@ from starlette.responses import Response
 
 from console.errors import RefusedError
 from console.finance import trust
-from console.finance.bank import cells, table_store
 from console.finance.bank import layout as roles
+from console.finance.bank import table_store
 from console.finance.bank.files import read_statements
 from console.finance.bank.layout import SIDE_WORDS_MAX, Grid, Layout, guess_layout, read_grid, side_word
 from console.finance.bank.statement import Statement, account_form
@@ -27,6 +27,7 @@ from console.web.guards import Upload
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
 from kibubu_admin.access.console_users import FINANCE
+from kibubu_tables import cells
 from kibubu_tables.problems import TableError
 from kibubu_tables.table import ReadOptions
 

@@ -11,8 +11,8 @@ from functools import cached_property
 from itertools import pairwise, permutations
 from pathlib import Path
 
-from console.finance.bank import cells
 from kibubu_client.amounts import currencies_named
+from kibubu_tables import cells
 from kibubu_tables.header import Column, folded, name_and_unit, spellings
 from kibubu_tables.problems import TableError
 from kibubu_tables.table import Line, ReadOptions, read_lines

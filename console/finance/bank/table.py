@@ -15,7 +15,6 @@ from datetime import date
 from functools import cache
 from typing import NamedTuple, TypeVar
 
-from console.finance.bank import cells
 from console.finance.bank.layout import (
     AMOUNT,
     BALANCE,
@@ -35,7 +34,7 @@ from console.finance.bank.layout import (
 from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement, check_line_count
 from kibubu_admin.money import money
 from kibubu_client.amounts import currencies_named
-from kibubu_tables import values
+from kibubu_tables import cells, values
 from kibubu_tables.header import folded, name_and_unit, spellings
 from kibubu_tables.problems import Problem, TableError, quoted
 from kibubu_tables.table import Line, says_total

@@ -1,4 +1,4 @@
-"""This module parses the dates and signed amounts in a bank's table. An ambiguous value raises ValueError."""
+"""Parses the dates and signed amounts in a bank's or a partner's statement. An ambiguous value raises ValueError."""
 
 from __future__ import annotations
 
