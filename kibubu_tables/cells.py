@@ -25,8 +25,11 @@ _SIGNED = (
 )
 _NUMBER = re.compile(r"[^0-9]{0,6}[0-9][0-9.,'’ ]*[^0-9]{0,6}")
 _NO_ZERO = re.compile(r"^(?=[.,][0-9]{1,2}$)")  # .50
+_ZONES = {"Z": 0, "UTC": 0, "GMT": 0, "WAT": 60, "CAT": 120, "SAST": 120, "EAT": 180}
+_OFFSET = re.compile(r"(?:UTC|GMT)? ?([+-])(0?[0-9]|1[0-4])(?::?([0-5][0-9]))?")
 _TIME = re.compile(
-    r"[T ,]+[0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]+)?)? ?(?:[ap]m|Z|[A-Z]{3}|[+-][0-9:]{4,5})?\Z", re.IGNORECASE
+    r"[T ,]+([0-9]{1,2}):([0-9]{2})(?::[0-9]{2}(?:\.[0-9]+)?)? ?([ap]m)? ?((?:Z|[A-Z]{3,4})?(?:[+-][0-9:]{1,5})?)\Z",
+    re.IGNORECASE,
 )
 _NUMERIC = re.compile(r"([0-9]{1,2})[-/. ]([0-9]{1,2})[-/. ]([0-9]{2}|[0-9]{4})")
 _YEAR_FIRST = re.compile(r"([0-9]{4})[-/.]([0-9]{1,2})[-/.]([0-9]{1,2})|(20[0-9]{2})([01][0-9])([0-3][0-9])")
@@ -105,6 +108,31 @@ def day_of(text: str, order: str) -> date:
     if order and depends_on_order(text):
         raise ValueError(f"{quoted(text)} is not a valid date if the {order} comes first")
     raise ValueError(f"must be a day such as 2027-01-31, is {quoted(text)}")
+
+
+def zone_in(title: str) -> str:
+    """Return the time zone in a title such as `Date (UTC+1)`, or ""."""
+    found = re.search(rf"(?<![A-Z])(?:{_OFFSET.pattern}|{'|'.join(_ZONES)})(?![A-Z0-9])", title.upper())
+    return found[0].strip() if found else ""
+
+
+def zone_minutes(zone: str) -> int:
+    """Return how far a time zone such as `EAT` or `+03:00` is ahead of UTC."""
+    if found := _OFFSET.fullmatch(zone.upper()):
+        return int(f"{found[1]}1") * (60 * int(found[2]) + int(found[3] or 0))
+    if zone.upper() not in _ZONES:
+        raise ValueError(f"the time zone must be UTC or an offset such as +03:00, is {quoted(zone)}")
+    return _ZONES[zone.upper()]
+
+
+def split_time(text: str, usual_minutes: int, wanted_minutes: int) -> tuple[str, int]:
+    """Return a date without its time, and the days to add in the wanted zone. A time may name its own zone."""
+    if not (found := _TIME.search(text[:_CELL_CHARACTERS_MAX])):
+        return text, 0
+    hour, minute, half, zone = found.groups()
+    hours = int(hour) % 12 + 12 * (half.lower() == "pm") if half else int(hour)
+    minutes = 60 * hours + int(minute) + wanted_minutes - (zone_minutes(zone) if zone else usual_minutes)
+    return text[: found.start()], minutes // (24 * 60)
 
 
 def _without_time(text: str) -> str:

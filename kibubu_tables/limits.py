@@ -12,4 +12,5 @@ CELLS_MAX = 4_000_000
 LINE_CHARACTERS_MAX = 65_536
 HEADER_LINE_MAX = 30  # the header must be within this many lines, because titles may precede it
 SHEETS_MAX = 64
+STREAMED_SCALE = 10  # a table that is not kept whole may have this many times the bytes, filled lines and cells
 PROBLEMS_MAX = 20  # the most problems that are printed

@@ -153,10 +153,10 @@ def read_table(path: Path, columns: Sequence[Column], saved: ReadOptions = AS_FO
     `line_break` replaces each line break within a cell, which otherwise becomes a space.
     """
     known = (*columns, PROBLEM)
-    separator, cells = _opened(path, known, saved)
+    separator, cells = _opened(_content(path), path.name, known, saved)
     if line_break:
         cells = ((number, [line_break.join(one.strip().splitlines()) for one in raw]) for number, raw in cells)
-    lines = list(_cleaned(_within_limits(cells)))
+    lines = list(_cleaned([*_within_limits(cells)]))  # An oversized file is rejected before any cell is parsed.
     header = best_header(lines, known)
     if missing := header.missing(known):
         there = f"it has {', '.join(map(quoted, header.titles[:12]))}" if lines else "the file is empty"
@@ -185,46 +185,56 @@ def read_lines(path: Path, columns: Sequence[Column], saved: ReadOptions = AS_FO
 
     `columns` only help to find the separator and the sheet.
     """
-    separator, cells = _opened(path, columns, saved, needs_header=False)
-    return separator, list(_cleaned(_within_limits(cells)))
+    separator, cells = _opened(_content(path), path.name, columns, saved, needs_header=False)
+    return separator, list(_cleaned([*_within_limits(cells)]))
+
+
+def stream_lines(
+    content: bytes, name: str, columns: Sequence[Column], saved: ReadOptions
+) -> tuple[str, Iterator[Line]]:
+    """Return the separator and the non-empty lines of a table that may be too long to keep whole."""
+    separator, cells = _opened(content, name, columns, saved, scale=limits.STREAMED_SCALE)
+    return separator, _cleaned(_within_limits(cells, limits.STREAMED_SCALE))
+
+
+def _content(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(limits.FILE_BYTES_MAX + 1)
 
 
 def _opened(
-    path: Path, columns: Sequence[Column], saved: ReadOptions, *, needs_header: bool = True
-) -> tuple[str, Iterator[Cells]]:
-    with path.open("rb") as file:
-        content = file.read(limits.FILE_BYTES_MAX + 1)
-    if len(content) > limits.FILE_BYTES_MAX:
-        raise TableError(f"{path.name}: at most {limits.FILE_BYTES_MAX:,} bytes")
+    content: bytes, name: str, columns: Sequence[Column], saved: ReadOptions, *, needs_header: bool = True,
+    scale: int = 1,
+) -> tuple[str, Iterator[Cells]]:  # fmt: skip
+    if len(content) > scale * limits.FILE_BYTES_MAX:
+        raise TableError(f"{name}: at most {scale * limits.FILE_BYTES_MAX:,} bytes")
     if workbooks.is_workbook(content):
+        filled_max = scale * limits.FILLED_LINES_MAX
         return ",", workbooks.sheet_lines(
-            path, columns, saved.sheet, limits.FILLED_LINES_MAX, names_flags=saved.names_flags
+            content, name, columns, saved.sheet, filled_max, names_flags=saved.names_flags, scale=scale
         )
     text = text_files.decoded(content, saved.encoding, names_flags=saved.names_flags).rstrip()
     if xls_files.is_markup_table(text):
         return "\t", xls_files.markup_lines(text)  # Unlike a comma, a tab implies no decimal mark.
     if max(text.count("\n"), text.count("\r")) >= limits.LINES_MAX:
-        raise TableError(f"{path.name}: at most {limits.LINES_MAX:,} lines")
+        raise TableError(f"{name}: at most {limits.LINES_MAX:,} lines")
     head = text[: text_files.HEAD_BYTES]
     separator = text_files.layout_of(head, columns)[0] if needs_header else text_files.separator_of(head, columns)
     return separator, text_files.lines_of(text, separator)
 
 
-def _within_limits(lines: Iterable[Cells]) -> list[Cells]:
-    """Return the non-empty lines, or raise TableError if there are too many lines, columns or cells.
-
-    This runs before any cell is parsed, so that an oversized file is rejected quickly.
-    """
-    filled, cells_total = [], 0
+def _within_limits(lines: Iterable[Cells], scale: int = 1) -> Iterator[Cells]:
+    """Yield the non-empty lines, or raise TableError if there are too many lines, columns or cells."""
+    filled_max, cells_max = scale * limits.FILLED_LINES_MAX, scale * limits.CELLS_MAX
+    filled = cells_total = 0
     for number, cells in lines:
         cells_total += len(cells)
-        if len(cells) > limits.COLUMNS_MAX or cells_total > limits.CELLS_MAX:
-            raise TableError(f"line {number}: at most {limits.COLUMNS_MAX} columns and {limits.CELLS_MAX:,} cells")
+        if len(cells) > limits.COLUMNS_MAX or cells_total > cells_max:
+            raise TableError(f"line {number}: at most {limits.COLUMNS_MAX} columns and {cells_max:,} cells")
         if any(cells):
-            filled.append((number, cells))
-        if len(filled) > limits.FILLED_LINES_MAX:
-            raise TableError(f"line {number}: at most {limits.FILLED_LINES_MAX:,} lines that are not empty")
-    return filled
+            if (filled := filled + 1) > filled_max:
+                raise TableError(f"line {number}: at most {filled_max:,} lines that are not empty")
+            yield number, cells
 
 
 def _cleaned(lines: Iterable[Cells]) -> Iterator[Line]:

@@ -91,7 +91,7 @@ def first_lines(head: str, separator: str) -> Iterator[Cells]:
 
 def lines_of(text: str, separator: str) -> Iterator[Cells]:
     """Yield the number and cells of each CSV line. Raise TableError if the text is malformed."""
-    file = io.StringIO(text, newline="")
+    file = io.TextIOWrapper(io.BytesIO(text.encode(errors="replace")), "utf-8", newline="")  # smaller than StringIO
     reader = csv.reader(_bounded(file, separator), delimiter=separator, skipinitialspace=True, strict=True)
     line = 1
     try:

@@ -5,13 +5,13 @@ openpyxl streams an .xlsx sheet, so a distant cell costs no memory, and parses i
 
 from __future__ import annotations
 
+import io
 import re
 import warnings
 import zipfile
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
-from pathlib import Path
 from typing import Any
 
 from kibubu_tables import limits, xls_files
@@ -34,58 +34,59 @@ def is_bomb(packed_bytes: int, unpacked_bytes: int) -> bool:
 
 
 def sheet_lines(
-    path: Path,
+    content: bytes,
+    name: str,
     columns: Sequence[Column],
     sheet: str = "",
     filled_max: int = limits.LINES_MAX,
     *,
     names_flags: bool = False,
+    scale: int = 1,
 ) -> Iterator[Cells]:
     """Yield the lines of the named sheet, or else of the sheet that has the columns. Raise TableError on failure."""
     import openpyxl  # slow to import, and most tables are text
 
     try:
-        with path.open("rb") as file:
-            if file.read(len(_OLD_EXCEL)) == _OLD_EXCEL:
-                yield from _lines(_chosen(xls_files.binary_sheets(path.read_bytes()), columns, sheet, names_flags))
-                return
-        _check_archive(path, filled_max)
-        with path.open("rb") as file, warnings.catch_warnings(action="ignore"):  # warnings about unknown styles
+        if content.startswith(_OLD_EXCEL):
+            yield from _lines(_chosen(xls_files.binary_sheets(content), columns, sheet, names_flags))
+            return
+        _check_archive(content, name, filled_max, scale)
+        with io.BytesIO(content) as file, warnings.catch_warnings(action="ignore"):  # warnings about unknown styles
             book = openpyxl.load_workbook(file, read_only=True, data_only=True, keep_links=False)
             yield from _lines(_chosen(book.worksheets, columns, sheet, names_flags))
     except TableError:
         raise
     except Exception as error:  # a damaged file can make either library raise anything
         raise TableError(
-            f"{path.name}: is not a readable .xlsx file: save it as .xlsx or CSV, without a password; if "
+            f"{name}: is not a readable .xlsx file: save it as .xlsx or CSV, without a password; if "
             "it is a ZIP archive: unpack it first"
         ) from error
 
 
-def _check_archive(path: Path, filled_max: int) -> None:
+def _check_archive(content: bytes, name: str, filled_max: int, scale: int) -> None:
     """Raise TableError if the workbook unpacks to too much. zipfile never unpacks more than the sizes checked here."""
-    with zipfile.ZipFile(path) as archive:
+    with zipfile.ZipFile(io.BytesIO(content)) as archive:
         members = archive.infolist()
         unpacked_bytes = sum(member.file_size for member in members)
         is_dense = any(is_bomb(member.compress_size, member.file_size) for member in members)
-        if unpacked_bytes > limits.UNPACKED_BYTES_MAX or is_dense or is_bomb(path.stat().st_size, unpacked_bytes):
-            raise TableError(f"{path.name}: unpacks to too much, {unpacked_bytes:,} bytes: save the sheet as CSV")
+        if unpacked_bytes > scale * limits.UNPACKED_BYTES_MAX or is_dense or is_bomb(len(content), unpacked_bytes):
+            raise TableError(f"{name}: unpacks to too much, {unpacked_bytes:,} bytes: save the sheet as CSV")
         for member in members:
             if member.filename.startswith("xl/worksheets/"):
-                _check_sheet(archive.read(member), filled_max)
+                _check_sheet(archive.read(member), filled_max, scale * limits.CELLS_MAX)
             elif member.filename in _READ_WHOLE and member.file_size > limits.STYLES_BYTES_MAX:
-                raise TableError(f"{path.name}: has too much formatting: save the sheet as CSV")
+                raise TableError(f"{name}: has too much formatting: save the sheet as CSV")
 
 
-def _check_sheet(xml: bytes, filled_max: int) -> None:
+def _check_sheet(xml: bytes, filled_max: int, cells_max: int) -> None:
     """Raise TableError if a sheet is too large or has an uncalculated formula.
 
     Counting tags takes a hundredth of the time of parsing, and openpyxl builds a whole row before it returns it.
     """
     cells = xml.count(b"<c ") + xml.count(b"<c>") + xml.count(b"<c/")
-    if xml.count(b"</c></row>") > filled_max or cells > min(limits.CELLS_MAX, limits.COLUMNS_MAX * xml.count(b"<row")):
+    if xml.count(b"</c></row>") > filled_max or cells > min(cells_max, limits.COLUMNS_MAX * xml.count(b"<row")):
         raise TableError(
-            f"a sheet has at most {filled_max:,} lines, {limits.COLUMNS_MAX} columns and {limits.CELLS_MAX:,} cells"
+            f"a sheet has at most {filled_max:,} lines, {limits.COLUMNS_MAX} columns and {cells_max:,} cells"
         )
     if found := _NO_VALUE.search(xml):
         cell = quoted(found[1].decode())

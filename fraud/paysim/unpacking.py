@@ -65,7 +65,7 @@ def _gunzip(path: Path, target: Path) -> None:
 
 def _of_sheet(path: Path, target: Path) -> None:
     with target.open("w", encoding="utf-8", newline="") as file:
-        csv.writer(file).writerows(cells for _, cells in workbooks.sheet_lines(path, COLUMNS))
+        csv.writer(file).writerows(cells for _, cells in workbooks.sheet_lines(path.read_bytes(), path.name, COLUMNS))
 
 
 def _as_utf8(path: Path, target: Path) -> None:

@@ -1,0 +1,1 @@
+"""This package compares the statement of a partner with the ledger."""
