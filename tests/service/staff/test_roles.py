@@ -22,7 +22,7 @@ OF_ALL_STAFF = (
     "ListApprovals GetApproval GetOverdraft GetOutgoingPayment GetAccountOrders"
 )
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
-OF_OUTGOING = "ListOutgoingPayments ListIncomingPayments GetBankAccount"
+OF_OUTGOING = "CancelOutgoingPayment ListOutgoingPayments ListIncomingPayments GetBankAccount"
 OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
     "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "

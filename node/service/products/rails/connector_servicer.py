@@ -9,6 +9,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import rails_pb2_grpc
 
 from node.service.product import NodeParts
+from node.service.products.rails import balances
 from node.service.products.rails.claims import claim_of
 from node.service.products.rails.engine import BATCH_MAX, OutgoingEngine
 from node.service.products.rails.incoming import IncomingPayments
@@ -22,6 +23,7 @@ PARTNERS_IN_CLAIM_MAX = 64
 class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._guard, self._barrier = parts.view, parts.guard, parts.barrier
+        self._admission = parts.admission
         self._engine, self._lookups = parts.shared(OutgoingEngine), parts.shared(OutgoingQuotes).lookups
         self._incoming = IncomingPayments(parts)
 
@@ -38,6 +40,8 @@ class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
     async def ReportOutcomes(self, request: pb.ReportOutcomesRequest, context: Any) -> pb.ReportOutcomesResponse:
         async with self._guard.call("ReportOutcomes", context, leader_only=True):
             check_count("reports", len(request.reports), BATCH_MAX)
+            check_count("balances", len(request.balances), PARTNERS_IN_CLAIM_MAX)
+            await balances.recording(self._view, request.balances).commit(self._admission)
             standings = await self._engine.report(request.reports)
             return pb.ReportOutcomesResponse(
                 states=[one.public_state if one is not None else pb.STATE_UNSPECIFIED for one in standings]

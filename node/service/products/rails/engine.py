@@ -27,12 +27,13 @@ from node.service.payments import named_parties
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.log_follower import LogFollower
 from node.service.product import NodeParts
-from node.service.products.rails import booking, states, tokens
+from node.service.products.rails import booking, references, states, tokens
 from node.service.products.rails.routes import routes_of
 from node.service.products.rails.schedule import OutgoingSchedule
 from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
 from node.service.records.transaction import Transaction, submit_each
-from node.service.rpc.errors import ServiceError, UnknownOutcomeError
+from node.service.rpc.actors import for_same_actor
+from node.service.rpc.errors import InvalidRequestError, ServiceError, UnknownOutcomeError
 from node.service.supervision import SET_ASIDE_S, Jobs
 
 _log = logging.getLogger("kibubu.service")
@@ -58,7 +59,7 @@ class OutgoingEngine:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
         self._barrier = parts.barrier
         self.routes, self._blocked = routes_of(self._view), self._view.cached(BlockedParties)
-        self.schedule = OutgoingSchedule()
+        self.schedule, self._search = OutgoingSchedule(), references.SettledSearch(self._view)
         self._follower = LogFollower(
             self._store, (TransferCode.AIRTIME, TransferCode.PRINCIPAL),
             lambda new: new["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
@@ -85,6 +86,8 @@ class OutgoingEngine:
             await self._book()
         except ServiceError as error:
             _log.warning("outgoing payments could not be updated, and will be retried: %s", type(error).__name__)
+        for payment in self._search.step():
+            self.schedule.request_query(self._standing(payment), self._view.time_ns())
 
     async def catch_up(self) -> None:
         """Bring the schedule up to date with the applied log, even if the caller gives up."""
@@ -184,7 +187,7 @@ class OutgoingEngine:
         if not changes:
             self._refresh(payments)
             return set(), True
-        are_accepted = await asyncio.shield(submit())
+        are_accepted = await asyncio.shield(submit() if author in (_CONNECTOR, _NODE) else for_same_actor(submit()))
         return set(compress(changes, are_accepted)), all(are_accepted)
 
     # --- the connectors' calls ----------------------------------------------------------------------------------------
@@ -264,7 +267,7 @@ class OutgoingEngine:
             with_booking = False
         else:
             raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
-        answered = {one.payment_id for one in reports if one.outcome != pb.OUTCOME_UNKNOWN}
+        answered = {one.payment_id for one in reports if one.outcome not in (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)}
         for number in payments:
             self.schedule.end_lease(number, self._view.time_ns(), is_answered=number.to_bytes(16, "big") in answered)
         left = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
@@ -289,7 +292,12 @@ class OutgoingEngine:
             if with_booking and progress.is_final:
                 transaction.transfers = booking.pack_end(self._view, payment, progress)
                 tokens.keep(transaction, payment, progress.tokens, progress.units)
+                references.keep(transaction, payment, progress)
         elif PROGRESS.read(self._store, payment.key) == progress:
+            if report.provider_reference and not progress.provider_reference:  # Staff decided before any answer came.
+                named = replace(progress, provider_reference=states.provider_reference_of(report.provider_reference))
+                transaction.put_if_changed(PROGRESS, payment.key, named)
+                references.keep(transaction, payment, named)
             before = transaction.read_or_empty(FOLLOW_UP, payment.key)
             if (after := states.after_late_report(progress, before, report)) != before:
                 transaction.put(FOLLOW_UP, payment.key, after)
@@ -304,10 +312,14 @@ class OutgoingEngine:
         count = 0
         for one in requests:
             reference = states.provider_reference_of(one.provider_reference)
-            payment = self.schedule.with_reference(one.partner, reference)
+            payment = self.schedule.with_reference(one.partner, reference) or references.find_refunded(
+                self._view, one.partner, reference
+            )
             if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
                 self.schedule.request_query(self._standing(payment), self._view.time_ns())
                 count += 1
+            elif reference and one.denies_delivery:
+                self._search.want(one.partner, reference)
         return count
 
     def _sent_payment(self, partner: str, raw_id: bytes) -> Outgoing | None:
@@ -322,6 +334,22 @@ class OutgoingEngine:
         return payment if states.standing_of(self._store, payment).may_have_left else None
 
     # --- the leader's own work ----------------------------------------------------------------------------------------
+
+    async def cancel(self, payment: Outgoing, person: str, reason: str) -> None:
+        """Refund a payment, unless a connector's claim comes first in the log. Raises a ServiceError."""
+
+        def end(transaction: Transaction, payment: Outgoing) -> None:
+            if (standing := self._read(transaction, payment)).may_be_sent:
+                transaction.put(
+                    PROGRESS, payment.key, replace(standing.progress, state=OutgoingState.FAILED, detail=reason)
+                )
+
+        await self.catch_up()
+        await self._write(person, [payment], end)
+        if (after := states.standing_of(self._store, payment)).progress.state is not OutgoingState.FAILED:
+            raise InvalidRequestError("payment_id: cannot be cancelled, because the partner may have received it")
+        if after.needs_booking:  # In its own task, so that the audit log does not name this person for other payments.
+            await asyncio.shield(self._book())
 
     async def _review_overdue(self) -> None:
         now_ns = self._view.time_ns()
@@ -359,7 +387,11 @@ class OutgoingEngine:
             return
         standings = [states.standing_of(self._store, entry.standing.payment) for entry in due]
         refunds = {one.payment for one in standings if one.needs_booking and not one.is_reserved}
-        with_tokens = {one.payment: one.progress for one in standings if one.progress.tokens}
+        finals = {
+            one.payment: one.progress
+            for one in standings
+            if one.progress.tokens or references.needs_index(one.progress)
+        }
         packed = {
             one.payment: self._job.attempt(
                 f"payment {one.payment.payment_id:032x}", booking.pack_booking, self._view, one
@@ -372,8 +404,9 @@ class OutgoingEngine:
             entry.book_time_ns = now_ns + BOOKING_PAUSE_NS
         refused = {payment for payment, legs in packed.items() if legs is None}
 
-        def keep_tokens(transaction: Transaction, payment: Outgoing) -> None:
-            tokens.keep(transaction, payment, with_tokens[payment].tokens, with_tokens[payment].units)
+        def keep(transaction: Transaction, payment: Outgoing) -> None:
+            tokens.keep(transaction, payment, finals[payment].tokens, finals[payment].units)
+            references.keep(transaction, payment, finals[payment])
 
         def close(transaction: Transaction, payment: Outgoing) -> None:
             if payment in refunds and payment not in refused:
@@ -384,8 +417,8 @@ class OutgoingEngine:
                     transaction.put(FOLLOW_UP, payment.key, replace(follow_up, is_open=False, is_refunded=True))
 
         try:
-            # Tokens come first, because a new leader finds only unbooked payments.
-            await self._write(_NODE, [*with_tokens], keep_tokens)
+            # Tokens and references come first, because a new leader finds only unbooked payments.
+            await self._write(_NODE, [*finals], keep)
             if transfers:
                 await self._admission.submit(transfers=transfers)
             await self._write(_NODE, [one.payment for one in standings], close)

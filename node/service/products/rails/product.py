@@ -75,7 +75,7 @@ PRODUCT = Product(
         "kibubu.rails.v1.RailsService": {
             ALL_METHODS: {"operator"},
             "GetOutgoingPayment": STAFF,
-            "ListOutgoingPayments ListIncomingPayments": APPROVERS | {CARE},
+            "CancelOutgoingPayment ListOutgoingPayments ListIncomingPayments": APPROVERS | {CARE},
             "ListPartners GetPartnerReport ProposeResolution ProposeAllocation ProposeBankAccount": APPROVERS,
         },
     },

@@ -18,13 +18,13 @@ from node.payments.receipts import parse_receipt
 from node.service.approvals.proposals import Proposals
 from node.service.payments.stored import StoredPayments
 from node.service.product import NodeParts
-from node.service.products.rails import bank_accounts, review, routes, states, suspense
+from node.service.products.rails import balances, bank_accounts, review, routes, states, suspense
 from node.service.products.rails.engine import BATCH_MAX, OutgoingEngine
 from node.service.products.rails.incoming_states import index_start
 from node.service.products.rails.states import PROGRESS, Outgoing
 from node.service.records.long_reads import long_read
 from node.service.rpc.auth import person_of
-from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
 
 _TIME_NS_MAX = (1 << 64) - 1
@@ -91,23 +91,29 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
     ) -> pb.ProposeResolutionResponse:
         async with self._guard.call("ProposeResolution", context, leader_only=True):
             await self._barrier()
-            payment = self._find("payment_id", id_from_bytes(request.payment_id, "payment_id"))
+            ids = dict.fromkeys([request.payment_id, *request.more_payment_ids])
+            check_count("payments", len(ids), BATCH_MAX)
+            payments = [self._find("payment_id", id_from_bytes(one, "payment_id")) for one in ids]
             maker = person_of(context.auth_context())
-            command = review.resolving(self._store, payment, request, maker)
-            proposal = await self._proposals.propose(review.RESOLUTION, maker, [command])
+            commands = review.resolving(self._view, payments, request, maker)
+            proposal = await self._proposals.propose(review.RESOLUTION, maker, commands)
             return pb.ProposeResolutionResponse(proposal_id=proposal.request_id)
+
+    async def CancelOutgoingPayment(
+        self, request: pb.CancelOutgoingPaymentRequest, context: Any
+    ) -> pb.CancelOutgoingPaymentResponse:
+        async with self._guard.call("CancelOutgoingPayment", context, leader_only=True):
+            await self._barrier()
+            payment = self._find("payment_id", id_from_bytes(request.payment_id, "payment_id"))
+            await self._engine.cancel(payment, person_of(context.auth_context()), review.checked_reason(request.reason))
+            return pb.CancelOutgoingPaymentResponse()
 
     async def ListPartners(self, request: pb.ListPartnersRequest, context: Any) -> pb.ListPartnersResponse:
         async with self._guard.call("ListPartners", context):
             await self._barrier()
             plan = self._engine.routes.in_force(request.currency, self._view.time_ns())
-            response = pb.ListPartnersResponse()
-            for name, partner in plan.partners.items() if plan is not None else ():
-                account = routes.partner_account(self._store, request.currency, name)
-                prepaid_minor = routes.prepaid_minor(self._store, account)
-                is_low = partner.balance_low_minor > 0 and prepaid_minor < partner.balance_low_minor
-                response.partners.add(partner=name, account_number=account, prepaid_minor=prepaid_minor, is_low=is_low)
-            return response
+            partners = [balances.described(self._store, plan, name) for name in plan.partners] if plan else []
+            return pb.ListPartnersResponse(partners=partners)
 
     async def GetPartnerReport(self, request: pb.GetPartnerReportRequest, context: Any) -> pb.GetPartnerReportResponse:
         async with self._guard.call("GetPartnerReport", context, leader_only=True):

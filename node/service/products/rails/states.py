@@ -230,6 +230,8 @@ def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Pr
         state = OutgoingState.SETTLED
     elif report.outcome in (pb.OUTCOME_FAILED, pb.OUTCOME_REVERSED):
         state = OutgoingState.FAILED
+    elif report.is_incomplete:
+        state = OutgoingState.NEEDS_REVIEW
     elif report.outcome == pb.OUTCOME_ACCEPTED and state is not OutgoingState.NEEDS_REVIEW:
         state = OutgoingState.ACCEPTED
     # Later messages in one state are not stored, because each new version outdates a proposed resolution.
@@ -238,7 +240,7 @@ def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Pr
         progress,
         state=state,
         provider_reference=progress.provider_reference or provider_reference_of(report.provider_reference),
-        detail=printable(report.detail, DETAIL_LENGTH_MAX) if takes_detail else progress.detail,
+        detail=printable(report.detail, DETAIL_LENGTH_MAX) if takes_detail or report.is_incomplete else progress.detail,
         memo=progress.memo or printable(report.memo, PROVIDER_REFERENCE_LENGTH_MAX),
         discount_minor=progress.discount_minor or _discount_minor(payment, report),
         tokens=tokens_of(report),
@@ -262,6 +264,7 @@ def after_late_report(progress: Progress, follow_up: FollowUp, report: pb.Report
     is_settled = progress.state is OutgoingState.SETTLED
     is_reversal = is_settled and report.outcome == pb.OUTCOME_REVERSED
     is_opposite = report.outcome == (pb.OUTCOME_FAILED if is_settled else pb.OUTCOME_SETTLED)
+    is_opposite |= report.is_incomplete and not is_settled
     if follow_up.is_reversed or not (is_reversal or (is_opposite and not follow_up.is_contradicted)):
         return follow_up
     return FollowUp(

@@ -12,8 +12,10 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
+from node.service.payments.history import receipt_text
 from node.service.payments.view import LedgerView
 from node.service.products.rails import states
+from node.service.products.rails.booking import stored_of
 from node.service.products.rails.states import FOLLOW_UP, Outgoing
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
@@ -49,10 +51,17 @@ def keep(transaction: Transaction, payment: Outgoing, tokens: Sequence[str], uni
         transaction.put(TOKENS, key, Tokens(payment_id=f"{payment.payment_id:032x}", tokens=tuple(tokens), units=units))
 
 
+def entering(payment: Outgoing, tokens: Sequence[str], maker: str) -> raft_pb2.Command:
+    """Return the command for a proposal that replaces a settled payment's tokens."""
+    return TOKENS.put(
+        _key_of(payment), Tokens(payment_id=f"{payment.payment_id:032x}", tokens=tuple(tokens)), author=maker
+    )
+
+
 def _described(view: LedgerView, payment: Outgoing, kept: Tokens) -> pb.Token:
     return pb.Token(
         payment_id=payment.payment_id.to_bytes(16, "big"),
-        receipt=payment.receipt,
+        receipt=payment.receipt or receipt_text(view.store, stored_of(view, payment)),
         tokens=kept.tokens,
         units=kept.units,
         institution_name=payment.destination.institution_name if payment.destination is not None else "",

@@ -11,6 +11,7 @@ from typing import Any
 import grpc
 import pytest
 from kibubu.business.v1 import callbacks_pb2, keys_pb2, operations_pb2
+from kibubu.payments.v1 import payments_pb2
 from kibubu.review.v1.review_pb2 import VERDICT_RELEASE
 
 from node.ledger.columns import AccountKind
@@ -230,6 +231,10 @@ async def outgoing_payments(bank: Watched) -> None:
     payment_id = await purchase_in_review(bank, bank.business.parts)
     await bank.write(
         "ProposeResolution", "finance/juma", payment_id=payment_id, resolution="RESOLUTION_REFUND", reason="x"
+    )
+    unsent = await bank.pay(kind=payments_pb2.PAYMENT_KIND_BUY_AIRTIME, payee="0712000008")
+    await bank.write(
+        "CancelOutgoingPayment", "care/juma", payment_id=await bank.id_of(unsent.receipt), reason="x", follow_ups=1
     )
     incoming_id = await payment_in_suspense(bank, bank.business.parts)
     await bank.write("ProposeAllocation", "finance/juma", incoming_id=incoming_id, reason="x")

@@ -462,22 +462,55 @@ class ReportOutcomesRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     REPORTS_FIELD_NUMBER: _builtins.int
+    BALANCES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Report]:
         """at most 200"""
+
+    @_builtins.property
+    def balances(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReportedBalance]:
+        """at most 64"""
 
     def __init__(
         self,
         *,
         reports: _abc.Iterable[Global___Report] | None = ...,
+        balances: _abc.Iterable[Global___ReportedBalance] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["reports", b"reports"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["balances", b"balances", "reports", b"reports"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReportOutcomesRequest: _TypeAlias = ReportOutcomesRequest  # noqa: Y015
+
+@_typing.final
+class ReportedBalance(_message.Message):
+    """What a partner says that it holds for the operator. It is ignored if the partner has no account in this currency."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTNER_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    partner: _builtins.str
+    currency: _builtins.str
+    amount_minor: _builtins.int
+    def __init__(
+        self,
+        *,
+        partner: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        amount_minor: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "partner", b"partner"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportedBalance: _TypeAlias = ReportedBalance  # noqa: Y015
 
 @_typing.final
 class Report(_message.Message):
@@ -496,6 +529,7 @@ class Report(_message.Message):
     MEMO_FIELD_NUMBER: _builtins.int
     RETURNED_MINOR_FIELD_NUMBER: _builtins.int
     RETURNED_CURRENCY_FIELD_NUMBER: _builtins.int
+    IS_INCOMPLETE_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     partner: _builtins.str
     """a report about another partner's payment is ignored"""
@@ -519,6 +553,10 @@ class Report(_message.Message):
     payment's amount and currency. Report any other return with ReceivePayments, so that it goes to suspense.
     """
     returned_currency: _builtins.str
+    is_incomplete: _builtins.bool
+    """With OUTCOME_ACCEPTED: the partner has charged for a delivery that lacks its token or a part of its amount. The
+    payment goes to review at once, even if it was refunded.
+    """
     @_builtins.property
     def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """With OUTCOME_SETTLED: the prepaid tokens, in the order in which the customer must enter them. At most 4 are kept,
@@ -539,10 +577,11 @@ class Report(_message.Message):
         memo: _builtins.str = ...,
         returned_minor: _builtins.int = ...,
         returned_currency: _builtins.str = ...,
+        is_incomplete: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "memo", b"memo", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "returned_currency", b"returned_currency", "returned_minor", b"returned_minor", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "is_incomplete", b"is_incomplete", "memo", b"memo", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "returned_currency", b"returned_currency", "returned_minor", b"returned_minor", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -598,26 +637,32 @@ Global___RequestQueriesRequest: _TypeAlias = RequestQueriesRequest  # noqa: Y015
 
 @_typing.final
 class QueryRequest(_message.Message):
-    """Names a payment by either identifier. A payment that has ended is found only by its ID."""
+    """Names a payment by either identifier."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     PARTNER_FIELD_NUMBER: _builtins.int
     PROVIDER_REFERENCE_FIELD_NUMBER: _builtins.int
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    DENIES_DELIVERY_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     provider_reference: _builtins.str
     payment_id: _builtins.bytes
+    denies_delivery: _builtins.bool
+    """The callback reports a failure or a reversal. Only then is a settled payment found by its reference, in a search of
+    the last three calendar days (UTC) that ends after the call.
+    """
     def __init__(
         self,
         *,
         partner: _builtins.str = ...,
         provider_reference: _builtins.str = ...,
         payment_id: _builtins.bytes = ...,
+        denies_delivery: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["denies_delivery", b"denies_delivery", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -669,6 +714,8 @@ class OutgoingPayment(_message.Message):
     INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
     RECIPIENT_NAME_FIELD_NUMBER: _builtins.int
     DISCOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    MAY_BE_CANCELLED_FIELD_NUMBER: _builtins.int
+    TAKES_TOKENS_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     receipt: _builtins.str
     partner: _builtins.str
@@ -691,6 +738,10 @@ class OutgoingPayment(_message.Message):
     """empty for airtime"""
     recipient_name: _builtins.str
     discount_minor: _builtins.int
+    may_be_cancelled: _builtins.bool
+    """with CancelOutgoingPayment"""
+    takes_tokens: _builtins.bool
+    """staff may propose RESOLUTION_DELIVERED with tokens, even if it is not in `resolutions`"""
     @_builtins.property
     def resolutions(self) -> _containers.RepeatedScalarFieldContainer[Global___Resolution.ValueType]:
         """those that staff may propose now"""
@@ -716,10 +767,12 @@ class OutgoingPayment(_message.Message):
         institution_name: _builtins.str = ...,
         recipient_name: _builtins.str = ...,
         discount_minor: _builtins.int = ...,
+        may_be_cancelled: _builtins.bool = ...,
+        takes_tokens: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "create_time_ns", b"create_time_ns", "currency", b"currency", "detail", b"detail", "discount_minor", b"discount_minor", "institution_name", b"institution_name", "kind", b"kind", "partner", b"partner", "payer_account", b"payer_account", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "recipient", b"recipient", "recipient_name", b"recipient_name", "resolutions", b"resolutions", "review_reason", b"review_reason", "send_time_ns", b"send_time_ns", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "create_time_ns", b"create_time_ns", "currency", b"currency", "detail", b"detail", "discount_minor", b"discount_minor", "institution_name", b"institution_name", "kind", b"kind", "may_be_cancelled", b"may_be_cancelled", "partner", b"partner", "payer_account", b"payer_account", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "recipient", b"recipient", "recipient_name", b"recipient_name", "resolutions", b"resolutions", "review_reason", b"review_reason", "send_time_ns", b"send_time_ns", "state", b"state", "takes_tokens", b"takes_tokens"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -876,24 +929,80 @@ class ProposeResolutionRequest(_message.Message):
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
     RESOLUTION_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    MORE_PAYMENT_IDS_FIELD_NUMBER: _builtins.int
+    TOKENS_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     resolution: Global___Resolution.ValueType
     reason: _builtins.str
     """the evidence, such as a line of the partner's statement; 1 to 200 printable characters"""
+    @_builtins.property
+    def more_payment_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """At most 199 further payments that get the same resolution. The approval skips any that has changed since."""
+
+    @_builtins.property
+    def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """With RESOLUTION_DELIVERED for one payment: the tokens that the payer gets by SMS. They replace any earlier ones. At
+        most 4, each of 1 to 40 printable ASCII characters.
+        """
+
     def __init__(
         self,
         *,
         payment_id: _builtins.bytes = ...,
         resolution: Global___Resolution.ValueType = ...,
         reason: _builtins.str = ...,
+        more_payment_ids: _abc.Iterable[_builtins.bytes] | None = ...,
+        tokens: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["payment_id", b"payment_id", "reason", b"reason", "resolution", b"resolution"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["more_payment_ids", b"more_payment_ids", "payment_id", b"payment_id", "reason", b"reason", "resolution", b"resolution", "tokens", b"tokens"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProposeResolutionRequest: _TypeAlias = ProposeResolutionRequest  # noqa: Y015
+
+@_typing.final
+class CancelOutgoingPaymentRequest(_message.Message):
+    """Names an unsent payment."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    payment_id: _builtins.bytes
+    reason: _builtins.str
+    """1 to 200 printable characters"""
+    def __init__(
+        self,
+        *,
+        payment_id: _builtins.bytes = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["payment_id", b"payment_id", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CancelOutgoingPaymentRequest: _TypeAlias = CancelOutgoingPaymentRequest  # noqa: Y015
+
+@_typing.final
+class CancelOutgoingPaymentResponse(_message.Message):
+    """The payment was cancelled."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CancelOutgoingPaymentResponse: _TypeAlias = CancelOutgoingPaymentResponse  # noqa: Y015
 
 @_typing.final
 class ProposeResolutionResponse(_message.Message):
@@ -969,12 +1078,18 @@ class PartnerBalance(_message.Message):
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     PREPAID_MINOR_FIELD_NUMBER: _builtins.int
     IS_LOW_FIELD_NUMBER: _builtins.int
+    REPORTED_MINOR_FIELD_NUMBER: _builtins.int
+    REPORT_TIME_NS_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     account_number: _builtins.int
     prepaid_minor: _builtins.int
     """as in GetPartnerReportResponse"""
     is_low: _builtins.bool
-    """below the partner's `balance_low_minor`"""
+    """either balance is below the partner's `balance_low_minor`"""
+    reported_minor: _builtins.int
+    """the balance that the partner's own API last reported"""
+    report_time_ns: _builtins.int
+    """0 if it has reported none in this currency"""
     def __init__(
         self,
         *,
@@ -982,10 +1097,12 @@ class PartnerBalance(_message.Message):
         account_number: _builtins.int = ...,
         prepaid_minor: _builtins.int = ...,
         is_low: _builtins.bool = ...,
+        reported_minor: _builtins.int = ...,
+        report_time_ns: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "is_low", b"is_low", "partner", b"partner", "prepaid_minor", b"prepaid_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "is_low", b"is_low", "partner", b"partner", "prepaid_minor", b"prepaid_minor", "report_time_ns", b"report_time_ns", "reported_minor", b"reported_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -647,6 +647,11 @@ class RailsServiceStub:
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionRequest.SerializeToString,
                 response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionResponse.FromString,
                 _registered_method=True)
+        self.CancelOutgoingPayment = channel.unary_unary(
+                '/kibubu.rails.v1.RailsService/CancelOutgoingPayment',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.CancelOutgoingPaymentRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.CancelOutgoingPaymentResponse.FromString,
+                _registered_method=True)
         self.ListPartners = channel.unary_unary(
                 '/kibubu.rails.v1.RailsService/ListPartners',
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ListPartnersRequest.SerializeToString,
@@ -695,6 +700,14 @@ class RailsServiceServicer:
     def ProposeResolution(self, request, context):
         """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
         no effect if the partner has answered in the meantime.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelOutgoingPayment(self, request, context):
+        """Refunds a payment that no connector has claimed. It needs no second approver, because the money can only return to
+        the payer. It is safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -752,6 +765,11 @@ def add_RailsServiceServicer_to_server(servicer, server):
                     servicer.ProposeResolution,
                     request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionRequest.FromString,
                     response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionResponse.SerializeToString,
+            ),
+            'CancelOutgoingPayment': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelOutgoingPayment,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.CancelOutgoingPaymentRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.CancelOutgoingPaymentResponse.SerializeToString,
             ),
             'ListPartners': grpc.unary_unary_rpc_method_handler(
                     servicer.ListPartners,
@@ -861,6 +879,33 @@ class RailsService:
             '/kibubu.rails.v1.RailsService/ProposeResolution',
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionRequest.SerializeToString,
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeResolutionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CancelOutgoingPayment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.RailsService/CancelOutgoingPayment',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.CancelOutgoingPaymentRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.CancelOutgoingPaymentResponse.FromString,
             options,
             channel_credentials,
             insecure,

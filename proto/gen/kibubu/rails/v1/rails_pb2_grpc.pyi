@@ -241,6 +241,10 @@ class RailsServiceStub:
     """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
     no effect if the partner has answered in the meantime.
     """
+    CancelOutgoingPayment: _grpc.UnaryUnaryMultiCallable[_rails_pb2.CancelOutgoingPaymentRequest, _rails_pb2.CancelOutgoingPaymentResponse]
+    """Refunds a payment that no connector has claimed. It needs no second approver, because the money can only return to
+    the payer. It is safe to repeat.
+    """
     ListPartners: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ListPartnersRequest, _rails_pb2.ListPartnersResponse]
     """Lists the partners of a currency with their balances."""
     GetPartnerReport: _grpc.UnaryUnaryMultiCallable[_rails_pb2.GetPartnerReportRequest, _rails_pb2.GetPartnerReportResponse]
@@ -264,6 +268,10 @@ class RailsServiceAsyncStub(RailsServiceStub):
     ProposeResolution: _aio.UnaryUnaryMultiCallable[_rails_pb2.ProposeResolutionRequest, _rails_pb2.ProposeResolutionResponse]  # type: ignore[assignment]
     """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
     no effect if the partner has answered in the meantime.
+    """
+    CancelOutgoingPayment: _aio.UnaryUnaryMultiCallable[_rails_pb2.CancelOutgoingPaymentRequest, _rails_pb2.CancelOutgoingPaymentResponse]  # type: ignore[assignment]
+    """Refunds a payment that no connector has claimed. It needs no second approver, because the money can only return to
+    the payer. It is safe to repeat.
     """
     ListPartners: _aio.UnaryUnaryMultiCallable[_rails_pb2.ListPartnersRequest, _rails_pb2.ListPartnersResponse]  # type: ignore[assignment]
     """Lists the partners of a currency with their balances."""
@@ -303,6 +311,16 @@ class RailsServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_rails_pb2.ProposeResolutionResponse, _abc.Awaitable[_rails_pb2.ProposeResolutionResponse]]:
         """Proposes how a payment in review ends. A second approver decides with ConfigService.DecideProposal. The approval has
         no effect if the partner has answered in the meantime.
+        """
+
+    @_abc_1.abstractmethod
+    def CancelOutgoingPayment(
+        self,
+        request: _rails_pb2.CancelOutgoingPaymentRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.CancelOutgoingPaymentResponse, _abc.Awaitable[_rails_pb2.CancelOutgoingPaymentResponse]]:
+        """Refunds a payment that no connector has claimed. It needs no second approver, because the money can only return to
+        the payer. It is safe to repeat.
         """
 
     @_abc_1.abstractmethod
