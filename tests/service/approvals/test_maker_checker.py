@@ -43,7 +43,7 @@ from tests.service.one_node import PIN
 from tests.service.operations.shop import pay
 from tests.service.products.customers.counter import SETTINGS
 from tests.service.products.overdraft.lending import Lending
-from tests.service.products.rails.exchange import payment_in_suspense, purchase_in_review
+from tests.service.products.rails.exchange import closing_a_review, payment_in_suspense, purchase_in_review
 from tests.service.staff.desk import DAY_S, Desk
 from tests.service.street import AbortedError
 
@@ -67,6 +67,7 @@ SUMMARIES = {
     "payout": "duka: pay KES 500.00 from ",
     "outgoing": "Refund ",
     "allocation": "Move KES 0.01 from the suspense account to Customer",
+    "incoming-payment": "Close the review of the incoming payment 2 from hub",
     "bank-account": "Till ",
     "court-hold": "Pay out the court hold HC 1: KES 500.00 of ",
     "legal-hold": "Release a legal hold on account #",
@@ -106,6 +107,9 @@ class Bank(Desk):
             self.payment_id = await purchase_in_review(self, self.business.parts)
         if policy == "allocation":
             self.incoming_id = await payment_in_suspense(self, self.business.parts)
+        if policy == "incoming-payment":
+            await payment_in_suspense(self, self.business.parts)
+            self.closing = await closing_a_review(self.business.parts)
         if policy == "legal-hold":
             await self._request_legal_hold("PlaceLegalHold")
         if policy == "erasure":
@@ -175,6 +179,9 @@ class Bank(Desk):
     async def _request_allocation(self) -> None:
         fields = {"incoming_id": self.incoming_id, "account_number": self.me.account, "reason": "The sender called"}
         await self.call("ProposeAllocation", MAKER, **fields)
+
+    async def _request_incoming_payment(self) -> None:
+        await self.call("ProposeIncomingResolution", MAKER, **self.closing)
 
     async def _request_bank_account(self) -> None:
         await self.call("ProposeBankAccount", MAKER, account_number=self.shop.account)

@@ -27,7 +27,7 @@ OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
     "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "
     f"{OF_OUTGOING} ProposeResolution GetPartnerReport ListPartners ListInstitutions "
-    "PlaceCourtHold ProposeCourtHoldEnd ProposeAllocation ProposeBankAccount ListRuns"
+    "PlaceCourtHold ProposeCourtHoldEnd ProposeAllocation ProposeIncomingResolution ProposeBankAccount ListRuns"
 )
 # Written out a second time, by role, so that a new right cannot come in unseen.
 RIGHTS = {

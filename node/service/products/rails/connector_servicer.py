@@ -25,7 +25,7 @@ class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
         self._view, self._guard, self._barrier = parts.view, parts.guard, parts.barrier
         self._admission = parts.admission
         self._engine, self._lookups = parts.shared(OutgoingEngine), parts.shared(OutgoingQuotes).lookups
-        self._incoming = IncomingPayments(parts)
+        self._incoming = parts.shared(IncomingPayments)
 
     async def ClaimPayments(self, request: pb.ClaimPaymentsRequest, context: Any) -> pb.ClaimPaymentsResponse:
         async with self._guard.call("ClaimPayments", context, leader_only=True):
@@ -75,10 +75,17 @@ class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
             results = await asyncio.gather(*map(self._incoming.receive, request.payments))
             return pb.ReceivePaymentsResponse(results=results)
 
+    async def AmendPayments(self, request: pb.AmendPaymentsRequest, context: Any) -> pb.AmendPaymentsResponse:
+        async with self._guard.call("AmendPayments", context, leader_only=True):
+            check_count("amendments", len(request.amendments), BATCH_MAX)
+            await self._barrier()
+            results = await asyncio.gather(*map(self._incoming.amend, request.amendments))
+            return pb.AmendPaymentsResponse(results=results)
+
     async def GetReceivedPayment(
         self, request: pb.GetReceivedPaymentRequest, context: Any
     ) -> pb.GetReceivedPaymentResponse:
         async with self._guard.call("GetReceivedPayment", context, leader_only=True):
             await self._barrier()
-            result = await self._incoming.result_of(request.partner, request.reference)
+            result = await self._incoming.result_of(request)
             return pb.GetReceivedPaymentResponse(result=result)

@@ -1,8 +1,9 @@
 """The stored facts of an incoming payment, and its result as the ledger shows it.
 
-The facts are written once, under an ID that is derived from the partner and its reference. Every attempt to credit the
+The facts are stored under an ID that is derived from the partner and its reference. Every attempt to credit the
 money has that ID plus the attempt's number, and a later attempt is made only after the ledger has refused the one
-before. So at most one attempt succeeds, whichever leader or connector repeats the work.
+before. So at most one attempt succeeds, whichever leader or connector repeats the work. No attempt is made while a
+payment is provisional, so until its commit, a change of the facts is enough to cancel it.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from node.storage.books.personal_data import Fields
 
 ATTEMPTS_MAX = 128  # The low byte of an ID numbers the attempts: first to the payee, and then to the suspense account.
 _ATTEMPT_MASK = 2 * ATTEMPTS_MAX - 1
+CANCELLED = int(PaymentStatus.REQUEST_WAS_DECLINED)
 _OF_PARTNER = (PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY, PaymentStatus.PAYER_FROZEN)
 
 
@@ -48,11 +50,21 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     time_ns: int = 0
     expire_time_ns: int = 0  # the sender's deadline, after which it must not be credited; 0 means no deadline
     issued_by: str = ""  # the hexadecimal ID of another transfer that had already used this bank reference
-    is_held: bool = False  # the sender was blocked on arrival, so the only attempts are those to the suspense account
+    is_held: bool = False  # its sender was blocked, or it was already taken back, so it goes only to suspense
+    slot: int = 0  # see amendments.py
+    identifiers: tuple[tuple[str, str], ...] = ()
+    is_provisional: bool = False  # the scheme has not committed it
+    is_awaited: bool = False  # a placeholder: only a take-back has arrived
+    refusal: int = 0  # the PaymentStatus with which it was refused or cancelled before any attempt
 
     @property
     def incoming_id(self) -> int:
-        return incoming_id(self.partner, self.reference, is_trust_deposit=self.is_trust_deposit)
+        reference = f"{self.reference}\x1f{self.slot}" if self.slot else self.reference
+        return incoming_id(self.partner, reference, is_trust_deposit=self.is_trust_deposit)
+
+    def committed(self) -> Facts:
+        """Committed money cannot be refused any more, so it goes to suspense if the payee cannot take it."""
+        return replace(self, is_provisional=False, may_refuse=False, expire_time_ns=0, refusal=0)
 
     @property
     def content(self) -> tuple[int, str, str, str]:
@@ -114,11 +126,35 @@ class IncomingState(NamedTuple):
 
 def standing_of(view: LedgerView, facts: Facts) -> IncomingState:
     received = pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, digest=bytes.fromhex(facts.digest))
-    if facts.is_expired(facts.time_ns):
-        _add_refusal(received, PaymentStatus.REQUEST_EXPIRED)
+    if facts.is_awaited:
+        return IncomingState(pb.Received())
+    if facts.refusal or facts.is_expired(facts.time_ns):
+        _add_refusal(received, facts.refusal or PaymentStatus.REQUEST_EXPIRED)
         received.result, received.receive_time_ns = pb.INCOMING_RESULT_REFUSED, facts.time_ns
         return IncomingState(received)
+    if facts.is_provisional:
+        received.result, received.receive_time_ns = pb.INCOMING_RESULT_RESERVED, facts.time_ns
+        return IncomingState(received)
     return _of_deposit(view, facts, received) if facts.is_trust_deposit else _of_payment(view, facts, received)
+
+
+class Allocation(NamedTuple):
+    """The transfer that moves a payment out of the suspense account."""
+
+    transfer_id: int
+    account: int  # 0 if the transfer is still to be made
+    amount_minor: int  # what the partner has not taken back before
+
+
+def allocation_of(store: LedgerStore, facts: Facts, suspense: int) -> Allocation:
+    attempt, left_minor, own_id = 0, facts.amount_minor, facts.incoming_id
+    while (transfer := store.lookup_transfer(number := derived_id(own_id, "allocation", attempt))) is not None:
+        if not int(transfer.outcome["status"]) and int(transfer.record["debit_account"]) == suspense:
+            if int(transfer.record["code"]) != TransferCode.REVERSAL:
+                return Allocation(number, int(transfer.record["credit_account"]), left_minor)
+            left_minor -= int(transfer.record["amount_minor"])
+        attempt += 1
+    return Allocation(number, 0, left_minor)
 
 
 def _add_refusal(received: pb.Received, status: int) -> None:

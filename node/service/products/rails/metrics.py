@@ -13,6 +13,7 @@ from node.service.product import NodeParts
 from node.service.products.rails import routes
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.states import OutgoingState
+from node.service.products.rails.take_backs import open_reviews
 
 _PENDING = (OutgoingState.RESERVED, OutgoingState.SENDING, OutgoingState.ACCEPTED, OutgoingState.NEEDS_REVIEW)
 
@@ -43,13 +44,19 @@ class RailsMetrics(Collector):
             "kibubu_partner_backlog_full", "1 while a partner's backlog causes new payments to be refused",
             labels=["partner", "currency"],
         )  # fmt: skip
+        incoming = GaugeMetricFamily(
+            "kibubu_incoming_in_review", "Incoming payments that are overdue or were taken back", labels=["currency"]
+        )
         if self._guard.is_ready():
+            reviews = Counter(one.currency for _, one in open_reviews(self._view.store))
             for currency in CURRENCIES:
                 if account := routes.system_account(self._view.store, currency, routes.SUSPENSE):
                     suspense.add_metric([currency], -routes.prepaid_minor(self._view.store, account))
+                if account or reviews[currency]:
+                    incoming.add_metric([currency], reviews[currency])
             now_ns = self._view.time_ns()
             self._add_queues(pending, oldest, self._add_balances(prepaid, low, full, now_ns), now_ns)
-        yield from (pending, oldest, prepaid, low, full, suspense)
+        yield from (pending, oldest, prepaid, low, full, incoming, suspense)
 
     def _add_balances(
         self, prepaid: GaugeMetricFamily, low: GaugeMetricFamily, full: GaugeMetricFamily, now_ns: int

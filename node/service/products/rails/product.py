@@ -14,12 +14,15 @@ from node.service.products.rails import (
     bank_accounts,
     booking,
     destinations,
+    incoming,
+    incoming_review,
     incoming_states,
     kinds,
     orders,
     review,
     routes,
     suspense,
+    take_backs,
     tokens,
 )
 from node.service.products.rails.connector_servicer import ConnectorServicer
@@ -58,8 +61,9 @@ PRODUCT = Product(
     notifications=[
         Notification(FOLLOW_UP.name, booking.refund_event),
         Notification(tokens.TOKENS.name, tokens.token_event),
+        Notification(take_backs.RECOVERY.name, take_backs.recovery_event),
     ],
-    approval_policies=[review.RESOLUTION, suspense.ALLOCATION, bank_accounts.REGISTRATION],
+    approval_policies=[review.RESOLUTION, suspense.ALLOCATION, incoming_review.RESOLUTION, bank_accounts.REGISTRATION],
     services=[
         Service(rails_pb2_grpc.add_ConnectorServiceServicer_to_server, ConnectorServicer),
         Service(rails_pb2_grpc.add_DestinationsServiceServicer_to_server, DestinationsServicer),
@@ -75,11 +79,15 @@ PRODUCT = Product(
         "kibubu.rails.v1.RailsService": {
             ALL_METHODS: {"operator"},
             "GetOutgoingPayment": STAFF,
+            "ProposeIncomingResolution": APPROVERS,
             "CancelOutgoingPayment ListOutgoingPayments ListIncomingPayments": APPROVERS | {CARE},
             "ListPartners GetPartnerReport ProposeResolution ProposeAllocation ProposeBankAccount": APPROVERS,
         },
     },
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.
-    jobs={JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).look, POLL_S)},
+    jobs={
+        JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).look, POLL_S),
+        incoming.JOB: lambda parts, *_: Job(parts.shared(incoming.IncomingPayments).look, incoming.POLL_S),
+    },
     collectors=lambda parts: [RailsMetrics(parts)],
 )

@@ -18,7 +18,7 @@ from node.payments.receipts import parse_receipt
 from node.service.approvals.proposals import Proposals
 from node.service.payments.stored import StoredPayments
 from node.service.product import NodeParts
-from node.service.products.rails import balances, bank_accounts, review, routes, states, suspense
+from node.service.products.rails import balances, bank_accounts, incoming_review, review, routes, states, suspense
 from node.service.products.rails.engine import BATCH_MAX, OutgoingEngine
 from node.service.products.rails.incoming_states import index_start
 from node.service.products.rails.states import PROGRESS, Outgoing
@@ -144,6 +144,8 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
             start_ns, end_ns = _day_ns(request.day, request.currency) if request.day else (0, _TIME_NS_MAX)
             token = _page_token(request.page_token, "[0-9a-f]{32}")
             await self._barrier()
+            if request.only_review:
+                return await asyncio.to_thread(incoming_review.listed, self._view, request.currency, token)
             owner = self._partner_account(request.currency, request.partner) if request.day else request.currency
             after_key = f"{owner}/{token}" if token else index_start(owner, start_ns)
             return await asyncio.to_thread(suspense.listed, self._view, owner, after_key, index_start(owner, end_ns))
@@ -157,6 +159,16 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
             command, transfer = suspense.allocating(self._view, request, maker)
             proposal = await self._proposals.propose(suspense.ALLOCATION, maker, [command], transfer)
             return pb.ProposeAllocationResponse(proposal_id=proposal.request_id)
+
+    async def ProposeIncomingResolution(
+        self, request: pb.ProposeIncomingResolutionRequest, context: Any
+    ) -> pb.ProposeIncomingResolutionResponse:
+        async with self._guard.call("ProposeIncomingResolution", context, leader_only=True):
+            maker = person_of(context.auth_context())
+            await self._barrier()
+            commands, transfers = incoming_review.resolving(self._view, request, maker)
+            proposal = await self._proposals.propose(incoming_review.RESOLUTION, maker, commands, transfers)
+            return pb.ProposeIncomingResolutionResponse(proposal_id=proposal.request_id)
 
     async def ProposeBankAccount(
         self, request: pb.ProposeBankAccountRequest, context: Any

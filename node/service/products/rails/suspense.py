@@ -16,15 +16,16 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import TRANSFER
 from node.ledger.statuses import TransferCode
-from node.payments.plan import Leg, derived_id, pack_chain
+from node.payments.plan import Leg, pack_chain
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.view import LedgerView
 from node.service.products.rails import routes
-from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, standing_of
+from node.service.products.rails.incoming_states import ATTEMPTS_MAX, INCOMING, INDEX, Facts, allocation_of, standing_of
 from node.service.products.rails.kinds import BUSINESS_KINDS
 from node.service.products.rails.review import checked_reason
+from node.service.products.rails.take_backs import REVIEW, source_of
 from node.service.records.codecs import ID_KEY, TEXT
 from node.service.records.record_type import RecordType
 from node.service.rpc.audit_records import MANUAL_CODE
@@ -37,20 +38,11 @@ EVIDENCE = RecordType("incoming-allocation", ID_KEY, TEXT)  # by incoming ID: th
 _ID = re.compile(r"[0-9a-f]{32}", re.ASCII)
 
 
-def _allocation(store: LedgerStore, incoming_id: int, suspense: int) -> tuple[int, int]:
-    """Return the ID of the transfer that moved the payment and its credit account, or else the next ID and 0."""
-    attempt = 0
-    while (transfer := store.lookup_transfer(number := derived_id(incoming_id, "allocation", attempt))) is not None:
-        if not int(transfer.outcome["status"]) and int(transfer.record["debit_account"]) == suspense:
-            return number, int(transfer.record["credit_account"])
-        attempt += 1
-    return number, 0
-
-
 def described(view: LedgerView, facts: Facts) -> pb.IncomingPayment:
-    standing, allocated_to = standing_of(view, facts), 0
-    if went_to_suspense := standing.received.result == pb.INCOMING_RESULT_IN_SUSPENSE:
-        _, allocated_to = _allocation(view.store, facts.incoming_id, standing.account)
+    standing, allocated_to, left_minor = standing_of(view, facts), 0, 0
+    if standing.received.result == pb.INCOMING_RESULT_IN_SUSPENSE:
+        _, allocated_to, left_minor = allocation_of(view.store, facts, standing.account)
+    review = REVIEW.read_or_empty(view.store, facts.incoming_id)
     standing.received.receive_time_ns = standing.received.receive_time_ns or facts.time_ns
     incoming = pb.Incoming(
         partner=facts.partner, reference=facts.reference, amount_minor=facts.amount_minor, currency=facts.currency,
@@ -59,7 +51,8 @@ def described(view: LedgerView, facts: Facts) -> pb.IncomingPayment:
     )  # fmt: skip
     return pb.IncomingPayment(
         incoming_id=f"{facts.incoming_id:032x}", incoming=incoming, received=standing.received,
-        payee_account=allocated_to or standing.account, is_in_suspense=went_to_suspense and not allocated_to,
+        payee_account=allocated_to or standing.account, is_in_suspense=left_minor > 0 and not allocated_to,
+        recovered_minor=review.recovered_minor, shortfall_minor=review.shortfall_minor(facts),
     )  # fmt: skip
 
 
@@ -88,8 +81,7 @@ def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: st
         raise InvalidRequestError("incoming_id: must name a payment that is in the suspense account")
     _check_sender(store, facts)
     ledger, suspense = CURRENCIES[facts.currency].number, payment.payee_account
-    source = "issuance" if facts.is_trust_deposit else routes.ACCOUNT_PREFIX + facts.partner
-    account = request.account_number or view.parties.system(ledger, source)
+    account = request.account_number or source_of(store, facts)
     if not 0 < account <= store.accounts_total or store.columns[account, Column.LEDGER] != ledger:
         raise InvalidRequestError(f"account_number: must be an account in {facts.currency}")
     kind = view.parties.kind_of(account)
@@ -98,10 +90,11 @@ def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: st
         raise InvalidRequestError("account_number: must belong to a customer, an agent, a business or a partner")
     # PRINCIPAL counts against a customer's maximum balance, and ISSUE shows finance that e-money was redeemed.
     codes = {int(AccountKind.CUSTOMER): TransferCode.PRINCIPAL, int(AccountKind.ISSUANCE): TransferCode.ISSUE}
-    transfer_id, _ = _allocation(store, facts.incoming_id, suspense)
-    narrative = narrative_of(facts.reference).encode()
-    leg = Leg(suspense, account, facts.amount_minor, codes.get(kind, MANUAL_CODE), ledger, narrative=narrative)
-    return EVIDENCE.put(facts.incoming_id, reason, request_id=transfer_id, author=maker), pack_chain(transfer_id, [leg])
+    transfer_id, _, left_minor = allocation_of(store, facts, suspense)
+    narrative, code = narrative_of(facts.reference).encode(), codes.get(kind, MANUAL_CODE)
+    leg = Leg(suspense, account, left_minor, code, ledger, transfer_id=transfer_id, narrative=narrative)
+    group_id = facts.incoming_id + 2 * ATTEMPTS_MAX - 1 if is_partner else transfer_id  # for take_backs.incoming_of
+    return EVIDENCE.put(facts.incoming_id, reason, request_id=transfer_id, author=maker), pack_chain(group_id, [leg])
 
 
 def _check_sender(store: LedgerStore, facts: Facts) -> None:

@@ -67,6 +67,12 @@ async def payment_in_suspense(street: Street, parts: NodeParts) -> str:
     return f"{incoming_id('hub', '1'):032x}"
 
 
+async def closing_a_review(parts: NodeParts) -> dict[str, Any]:
+    """Takes back a payment that the hub never sent, and returns the fields of a resolution."""
+    await IncomingPayments(parts).amend(pb.Amendment(partner="hub", reference="2", amount_minor=1, currency="KES"))
+    return {"incoming_id": f"{incoming_id('hub', '2'):032x}", "resolution": pb.INCOMING_RESOLUTION_CLOSE, "reason": "x"}
+
+
 class Exchange:
     def __init__(self, node: OneNode, **settings: Any) -> None:
         self.node, self._settings = node, settings

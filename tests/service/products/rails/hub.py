@@ -102,6 +102,14 @@ class Hub(Exchange):
         }  # fmt: skip
         return (await self.call("ReceivePayments", "connector/a", payments=[usual | changes])).results[0]
 
+    async def amend(self, **changes: Any) -> int:
+        amendments = [{"partner": "hub", "reference": "REF-1"} | changes]
+        return (await self.call("AmendPayments", "connector/a", amendments=amendments)).results[0].result
+
+    async def reviews(self) -> list[tuple[str, int]]:
+        listed = await self.call("ListIncomingPayments", currency="KES", only_review=True)
+        return [(one.review_reason, one.shortfall_minor) for one in listed.payments]
+
     async def in_suspense(self) -> list[pb.IncomingPayment]:
         return [*(await self.call("ListIncomingPayments", currency="KES")).payments]
 

@@ -187,9 +187,11 @@ class _IncomingResultEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Incomi
     """a field breaks a rule that `detail` names, and nothing was recorded"""
     INCOMING_RESULT_TRY_AGAIN: _IncomingResult.ValueType  # 6
     """the outcome is unknown, or an account is not ready; repeat it later"""
+    INCOMING_RESULT_RESERVED: _IncomingResult.ValueType  # 10
+    """a provisional payment is accepted, and is credited when the scheme commits it"""
 
 class IncomingResult(_IncomingResult, metaclass=_IncomingResultEnumTypeWrapper):
-    """What became of an incoming payment. Every result except the first and the last is permanent."""
+    """What became of an incoming payment. UNSPECIFIED, TRY_AGAIN and RESERVED are not permanent."""
 
 INCOMING_RESULT_UNSPECIFIED: IncomingResult.ValueType  # 0
 """GetReceivedPayment: this reference has not been received"""
@@ -203,7 +205,43 @@ INCOMING_RESULT_INVALID: IncomingResult.ValueType  # 5
 """a field breaks a rule that `detail` names, and nothing was recorded"""
 INCOMING_RESULT_TRY_AGAIN: IncomingResult.ValueType  # 6
 """the outcome is unknown, or an account is not ready; repeat it later"""
+INCOMING_RESULT_RESERVED: IncomingResult.ValueType  # 10
+"""a provisional payment is accepted, and is credited when the scheme commits it"""
 Global___IncomingResult: _TypeAlias = IncomingResult  # noqa: Y015
+
+class _IncomingResolution:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _IncomingResolutionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_IncomingResolution.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    INCOMING_RESOLUTION_UNSPECIFIED: _IncomingResolution.ValueType  # 0
+    INCOMING_RESOLUTION_RELEASE: _IncomingResolution.ValueType  # 1
+    """credit a provisional or cancelled payment"""
+    INCOMING_RESOLUTION_CANCEL: _IncomingResolution.ValueType  # 2
+    """cancel a provisional payment"""
+    INCOMING_RESOLUTION_RECOVER: _IncomingResolution.ValueType  # 3
+    """take as much of the shortfall as the payee now holds"""
+    INCOMING_RESOLUTION_WRITE_OFF: _IncomingResolution.ValueType  # 4
+    """pay the shortfall from the operator's fee revenue"""
+    INCOMING_RESOLUTION_CLOSE: _IncomingResolution.ValueType  # 5
+    """move no money, because nothing is missing or it was corrected by hand"""
+
+class IncomingResolution(_IncomingResolution, metaclass=_IncomingResolutionEnumTypeWrapper):
+    """How staff settle an incoming payment in review."""
+
+INCOMING_RESOLUTION_UNSPECIFIED: IncomingResolution.ValueType  # 0
+INCOMING_RESOLUTION_RELEASE: IncomingResolution.ValueType  # 1
+"""credit a provisional or cancelled payment"""
+INCOMING_RESOLUTION_CANCEL: IncomingResolution.ValueType  # 2
+"""cancel a provisional payment"""
+INCOMING_RESOLUTION_RECOVER: IncomingResolution.ValueType  # 3
+"""take as much of the shortfall as the payee now holds"""
+INCOMING_RESOLUTION_WRITE_OFF: IncomingResolution.ValueType  # 4
+"""pay the shortfall from the operator's fee revenue"""
+INCOMING_RESOLUTION_CLOSE: IncomingResolution.ValueType  # 5
+"""move no money, because nothing is missing or it was corrected by hand"""
+Global___IncomingResolution: _TypeAlias = IncomingResolution  # noqa: Y015
 
 @_typing.final
 class ClaimPaymentsRequest(_message.Message):
@@ -1399,6 +1437,26 @@ class Incoming(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class IdentifiersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     PARTNER_FIELD_NUMBER: _builtins.int
     REFERENCE_FIELD_NUMBER: _builtins.int
     AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
@@ -1411,6 +1469,8 @@ class Incoming(_message.Message):
     DIGEST_FIELD_NUMBER: _builtins.int
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     BATCH_REFERENCE_FIELD_NUMBER: _builtins.int
+    IS_PROVISIONAL_FIELD_NUMBER: _builtins.int
+    IDENTIFIERS_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     reference: _builtins.str
     """The sender's unique reference: 1 to 100 printable characters. For a trust deposit, it is the bank's reference of
@@ -1440,6 +1500,14 @@ class Incoming(_message.Message):
     """For a trust deposit that is one of several payments in an entry: the bank's reference of that entry. E-money is
     issued for the entry as a whole or for its payments, whichever comes first.
     """
+    is_provisional: _builtins.bool
+    """The scheme has yet to commit the payment, so check it but credit nothing. This is ignored while a node runs 0.3.0."""
+    @_builtins.property
+    def identifiers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """Up to 8 other identifiers of 40 characters, which a later message must not contradict. Names that begin with
+        `sender` identify whoever assigned the reference. `message` may change when the payment is sent again.
+        """
+
     def __init__(
         self,
         *,
@@ -1455,10 +1523,12 @@ class Incoming(_message.Message):
         digest: _builtins.bytes = ...,
         expire_time_ns: _builtins.int = ...,
         batch_reference: _builtins.str = ...,
+        is_provisional: _builtins.bool = ...,
+        identifiers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "batch_reference", b"batch_reference", "currency", b"currency", "digest", b"digest", "expire_time_ns", b"expire_time_ns", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "batch_reference", b"batch_reference", "currency", b"currency", "digest", b"digest", "expire_time_ns", b"expire_time_ns", "identifiers", b"identifiers", "is_provisional", b"is_provisional", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1555,25 +1625,168 @@ class ReceivePaymentsResponse(_message.Message):
 Global___ReceivePaymentsResponse: _TypeAlias = ReceivePaymentsResponse  # noqa: Y015
 
 @_typing.final
-class GetReceivedPaymentRequest(_message.Message):
-    """Names an incoming payment."""
+class Amendment(_message.Message):
+    """What a partner says about a payment after sending it: a commit, or else a take-back."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class IdentifiersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     PARTNER_FIELD_NUMBER: _builtins.int
     REFERENCE_FIELD_NUMBER: _builtins.int
+    IS_TRUST_DEPOSIT_FIELD_NUMBER: _builtins.int
+    IDENTIFIERS_FIELD_NUMBER: _builtins.int
+    IS_COMMIT_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    AMENDMENT_ID_FIELD_NUMBER: _builtins.int
+    DETAIL_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     reference: _builtins.str
-    """of a payment that is not a trust deposit"""
+    """this and the next two are the payment's, as in Incoming"""
+    is_trust_deposit: _builtins.bool
+    is_commit: _builtins.bool
+    amount_minor: _builtins.int
+    """what the partner has taken back; 0 = it has rejected or aborted the whole payment"""
+    currency: _builtins.str
+    """needed with an amount"""
+    amendment_id: _builtins.str
+    """with an amount: tells a repeat from another part; at most 100 characters"""
+    detail: _builtins.str
+    """the partner's code or message, for staff; cut to 200 printable characters"""
+    @_builtins.property
+    def identifiers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
         self,
         *,
         partner: _builtins.str = ...,
         reference: _builtins.str = ...,
+        is_trust_deposit: _builtins.bool = ...,
+        identifiers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        is_commit: _builtins.bool = ...,
+        amount_minor: _builtins.int = ...,
+        currency: _builtins.str = ...,
+        amendment_id: _builtins.str = ...,
+        detail: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partner", b"partner", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amendment_id", b"amendment_id", "amount_minor", b"amount_minor", "currency", b"currency", "detail", b"detail", "identifiers", b"identifiers", "is_commit", b"is_commit", "is_trust_deposit", b"is_trust_deposit", "partner", b"partner", "reference", b"reference"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Amendment: _TypeAlias = Amendment  # noqa: Y015
+
+@_typing.final
+class AmendPaymentsRequest(_message.Message):
+    """Reports amendments. A take-back may arrive before its payment."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AMENDMENTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def amendments(self) -> _containers.RepeatedCompositeFieldContainer[Global___Amendment]:
+        """at most 200"""
+
+    def __init__(
+        self,
+        *,
+        amendments: _abc.Iterable[Global___Amendment] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amendments", b"amendments"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AmendPaymentsRequest: _TypeAlias = AmendPaymentsRequest  # noqa: Y015
+
+@_typing.final
+class AmendPaymentsResponse(_message.Message):
+    """The payments' results, in the order of the amendments. Repeat those with INCOMING_RESULT_TRY_AGAIN."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESULTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___Received]: ...
+    def __init__(
+        self,
+        *,
+        results: _abc.Iterable[Global___Received] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["results", b"results"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AmendPaymentsResponse: _TypeAlias = AmendPaymentsResponse  # noqa: Y015
+
+@_typing.final
+class GetReceivedPaymentRequest(_message.Message):
+    """Names an incoming payment."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class IdentifiersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    PARTNER_FIELD_NUMBER: _builtins.int
+    REFERENCE_FIELD_NUMBER: _builtins.int
+    IDENTIFIERS_FIELD_NUMBER: _builtins.int
+    partner: _builtins.str
+    reference: _builtins.str
+    """of a payment that is not a trust deposit"""
+    @_builtins.property
+    def identifiers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """as in Incoming; the result is unspecified unless exactly one payment fits"""
+
+    def __init__(
+        self,
+        *,
+        partner: _builtins.str = ...,
+        reference: _builtins.str = ...,
+        identifiers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["identifiers", b"identifiers", "partner", b"partner", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2001,15 +2214,29 @@ class IncomingPayment(_message.Message):
     RECEIVED_FIELD_NUMBER: _builtins.int
     PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
     IS_IN_SUSPENSE_FIELD_NUMBER: _builtins.int
+    RECOVERED_MINOR_FIELD_NUMBER: _builtins.int
+    SHORTFALL_MINOR_FIELD_NUMBER: _builtins.int
+    REVIEW_REASON_FIELD_NUMBER: _builtins.int
+    RESOLUTIONS_FIELD_NUMBER: _builtins.int
     incoming_id: _builtins.str
     payee_account: _builtins.int
     """the account that was credited, or that got it from the suspense account"""
     is_in_suspense: _builtins.bool
     """it is still there"""
+    recovered_minor: _builtins.int
+    """taken back by the partner, and recovered from the payee or the suspense account"""
+    shortfall_minor: _builtins.int
+    """taken back by the partner, and not yet booked in the ledger"""
+    review_reason: _builtins.str
+    """with only_review: overdue, taken_back or unmatched"""
     @_builtins.property
     def incoming(self) -> Global___Incoming: ...
     @_builtins.property
     def received(self) -> Global___Received: ...
+    @_builtins.property
+    def resolutions(self) -> _containers.RepeatedScalarFieldContainer[Global___IncomingResolution.ValueType]:
+        """with only_review: those that staff may propose now"""
+
     def __init__(
         self,
         *,
@@ -2018,10 +2245,14 @@ class IncomingPayment(_message.Message):
         received: Global___Received | None = ...,
         payee_account: _builtins.int = ...,
         is_in_suspense: _builtins.bool = ...,
+        recovered_minor: _builtins.int = ...,
+        shortfall_minor: _builtins.int = ...,
+        review_reason: _builtins.str = ...,
+        resolutions: _abc.Iterable[Global___IncomingResolution.ValueType] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["incoming", b"incoming", "received", b"received"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["incoming", b"incoming", "incoming_id", b"incoming_id", "is_in_suspense", b"is_in_suspense", "payee_account", b"payee_account", "received", b"received"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["incoming", b"incoming", "incoming_id", b"incoming_id", "is_in_suspense", b"is_in_suspense", "payee_account", b"payee_account", "received", b"received", "recovered_minor", b"recovered_minor", "resolutions", b"resolutions", "review_reason", b"review_reason", "shortfall_minor", b"shortfall_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2037,12 +2268,15 @@ class ListIncomingPaymentsRequest(_message.Message):
     PARTNER_FIELD_NUMBER: _builtins.int
     DAY_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    ONLY_REVIEW_FIELD_NUMBER: _builtins.int
     currency: _builtins.str
     partner: _builtins.str
     """needed with `day`"""
     day: _builtins.str
     """as in GetPartnerReportRequest; empty = the payments that are still in the suspense account"""
     page_token: _builtins.str
+    only_review: _builtins.bool
+    """instead, list the currency's payments that need review, in the order of their IDs"""
     def __init__(
         self,
         *,
@@ -2050,10 +2284,11 @@ class ListIncomingPaymentsRequest(_message.Message):
         partner: _builtins.str = ...,
         day: _builtins.str = ...,
         page_token: _builtins.str = ...,
+        only_review: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "day", b"day", "page_token", b"page_token", "partner", b"partner"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "day", b"day", "only_review", b"only_review", "page_token", b"page_token", "partner", b"partner"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2086,6 +2321,55 @@ class ListIncomingPaymentsResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListIncomingPaymentsResponse: _TypeAlias = ListIncomingPaymentsResponse  # noqa: Y015
+
+@_typing.final
+class ProposeIncomingResolutionRequest(_message.Message):
+    """Proposes a resolution of an incoming payment."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INCOMING_ID_FIELD_NUMBER: _builtins.int
+    RESOLUTION_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    incoming_id: _builtins.str
+    resolution: Global___IncomingResolution.ValueType
+    reason: _builtins.str
+    """the evidence; 1 to 200 printable characters"""
+    def __init__(
+        self,
+        *,
+        incoming_id: _builtins.str = ...,
+        resolution: Global___IncomingResolution.ValueType = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["incoming_id", b"incoming_id", "reason", b"reason", "resolution", b"resolution"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeIncomingResolutionRequest: _TypeAlias = ProposeIncomingResolutionRequest  # noqa: Y015
+
+@_typing.final
+class ProposeIncomingResolutionResponse(_message.Message):
+    """The proposal that a second approver must decide."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROPOSAL_ID_FIELD_NUMBER: _builtins.int
+    proposal_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        proposal_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeIncomingResolutionResponse: _TypeAlias = ProposeIncomingResolutionResponse  # noqa: Y015
 
 @_typing.final
 class ProposeAllocationRequest(_message.Message):

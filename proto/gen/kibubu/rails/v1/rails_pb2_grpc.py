@@ -71,6 +71,11 @@ class ConnectorServiceStub:
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsRequest.SerializeToString,
                 response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsResponse.FromString,
                 _registered_method=True)
+        self.AmendPayments = channel.unary_unary(
+                '/kibubu.rails.v1.ConnectorService/AmendPayments',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.AmendPaymentsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.AmendPaymentsResponse.FromString,
+                _registered_method=True)
         self.GetReceivedPayment = channel.unary_unary(
                 '/kibubu.rails.v1.ConnectorService/GetReceivedPayment',
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.GetReceivedPaymentRequest.SerializeToString,
@@ -133,6 +138,13 @@ class ConnectorServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AmendPayments(self, request, context):
+        """Commits provisional credits, or takes incoming payments back. Repeat the call after an error.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def GetReceivedPayment(self, request, context):
         """Returns the result of an earlier ReceivePayments, for a partner's status query.
         """
@@ -177,6 +189,11 @@ def add_ConnectorServiceServicer_to_server(servicer, server):
                     servicer.ReceivePayments,
                     request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsRequest.FromString,
                     response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsResponse.SerializeToString,
+            ),
+            'AmendPayments': grpc.unary_unary_rpc_method_handler(
+                    servicer.AmendPayments,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.AmendPaymentsRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.AmendPaymentsResponse.SerializeToString,
             ),
             'GetReceivedPayment': grpc.unary_unary_rpc_method_handler(
                     servicer.GetReceivedPayment,
@@ -375,6 +392,33 @@ class ConnectorService:
             '/kibubu.rails.v1.ConnectorService/ReceivePayments',
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsRequest.SerializeToString,
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ReceivePaymentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AmendPayments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.ConnectorService/AmendPayments',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.AmendPaymentsRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.AmendPaymentsResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -672,6 +716,11 @@ class RailsServiceStub:
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationRequest.SerializeToString,
                 response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationResponse.FromString,
                 _registered_method=True)
+        self.ProposeIncomingResolution = channel.unary_unary(
+                '/kibubu.rails.v1.RailsService/ProposeIncomingResolution',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeIncomingResolutionRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeIncomingResolutionResponse.FromString,
+                _registered_method=True)
         self.ProposeBankAccount = channel.unary_unary(
                 '/kibubu.rails.v1.RailsService/ProposeBankAccount',
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeBankAccountRequest.SerializeToString,
@@ -741,6 +790,13 @@ class RailsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ProposeIncomingResolution(self, request, context):
+        """Proposes how the review of an incoming payment ends. A second approver decides.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ProposeBankAccount(self, request, context):
         """Proposes to register, replace or remove the bank account of a business or an agent. A second approver decides.
         """
@@ -790,6 +846,11 @@ def add_RailsServiceServicer_to_server(servicer, server):
                     servicer.ProposeAllocation,
                     request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationRequest.FromString,
                     response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationResponse.SerializeToString,
+            ),
+            'ProposeIncomingResolution': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeIncomingResolution,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeIncomingResolutionRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeIncomingResolutionResponse.SerializeToString,
             ),
             'ProposeBankAccount': grpc.unary_unary_rpc_method_handler(
                     servicer.ProposeBankAccount,
@@ -1014,6 +1075,33 @@ class RailsService:
             '/kibubu.rails.v1.RailsService/ProposeAllocation',
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationRequest.SerializeToString,
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeAllocationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeIncomingResolution(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.rails.v1.RailsService/ProposeIncomingResolution',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeIncomingResolutionRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.ProposeIncomingResolutionResponse.FromString,
             options,
             channel_credentials,
             insecure,

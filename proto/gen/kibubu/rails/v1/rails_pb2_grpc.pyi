@@ -51,6 +51,8 @@ class ConnectorServiceStub:
     """Returns the name of a customer whom a partner wants to pay, and whether that customer can be paid."""
     ReceivePayments: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ReceivePaymentsRequest, _rails_pb2.ReceivePaymentsResponse]
     """Credits money that partners have sent, once for each reference. Repeat the call after an error."""
+    AmendPayments: _grpc.UnaryUnaryMultiCallable[_rails_pb2.AmendPaymentsRequest, _rails_pb2.AmendPaymentsResponse]
+    """Commits provisional credits, or takes incoming payments back. Repeat the call after an error."""
     GetReceivedPayment: _grpc.UnaryUnaryMultiCallable[_rails_pb2.GetReceivedPaymentRequest, _rails_pb2.GetReceivedPaymentResponse]
     """Returns the result of an earlier ReceivePayments, for a partner's status query."""
 
@@ -77,6 +79,8 @@ class ConnectorServiceAsyncStub(ConnectorServiceStub):
     """Returns the name of a customer whom a partner wants to pay, and whether that customer can be paid."""
     ReceivePayments: _aio.UnaryUnaryMultiCallable[_rails_pb2.ReceivePaymentsRequest, _rails_pb2.ReceivePaymentsResponse]  # type: ignore[assignment]
     """Credits money that partners have sent, once for each reference. Repeat the call after an error."""
+    AmendPayments: _aio.UnaryUnaryMultiCallable[_rails_pb2.AmendPaymentsRequest, _rails_pb2.AmendPaymentsResponse]  # type: ignore[assignment]
+    """Commits provisional credits, or takes incoming payments back. Repeat the call after an error."""
     GetReceivedPayment: _aio.UnaryUnaryMultiCallable[_rails_pb2.GetReceivedPaymentRequest, _rails_pb2.GetReceivedPaymentResponse]  # type: ignore[assignment]
     """Returns the result of an earlier ReceivePayments, for a partner's status query."""
 
@@ -142,6 +146,14 @@ class ConnectorServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_rails_pb2.ReceivePaymentsResponse, _abc.Awaitable[_rails_pb2.ReceivePaymentsResponse]]:
         """Credits money that partners have sent, once for each reference. Repeat the call after an error."""
+
+    @_abc_1.abstractmethod
+    def AmendPayments(
+        self,
+        request: _rails_pb2.AmendPaymentsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.AmendPaymentsResponse, _abc.Awaitable[_rails_pb2.AmendPaymentsResponse]]:
+        """Commits provisional credits, or takes incoming payments back. Repeat the call after an error."""
 
     @_abc_1.abstractmethod
     def GetReceivedPayment(
@@ -253,6 +265,8 @@ class RailsServiceStub:
     """Returns one page of the payments that a partner sent on one day, or of those in the suspense account."""
     ProposeAllocation: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ProposeAllocationRequest, _rails_pb2.ProposeAllocationResponse]
     """Proposes to move an incoming payment out of the suspense account. A second approver decides."""
+    ProposeIncomingResolution: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ProposeIncomingResolutionRequest, _rails_pb2.ProposeIncomingResolutionResponse]
+    """Proposes how the review of an incoming payment ends. A second approver decides."""
     ProposeBankAccount: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ProposeBankAccountRequest, _rails_pb2.ProposeBankAccountResponse]
     """Proposes to register, replace or remove the bank account of a business or an agent. A second approver decides."""
 
@@ -281,6 +295,8 @@ class RailsServiceAsyncStub(RailsServiceStub):
     """Returns one page of the payments that a partner sent on one day, or of those in the suspense account."""
     ProposeAllocation: _aio.UnaryUnaryMultiCallable[_rails_pb2.ProposeAllocationRequest, _rails_pb2.ProposeAllocationResponse]  # type: ignore[assignment]
     """Proposes to move an incoming payment out of the suspense account. A second approver decides."""
+    ProposeIncomingResolution: _aio.UnaryUnaryMultiCallable[_rails_pb2.ProposeIncomingResolutionRequest, _rails_pb2.ProposeIncomingResolutionResponse]  # type: ignore[assignment]
+    """Proposes how the review of an incoming payment ends. A second approver decides."""
     ProposeBankAccount: _aio.UnaryUnaryMultiCallable[_rails_pb2.ProposeBankAccountRequest, _rails_pb2.ProposeBankAccountResponse]  # type: ignore[assignment]
     """Proposes to register, replace or remove the bank account of a business or an agent. A second approver decides."""
 
@@ -354,6 +370,14 @@ class RailsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_rails_pb2.ProposeAllocationResponse, _abc.Awaitable[_rails_pb2.ProposeAllocationResponse]]:
         """Proposes to move an incoming payment out of the suspense account. A second approver decides."""
+
+    @_abc_1.abstractmethod
+    def ProposeIncomingResolution(
+        self,
+        request: _rails_pb2.ProposeIncomingResolutionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_rails_pb2.ProposeIncomingResolutionResponse, _abc.Awaitable[_rails_pb2.ProposeIncomingResolutionResponse]]:
+        """Proposes how the review of an incoming payment ends. A second approver decides."""
 
     @_abc_1.abstractmethod
     def ProposeBankAccount(
