@@ -50,9 +50,9 @@ def admit(request: Request, host_names: Collection[str]) -> None:
         raise RefusedError(N_("This form was sent from another site. Nothing was changed."), status=403)
 
 
-async def read_form(request: Request, *, takes_file: bool) -> tuple[dict[str, str], Upload | None]:
+async def read_form(request: Request, *, takes_file: bool, file_scale: int = 1) -> tuple[dict[str, str], Upload | None]:
     has_file = takes_file and request.headers.get("content-type", "").startswith("multipart/")
-    limited = _limited(request, UPLOAD_BYTES_MAX if has_file else FORM_BYTES_MAX)
+    limited = _limited(request, file_scale * UPLOAD_BYTES_MAX if has_file else FORM_BYTES_MAX)
     try:
         if not has_file:
             body = (await limited.body()).decode()

@@ -52,6 +52,7 @@ class PageRoute:
     page: Page
     back: Page | None = None  # shows the form again, with the error
     takes_file: bool = False
+    file_scale: int = 1  # multiplies the usual limit of an upload
 
     def route(self, parts: AppState) -> Route:
         async def endpoint(request: Request) -> Response:
@@ -73,7 +74,9 @@ class PageRoute:
         if self.roles is not None and not ctx.login.may_enter(self.roles):
             raise RefusedError(N_("Your role does not have access to this page."), status=403)
         if ctx.request.method == "POST":
-            ctx.form, ctx.upload = await guards.read_form(ctx.request, takes_file=self.takes_file)
+            ctx.form, ctx.upload = await guards.read_form(
+                ctx.request, takes_file=self.takes_file, file_scale=self.file_scale
+            )
             if self.roles is not ANYBODY:
                 check_own_form(ctx)
 
@@ -138,9 +141,10 @@ class Pages:
         return lambda page: self._add(PageRoute("GET", path, roles, page, back))
 
     def post(
-        self, path: str, roles: Collection[str] | None, *, back: Page | None = None, takes_file: bool = False
-    ) -> Callable[[Page], Page]:
-        return lambda page: self._add(PageRoute("POST", path, roles, page, back, takes_file))
+        self, path: str, roles: Collection[str] | None, *, back: Page | None = None, takes_file: bool = False,
+        file_scale: int = 1,
+    ) -> Callable[[Page], Page]:  # fmt: skip
+        return lambda page: self._add(PageRoute("POST", path, roles, page, back, takes_file, file_scale))
 
     def _add(self, page_route: PageRoute) -> Page:
         self.page_routes.append(page_route)

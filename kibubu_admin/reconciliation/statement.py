@@ -51,9 +51,8 @@ _RETURN = re.compile("revers|refund|return")
 _FUNDING = re.compile("(?:account|wallet|balance|prepaid|float)+(?:topup|funding)|(?:pre)?funding|fundsin")
 _BALANCE = re.compile(r"(?:\w+ )?(?:balance|bal|forward|salio|solde|saldo)\b", re.IGNORECASE)
 _OUR_ID = re.compile(r"(?:20[0-9]{10})?([0-9a-fA-F]{32})")  # VTpass's request ID begins with the minute
-_AS_NUMBER = re.compile(  # 1.7E+15, 7001.0, 7,001, #### and #REF!
-    r"\+?[0-9](?:(?:[.,][0-9]+[Ee]\+?|[Ee]\+)[0-9]+|[0-9]*[.,]00?|[0-9]{0,2}(?:,[0-9]{3})+(?:\.00)?)|#+|#[A-Z/0]+[!?A]"
-)
+_AS_NUMBER = re.compile(r"\+?[0-9](?:(?:[.,][0-9]+[Ee]\+?|[Ee]\+)[0-9]+|[0-9]*[.,]00?)|#+|#[A-Z/0]+[!?A]")
+_GROUPED = re.compile(r"[1-9][0-9]{0,2}(?:[,.'’ ][0-9]{3})+(?:[.,]00?)?")
 _MANGLED = "a spreadsheet has changed {}: import the file as the partner sent it"
 _ABSENT = frozenset((*cells.NOTHING, "N/A", "n/a", "NA", "None", "null", "NULL", "NOTPROVIDED"))
 _EXACT_DIGITS = 15  # a spreadsheet replaces any further digits with zeros
@@ -249,7 +248,8 @@ class _Reader:
         if _has_figure(text["debit"]) and _has_figure(text["credit"]):
             self._refuse(number, "amount", "the line has both a debit and a credit")
         for role in ("payment_id", "reference", "party"):
-            if _AS_NUMBER.fullmatch(text[role]):
+            is_spaced_phone = role == "party" and " " in text[role]
+            if _AS_NUMBER.fullmatch(text[role]) or (_GROUPED.fullmatch(text[role]) and not is_spaced_phone):
                 self._refuse(number, role, _MANGLED.format(quoted(text[role])))
             elif len(text[role].encode()) > _TEXT_BYTES_MAX or not text[role].isprintable():
                 self._refuse(number, role, f"must be printable text of at most {_TEXT_BYTES_MAX} bytes")

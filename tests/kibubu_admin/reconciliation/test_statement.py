@@ -90,6 +90,7 @@ def test_a_reversal_that_is_shown_twice_counts_once():
         (f"{HEAD},verdict\n{DAY},R1,5,Failed", "line 2, status.*'verdict'"),
         (f"{HEAD},direction\n{DAY},R1,5,up", "line 2, direction"), (f"{HEAD},ccy\n{DAY},R1,5,USD", "line 2, currency"),
         (f"{HEAD}\n{DAY},1.7E+15,5", "line 2, reference: a spreadsheet"),
+        (f"{HEAD}\n{DAY},1 700 123,5", "line 2, reference: a spreadsheet"),
         (workbook(a=[HEAD.split(","), [DAY, 17123456789012345678, 5]]), "line 2, reference: a spreadsheet"),
         (f"{HEAD}\n2027-12-03,R1,5\n13/03/2027,R2,5", "line 2, date: a spreadsheet"),
         (f"{HEAD}\n03/04/2027,R1,5", "line 2, date.*choose"), (f"{HEAD}\n,R1,5", "line 2, date"),
