@@ -24,6 +24,7 @@ def claim_of(view: LedgerView, standing: Standing, action: pb.Action.ValueType) 
         provider_reference=progress.provider_reference,
         send_time_ns=progress.send_time_ns,
         memo=progress.memo,
+        payer_account=payment.payer_account,
         create_time_ns=payment.create_time_ns,
     )
     if payment.destination is None:

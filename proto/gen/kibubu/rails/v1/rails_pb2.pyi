@@ -338,6 +338,7 @@ class Claim(_message.Message):
     RECEIPT_FIELD_NUMBER: _builtins.int
     SEND_TIME_NS_FIELD_NUMBER: _builtins.int
     MEMO_FIELD_NUMBER: _builtins.int
+    PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     """16 bytes; give it to the partner as the idempotency key"""
     partner: _builtins.str
@@ -357,6 +358,8 @@ class Claim(_message.Message):
     """when the intent to send was written; 0 for a payment from before a restored backup"""
     memo: _builtins.str
     """see Report.memo"""
+    payer_account: _builtins.int
+    """so that one payer cannot open the circuit breaker; not for the partner"""
     @_builtins.property
     def airtime(self) -> Global___Airtime: ...
     @_builtins.property
@@ -388,10 +391,11 @@ class Claim(_message.Message):
         receipt: _builtins.str = ...,
         send_time_ns: _builtins.int = ...,
         memo: _builtins.str = ...,
+        payer_account: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["airtime", b"airtime", "bank", b"bank", "bill", b"bill", "delivery", b"delivery", "sender", b"sender", "wallet", b"wallet"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "airtime", b"airtime", "amount_minor", b"amount_minor", "bank", b"bank", "bill", b"bill", "create_time_ns", b"create_time_ns", "currency", b"currency", "delivery", b"delivery", "lease_ms", b"lease_ms", "memo", b"memo", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "send_time_ns", b"send_time_ns", "sender", b"sender", "wallet", b"wallet"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "airtime", b"airtime", "amount_minor", b"amount_minor", "bank", b"bank", "bill", b"bill", "create_time_ns", b"create_time_ns", "currency", b"currency", "delivery", b"delivery", "lease_ms", b"lease_ms", "memo", b"memo", "partner", b"partner", "payer_account", b"payer_account", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "send_time_ns", b"send_time_ns", "sender", b"sender", "wallet", b"wallet"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_delivery: _TypeAlias = _typing.Literal["airtime", "bill", "wallet", "bank"]  # noqa: Y015
     _WhichOneofArgType_delivery: _TypeAlias = _typing.Literal["delivery", b"delivery"]  # noqa: Y015
