@@ -22,12 +22,14 @@ _DOCUMENTS = {
 # The names of facts that no other page uses, so that they reach the catalogues.
 _NAMES = (
     N_("Accounts"), N_("Requests a second"), N_("Identical requests"), N_("May collect from its own accounts"),
-    N_("New secret"), N_("Approval needed above"), N_("Reason for the freeze"),
+    N_("New secret"), N_("Approval needed above"), N_("Reason for the freeze"), N_("Warning"), N_("Similar float"),
 )  # fmt: skip
 _UNLIMITED = (N_("No daily limit"), N_("No limit"), N_("No payment needs approval"))
 _VALUES = frozenset({
     *_UNLIMITED, N_("Yes"), N_("No"), N_("Not recorded"), N_("Not listed"), N_("Treated as retries"), N_("Rejected"),
     N_("Paid again"), N_("Collect"), N_("Pay out"), N_("Read"), N_("Reverse"), N_("Approve"),
+    N_("This is a cheque. Check that it has cleared."), N_("This line may be reversed, or may reverse another."),
+    N_("Other float may be for the same bank line."), N_("The bank gave this line no reference."),
 })  # fmt: skip
 
 
@@ -53,7 +55,7 @@ def facts_of(ctx: RequestContext, proposal: config_pb2.Proposal) -> list[tuple[s
     return [
         (
             ctx.say(one.name), translated(one.value), translated(one.before),
-            bool(one.before) or any(words in one.value for words in _UNLIMITED),
+            bool(one.before) or one.name == "Warning" or any(words in one.value for words in _UNLIMITED),
         )
         for one in proposal.facts
     ]  # fmt: skip

@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, refused_by_ledger
-from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, TAKEN, BankEvidence, Evidence, Shown
+from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, REFUSALS, TAKEN, BankEvidence, Evidence, Shown
 from console.finance.bank.matches import Matches
 from console.finance.bank.scope import Scope
 from console.index import queries
@@ -44,7 +44,9 @@ _CONFLICTS = {
         "Another request with the bank reference {reference} is pending. Nothing was changed."
     ),
 }
+_MAY_BE_REVERSED = N_("Warning: the statement has a debit that may reverse this deposit."), "bad"
 FLOAT_VERDICTS = {
+    **{verdict: (text, "bad") for verdict, text in REFUSALS.items()},
     FOUND: (N_("The bank statement has an unmatched line with this reference and amount."), "good"),
     DIFFERS: (N_("Warning: the bank statement has this reference, but with another amount."), "bad"),
     TAKEN: (N_("Warning: the bank line with this reference has already been used."), "bad"),
@@ -98,7 +100,7 @@ def _terms(ctx: RequestContext, bank: BankEvidence) -> tuple[int, str, Evidence]
     """Return the form's signed amount, its bank reference and the bank's evidence. A bank line fixes all three."""
     if ctx.text("line"):
         line = bank.line(_line_number(ctx))
-        return line.amount_minor, bank.reference_of(line), Evidence(FOUND, [line])
+        return line.amount_minor, bank.reference_of(line), bank.of_line(line)
     amount_minor = ctx.amount_minor("amount", ctx.currency) * (-1 if ctx.text("direction") == "out" else 1)
     reference = ctx.needed("reference", _REFERENCE_BYTES_MAX)
     if not normalise(reference):
@@ -112,6 +114,7 @@ def _move(ctx: RequestContext) -> Response:
     scope, kind = Scope.of(ctx), ctx.text("kind")
     bank, account = BankEvidence(scope), outlet_in_form(ctx, kind)
     amount_minor, reference, evidence = _terms(ctx, bank)
+    evidence.require_final()
     # If the line was matched with float under this very reference, the ledger repeats its answer or refuses.
     is_repeat = any(one.used_for == normalise(reference) and bank.line(one.number).settlement for one in evidence.lines)
     if evidence.verdict == TAKEN and not is_repeat:
@@ -129,17 +132,18 @@ def _move(ctx: RequestContext) -> Response:
         N_("Redeem this e-money?") if is_out else N_("Issue this e-money?"), facts, here,
         remark=_remark(bank, evidence),
     )  # fmt: skip
-    if evidence.verdict == FOUND and not is_repeat:
-        scope.require_index(scope.today)  # It must show any float for this line under another reference.
-        bank.reserve(evidence.lines[0].number, reference, _recent_float(ctx, scope, with_pending=True))
     request = staff_pb2.MoveFloatRequest(
         transfer_id=ctx.request_id, account_number=account.account_number, amount_minor=amount_minor,
         reference=reference,
     )  # fmt: skip
-    answer = ctx.ask(request)
+    if evidence.verdict == FOUND and not is_repeat:
+        scope.require_index(scope.today)  # It must show any float for this line under another reference.
+        answer = bank.move(request, evidence, _recent_float(ctx, scope, with_pending=True), ctx.ask)
+    else:
+        answer = ctx.ask(request)
     if answer.status_name in _CONFLICTS:
         raise RefusedError(_CONFLICTS[answer.status_name], field="reference", reference=reference)
-    detail = f"{'Redemption' if is_out else 'Float'} of {amount} for {who}, bank reference {reference}"
+    detail = f"{'Redemption' if is_out else 'Float'} of {amount} for {who}, bank reference {request.reference}"
     if answer.status_name == "waits_for_another_person":
         ctx.record("proposed", f"/proposals/{answer.proposal_id}", f"{detail}: {ctx.reason}".removesuffix(": "))
         return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
@@ -149,9 +153,13 @@ def _move(ctx: RequestContext) -> Response:
     return ctx.done(here, N_("The change has been applied."))
 
 
+def _message(evidence: Evidence) -> tuple[str, str]:
+    return _MAY_BE_REVERSED if evidence.verdict == FOUND and evidence.reversals else FLOAT_VERDICTS[evidence.verdict]
+
+
 def _remark(bank: BankEvidence, evidence: Evidence) -> str:
-    if evidence.verdict != FOUND:
-        return FLOAT_VERDICTS[evidence.verdict][0]
+    if evidence.verdict != FOUND or evidence.reversals:
+        return _message(evidence)[0]
     if bank.similar_entries(evidence.lines):
         return N_("Warning: an unmatched ledger entry may already be the float for this line, or a part of it.")
     return N_("If this exceeds your daily allowance, it needs approval by another user.")
@@ -176,7 +184,7 @@ def evidence_for(ctx: RequestContext, proposal: config_pb2.Proposal) -> Shown | 
     bank = BankEvidence(scope)
     evidence = bank.of_float(movement.amount_minor, movement.bank_reference)
     similar = bank.similar_entries(evidence.lines) if evidence.verdict == FOUND else []
-    return Shown(scope.letters, evidence, FLOAT_VERDICTS[evidence.verdict], similar)
+    return Shown(scope.letters, evidence, _message(evidence), similar)
 
 
 def require_unused(ctx: RequestContext, proposal: config_pb2.Proposal) -> None:

@@ -54,10 +54,14 @@ bank_lines = sa.Table(
     sa.Column("settlement", Int64),
     sa.Column("was_reopened", sa.Boolean, nullable=False, server_default=sa.false()),
     sa.Column("file", Int64),
-    sa.Column("entry", Int64),  # the batch entry of which this line is a part; balances count only the entry
+    # The batch entry of which this line is a part, or its own number once it is replaced. Balances omit such lines.
+    sa.Column("entry", Int64),
     sa.Column("is_retired", sa.Boolean, nullable=False, server_default=sa.false()),  # split into parts, or removed
     sa.Column("reference_key", Text, nullable=False, server_default=""),  # the normalised reference
     sa.Column("bank_reference", Text, nullable=False, server_default=""),  # as in BankLine
+    sa.Column("is_iso", sa.Boolean, nullable=False, server_default=sa.false()),
+    sa.Column("kind", Text, nullable=False, server_default=""),
+    sa.Column("value_day", sa.Date),
     sa.Column("used_for", Text, nullable=False, server_default=""),  # a float's reference, or an interest period
     sa.Index("bank_lines_by_reference", "currency", "reference_key"),
     sa.Index("bank_lines_open", "currency", "settlement", "day"),

@@ -6,8 +6,10 @@ Nothing is deleted. A removed account keeps its lines under another name, and a 
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
+import re
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from datetime import date, timedelta
 from typing import Any
 
@@ -17,15 +19,16 @@ from console.database.columns import among, insert_new, total, upsert
 from console.database.tables.bank import bank_accounts, bank_files, bank_lines, bank_statements
 from console.errors import not_found
 from console.finance.bank.matching import Item, distinctive_references
-from console.finance.bank.merging import BankAccount, joined
+from console.finance.bank.merging import BankAccount, joined, recognised
 from console.finance.bank.scope import Scope
 from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement
 from console.limits import MATCH_DAYS_MAX
-from kibubu_client.bank_references import normalise
+from kibubu_client.bank_references import is_same_account, kind_of_line, normalise
 from kibubu_tables.problems import TableError
 
 BANK_ACCOUNTS_MAX = 50  # for each currency
 _SAME_LINES_MIN = 3  # two bank accounts may get the same amount on the same day, so fewer equal lines prove nothing
+_NUMBER = re.compile(r"[0-9]{5}")
 _DAY = timedelta(days=1)
 
 
@@ -111,6 +114,7 @@ class BankAccounts:
             is_new_file = insert_new(db, bank_files, row | self._signature())
             stored = sa.select(bank_files.c.number).filter_by(currency=self._letters, sha256=sha256)
             file = db.execute(stored).scalar_one()
+            statements = self._under_known_names(statements)
             # Import outwards from the known period, so that each statement adjoins one that is already stored.
             begins = {one.name: one.first_day for one in self.listed()}
             in_order = sorted(statements, key=lambda one: (one.first_day, one.last_day))
@@ -122,6 +126,17 @@ class BankAccounts:
             detail = f"{file_name[:200]}, SHA-256 {sha256}, {new} new lines; {', '.join(ends)}"
             self._scope.record("uploaded", "/trust", detail)
         return new
+
+    def _under_known_names(self, statements: Sequence[Statement]) -> list[Statement]:
+        """Give each statement the name that its account had first. The balances must then prove that it is the same."""
+        known, names = [one.name for one in self.listed()], {}
+        for name in dict.fromkeys(one.bank_account for one in statements):
+            same = [name] if name in known else [one for one in known if is_same_account(one, name)]
+            if len(same) > 1:
+                raise TableError(f"the account {name} may be {' or '.join(same)}: use one of these names")
+            known += [] if same else [name]
+            names[name] = same[0] if same else name
+        return [replace(one, bank_account=names[one.bank_account]) for one in statements]
 
     def _signature(self) -> dict[str, Any]:
         return {"time_ns": self._scope.time_ns(), "person": self._scope.person}
@@ -148,6 +163,7 @@ class BankAccounts:
             new = self._merge(db, statement)
         elif is_new_file:  # A later download shows that no more lines were booked.
             db.execute(bank_statements.update().filter_by(digest=digest).values(days))
+        new = self._compare(db, statement, new) if len(new) < len(statement.lines) else new
         plain = [self._row(name, line, file) for line in new if not line.parts]
         if plain:
             db.execute(bank_lines.insert(), plain)
@@ -156,6 +172,36 @@ class BankAccounts:
             self._split(db, name, entry.scalar_one(), line, file)
         self._split_stored(db, statement, file)
         return sum(len(line.parts) or 1 for line in new)
+
+    def _compare(self, db: sa.Connection, statement: Statement, counted: list[BankLine]) -> list[BankLine]:
+        """Return the lines to store of an overlapping statement. `counted` has only the right dates and amounts.
+
+        A stored line that could be any of several is replaced, so that a person must match its float again.
+        """
+        c, grown, new = bank_lines.c, {line[:2] for line in counted}, list[BankLine]()
+        groups, stored = defaultdict(list), defaultdict[tuple[date, int], dict[int, BankLine]](dict)
+        for line in statement.lines:
+            groups[line[:2]].append(line)
+        within = c.day.between(statement.first_day, statement.last_day)
+        for row in db.execute(bank_lines.select().where(self._entries(statement.bank_account), within)):
+            line = BankLine(row.day, row.amount_minor, row.reference, row.text, bank_reference=row.bank_reference)
+            stored[line[:2]][row.number] = line
+        for key, lines in groups.items():
+            if key not in grown and not _terms(lines):
+                continue
+            places = recognised(stored[key], lines)
+            others = [lines[at] for at in sorted({*range(len(lines))} - {*places.values()})]
+            new += others if key in grown else []
+            for number in stored[key]:
+                with_parts = bank_lines.update().filter_by(
+                    currency=self._letters, bank_account=statement.bank_account, day=key[0]
+                )
+                with_parts = with_parts.where((c.number == number) | (c.entry == number))
+                if key in grown and number not in places:
+                    db.execute(with_parts.values(entry=number, is_retired=True))
+                elif terms := _terms([lines[places[number]]] if number in places else others):
+                    db.execute(with_parts.values(terms))
+        return new
 
     def _merge(self, db: sa.Connection, statement: Statement) -> list[BankLine]:
         name, accounts = statement.bank_account, {one.name: one for one in self.listed()}
@@ -178,7 +224,8 @@ class BankAccounts:
         return {
             "currency": self._letters, "bank_account": name, "day": line.day, "amount_minor": line.amount_minor,
             "reference": line.reference, "reference_key": normalise(line.reference), "text": line.text, "file": file,
-            "bank_reference": line.bank_reference[:TEXT_CHARACTERS_MAX],
+            "bank_reference": line.bank_reference[:TEXT_CHARACTERS_MAX], "is_iso": line.is_iso, "kind": line.kind,
+            "value_day": line.value_day,
         }  # fmt: skip
 
     def _split(self, db: sa.Connection, name: str, entry: int, line: BankLine, file: int) -> None:
@@ -222,15 +269,21 @@ class BankAccounts:
             among(db, c.amount_minor, {line.amount_minor for line in statement.lines}),
         )  # fmt: skip
         rows = db.execute(alike).all()
-        for name in sorted({row.bank_account for row in rows}):
+        # A nickname cannot be compared with a number, so balances that join are enough to suspect it.
+        is_number = bool(_NUMBER.search(statement.bank_account))
+        unlike = {name for name in others if is_new_account and bool(_NUMBER.search(name)) != is_number}
+        for name in sorted({row.bank_account for row in rows} | unlike):
             try:
                 _, new = self._joined(db, others[name], statement)
             except TableError:
                 continue
             same_count, own = len(statement.lines) - len(new), [row for row in rows if row.bank_account == name]
             is_same_file = earlier_file is not None and any(row.file == earlier_file for row in own)
-            if (is_new_account and same_count >= _SAME_LINES_MIN) or (
-                same_count and (is_same_file or _identities(own) & _identities(statement.lines))
+            is_nickname = name in unlike and (same_count or statement.opening_minor or others[name].opening_minor)
+            if (
+                is_nickname
+                or (is_new_account and same_count >= _SAME_LINES_MIN)
+                or (same_count and (is_same_file or _identities(own) & _identities(statement.lines)))
             ):
                 raise TableError(
                     f"the statement is for {statement.bank_account}, but has the lines and balances of "
@@ -259,6 +312,13 @@ class BankAccounts:
                 db.execute(bank_statements.update().filter_by(digest=digest).values(moved))
             account = bank_accounts.update().filter_by(currency=self._letters, name=name)
             db.execute(account.values(name=kept_as, is_removed=True))
+
+
+def _terms(lines: Sequence[BankLine]) -> dict[str, Any]:
+    """Return the columns that make any of these lines provisional. An earlier format may not have shown them."""
+    kind = max((one.kind or kind_of_line(one.text) for one in lines), default="")
+    value_day = max((one.value_day for one in lines if one.value_day), default=None)
+    return {name: value for name, value in (("kind", kind), ("value_day", value_day)) if value}
 
 
 def _identities(lines: Iterable[BankLine | sa.Row[Any]]) -> set[tuple[date, int, str]]:

@@ -23,7 +23,7 @@ from console.finance.bank.statement import (
     check_line_count,
 )
 from kibubu_client.amounts import whole_minor
-from kibubu_client.bank_references import references_of_parts
+from kibubu_client.bank_references import references_of_parts, terms_of_entry
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.saved_text import unicode_encoding
 from kibubu_tables.problems import TableError, quoted
@@ -133,8 +133,8 @@ def _lines(statement: Element, currency: str) -> list[BankLine]:
     for number, entry in enumerate(statement.findall("Ntry"), 1):
         if (_text(entry, "Sts") or _text(entry, "Sts/Cd")) not in ("PDNG", "INFO", "FUTR"):
             try:
-                lines.append(_line(entry, currency))
-            except TableError as error:
+                lines.append(_with_terms(_line(entry, currency), entry))
+            except (TableError, ValueError) as error:
                 raise TableError(f"Ntry {number}, {error}") from None
     return [line for line in lines if line.amount_minor]
 
@@ -159,6 +159,12 @@ def _line(entry: Element, currency: str) -> BankLine:
             own_text = f"{own} {own_text}".strip()[:TEXT_CHARACTERS_MAX]
         parts.append(BankLine(day, minor, own_reference, own_text, bank_reference=own))
     return BankLine(day, amount_minor, reference, text, tuple(parts), entry_reference)
+
+
+def _with_terms(line: BankLine, entry: Element) -> BankLine:
+    kind, value_day = terms_of_entry(entry, line.day)
+    parts = tuple(one._replace(kind=kind, value_day=value_day) for one in line.parts)
+    return line._replace(parts=parts, is_iso=True, kind=kind, value_day=value_day)
 
 
 def _bank_reference(element: Element, parent: str = "") -> str:

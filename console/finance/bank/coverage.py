@@ -14,6 +14,7 @@ from console.finance.bank.merging import BankAccount
 from console.finance.bank.scope import Scope
 from console.languages import N_, Sentence
 from console.limits import STATEMENT_AGE_DAYS_MAX
+from kibubu_client.bank_references import is_same_account
 
 _GAPS = {
     "none": N_("No statement has been imported."),
@@ -21,6 +22,7 @@ _GAPS = {
     "early": N_("{account} already had a balance before its first statement, which begins on {day}."),
     "missing": N_("No statement of {account} covers the whole of {day}."),
     "stale": N_("The newest statement ends on {day}."),
+    "twice": N_("{account} is another name of a listed account, and is not counted. Remove it."),
     "index": N_("The search index has not reached the end of {day}."),
 }
 
@@ -79,7 +81,10 @@ def position_on(scope: Scope, day: date) -> BankPosition:
     with scope.records.reading():
         accounts = book.listed()
         for account in accounts:
-            if _counts(account, day):
+            twins = [one for one in accounts if _counts(one, day) and is_same_account(one.name, account.name)]
+            if account in twins and account != max(twins, key=lambda one: one.last_day):  # Release 0.3.0 allowed it.
+                gaps.append(Gap("twice", day, account.name))
+            elif _counts(account, day):
                 balances.append(Balance(account.name, book.balance_minor(account, day), *book.turnover(account, day)))
             if gap := _gap(book, account, day, scope.today):
                 gaps.append(gap)

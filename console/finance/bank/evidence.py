@@ -14,18 +14,25 @@ from datetime import date, timedelta
 from typing import Any
 
 import sqlalchemy as sa
+from kibubu.staff.v1 import staff_pb2 as pb
 
 from console.database.tables.bank import bank_lines, settlements
 from console.errors import RefusedError
 from console.finance.bank import matching
 from console.finance.bank.matches import Matches, line_of
 from console.finance.bank.matching import FOR_INTEREST, Item
+from console.finance.bank.merging import references_of
 from console.finance.bank.scope import Scope
 from console.languages import N_
 from console.limits import ROWS_SHOWN_MAX, SUGGESTION_DAYS_MAX
-from kibubu_client.bank_references import normalise
+from kibubu_client.bank_references import CHEQUE, REVERSAL, kind_of_line, normalise
 
 FOUND, DIFFERS, TAKEN, MISSING = "found", "differs", "taken", "missing"
+REVERSED, NOT_DUE = "reversed", "not_due"
+REFUSALS = {
+    REVERSED: N_("The bank has reversed this deposit, so it cannot become float."),
+    NOT_DUE: N_("This deposit cannot become float before its value date."),
+}
 _INTEREST = re.compile(r"\b(int[eé]r[eê]s?ts?|int|riba|juros)\b", re.IGNORECASE)
 _IS_USED = N_("This bank line has already been used. Nothing was changed.")
 _NEAR = timedelta(days=SUGGESTION_DAYS_MAX)
@@ -34,8 +41,13 @@ Line = sa.Row[Any]  # of `bank_lines`
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    verdict: str  # FOUND, DIFFERS (in amount), TAKEN (already matched or used) or MISSING
+    verdict: str  # FOUND, DIFFERS (in amount), TAKEN (already matched or used), MISSING or a key of REFUSALS
     lines: list[Line]
+    reversals: Sequence[Line] = ()  # the debits that may take a deposit back
+
+    def require_final(self) -> None:
+        if self.verdict in REFUSALS:
+            raise RefusedError(REFUSALS[self.verdict])
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,8 +82,63 @@ class BankEvidence:
         lines = [one for one in lines if one.used_for == key] or [one for one in lines if self._has(one, key)]
         equal = [one for one in lines if one.amount_minor == amount_minor]
         if free := [one for one in equal if one.settlement is None and one.used_for in ("", key)]:
-            return Evidence(FOUND, free[:1])
+            return self.of_line(free[0])
         return Evidence(TAKEN if equal else DIFFERS if lines else MISSING, (equal or lines)[:ROWS_SHOWN_MAX])
+
+    def of_line(self, line: Line) -> Evidence:
+        """Return an unused line with its possible reversals. Only a shared reference makes a reversal certain."""
+        if line.amount_minor < 0:
+            return Evidence(FOUND, [line])
+        c, keys = bank_lines.c, references_of(line)
+        later = self._lines(
+            c.bank_account == line.bank_account,
+            c.day >= line.day,
+            sa.func.abs(c.amount_minor).in_([line.amount_minor, self._batch_minor(line)]),
+        )
+        debits = [one for one in later if one.amount_minor < 0]
+        named = [one for one in debits if keys & references_of(one)]
+        certain = [one for one in named if _kind(one) == REVERSAL or one.bank_reference == line.bank_reference != ""]
+        # A cheque that is presented again has more credits than reversals.
+        if certain and len(certain) >= sum(one.amount_minor > 0 and bool(keys & references_of(one)) for one in later):
+            return Evidence(REVERSED, [line], certain)
+        possible = [one for one in debits if one in named or _kind(one) or not (one.settlement or one.used_for)]
+        is_due = (line.value_day or line.day) <= self._scope.today
+        return Evidence(FOUND if is_due else NOT_DUE, [line], possible[:ROWS_SHOWN_MAX])
+
+    def _batch_minor(self, line: Line) -> int:
+        with self._scope.records.reading() as db:
+            return db.scalar(sa.select(bank_lines.c.amount_minor).filter_by(number=line.entry or 0)) or 0
+
+    def move(
+        self, request: pb.MoveFloatRequest, evidence: Evidence, recent: Iterable[tuple[int, str]],
+        ask: Callable[[pb.MoveFloatRequest], pb.MoveFloatResponse],
+    ) -> pb.MoveFloatResponse:  # fmt: skip
+        """Reserve the evidence's line, and request its float with all that the ledger's register needs to know."""
+        evidence.require_final()
+        c, line = bank_lines.c, evidence.lines[0]
+        self.reserve(line.number, request.reference, recent)
+        kind = REVERSAL if evidence.reversals else _kind(line) if line.amount_minor > 0 else ""
+        given = pb.BankLine(
+            bank_account=line.bank_account, day=str(line.day), value_day=str(line.value_day or ""),
+            batch_minor=self._batch_minor(line), doubt=f"DOUBT_{kind.upper()}" if kind else None,
+            has_iso_reference=line.is_iso and request.reference == line.bank_reference,
+        )  # fmt: skip
+        request.bank_line.CopyFrom(given)
+        # Another account's lines prove nothing, because it may be this account under another name.
+        others = self._lines(
+            c.bank_account == line.bank_account, c.day >= line.day - _NEAR, c.amount_minor == line.amount_minor,
+            c.number != line.number,
+        )  # fmt: skip
+        matched = Matches(self._scope).references_in([one.settlement for one in others if one.settlement])
+        request.other_references.extend(sorted(matched | {one.used_for for one in others}))
+        if (answer := ask(request)).is_of_another_line and not line.used_for:
+            request.reference = self._derived_reference(line)
+            request.bank_line.has_iso_reference = False
+            request.bank_line.doubt = given.doubt or pb.DOUBT_POSSIBLE_DUPLICATE
+            with self._scope.transaction() as db:
+                db.execute(bank_lines.update().filter_by(number=line.number).values(used_for=request.reference))
+            return ask(request)
+        return answer
 
     @staticmethod
     def _has(line: Line, key: str) -> bool:
@@ -113,11 +180,13 @@ class BankEvidence:
         rivals = (has_it & (c.number < line.number)) | (c.used_for == key)
         if matching.is_distinctive(key, line.day, line.amount_minor) and not self._lines(same_way, rivals):
             return reference
-        twins = self._lines(
-            c.bank_account == line.bank_account, c.day == line.day, c.amount_minor == line.amount_minor,
-            c.number < line.number,
-        )  # fmt: skip
-        identity = f"{line.bank_account} {line.day} {line.amount_minor} {len(twins)}"
+        return self._derived_reference(line)
+
+    def _derived_reference(self, line: Line) -> str:
+        """It depends neither on the account's name nor on the order of different lines, which an import may change."""
+        words = {name: getattr(line, name) for name in ("day", "amount_minor", "reference", "text")}
+        twins = self._lines(bank_lines.c.number < line.number, *(bank_lines.c[name] == words[name] for name in words))
+        identity = "\x1f".join(map(str, (*words.values(), len(twins))))
         return f"LINE{hashlib.sha256(identity.encode()).hexdigest()[:16].upper()}"
 
     def _is_named_by_bank(self, line: Line) -> bool:
@@ -167,6 +236,7 @@ class BankEvidence:
         `approved` returns the amount and the reference of each recently approved proposal.
         """
         evidence = self.of_float(amount_minor, reference)
+        evidence.require_final()
         if evidence.verdict == TAKEN:
             raise RefusedError(_IS_USED)
         if evidence.verdict == FOUND and not evidence.lines[0].used_for:
@@ -203,6 +273,10 @@ class BankEvidence:
         with self._scope.transaction() as db:
             unused = bank_lines.update().where(bank_lines.c.number.in_(numbers), bank_lines.c.used_for == "")
             db.execute(unused.values(used_for=FOR_INTEREST + key))
+
+
+def _kind(line: Line) -> str:
+    return max(str(line.kind), kind_of_line(line.reference, line.text), key=("", CHEQUE, REVERSAL).index)
 
 
 def _same_way(amount_minor: int) -> sa.ColumnElement[bool]:

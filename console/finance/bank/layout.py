@@ -23,6 +23,7 @@ MONEY = (AMOUNT, CREDIT, DEBIT)
 SIDE_WORDS_MAX = 40
 _HEADER_LINE_MAX, _SAMPLE_LINES, _TRIED_COLUMNS_MAX = 60, 40, 8
 
+_VALUE_DATE = Column("value date", "value dt, val date, date de valeur, date valeur, valeur, data valor")
 # Where several titles have one role, the earliest column here gets it.
 _COLUMNS = (
     (DATE, Column("date", "booking date, posting date, post date, posted date, book date, entry date, date comptable, "
@@ -30,7 +31,7 @@ _COLUMNS = (
     (DATE, Column("transaction date", "trans date, tran date, txn date, trn date, date time, tarehe, date d'opération, "
                   "date opération, date de l'opération, data, data do movimento, data movimento, data mov, "
                   "data da operação, data operação")),
-    (DATE, Column("value date", "value dt, val date, date de valeur, date valeur, valeur, data valor")),
+    (DATE, _VALUE_DATE),
     (BALANCE, Column("balance", "running balance, running bal, book balance, ledger balance, closing balance, salio, "
                      "solde, saldo, saldo contabilístico")),
     (AMOUNT, Column("amount", "transaction amount, net amount, amt, kiasi, montant, montante, valor")),
@@ -106,6 +107,12 @@ class Grid:
     def signature(self) -> str:
         """A hash of what must be equal for a saved layout to apply: the titles, or else the number of columns."""
         return hashlib.sha256(repr([folded(self.title(at)) for at in range(self.width)]).encode()).hexdigest()
+
+    @cached_property
+    def value_date_at(self) -> int | None:
+        """The column of value dates. It is known by its title, so that it also counts under a saved layout."""
+        ranks = ((at, _rank_of(title)) for at, title in enumerate(self.titles))
+        return next((at for at, rank in ranks if rank is not None and _COLUMNS[rank][1] is _VALUE_DATE), None)
 
     def title(self, at: int) -> str:
         return self.titles[at] if at < len(self.titles) else ""

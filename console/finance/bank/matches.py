@@ -5,6 +5,7 @@ A match is stored as a "settlement". An undone match is kept, with both of its s
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import date, timedelta
@@ -13,7 +14,7 @@ from typing import Any, TypeVar
 
 import sqlalchemy as sa
 
-from console.database.columns import total
+from console.database.columns import among, total
 from console.database.tables.bank import bank_lines, settled_issues, settled_lines, settlements
 from console.errors import RefusedError, not_found
 from console.finance.bank import matching
@@ -123,6 +124,11 @@ class Matches:
 
     def _unmatched_days(self, first_day: int) -> list[int]:
         """Return the days whose entries are not all matched, so that only those have to be read."""
+        in_ledger, matched = self._day_totals(first_day)
+        return [day for day, _, _ in in_ledger - matched]
+
+    def _day_totals(self, first_day: int) -> tuple[set[tuple[Any, ...]], set[tuple[Any, ...]]]:
+        """Return each day with the number and the sum of its entries: those in the ledger, and those in matches."""
         query = sa.select(issues.c.day, sa.func.count(), total(issues.c.amount_minor)).group_by(issues.c.day)
         with self._scope.index.reading(_READ_S_MAX) as db:
             rows = db.execute(query.where(issues.c.ledger == self._scope.currency.number, issues.c.day >= first_day))
@@ -132,7 +138,7 @@ class Matches:
             rows = db.execute(
                 self._settled(c.day, sa.func.count(c.id.distinct()), total(c.amount_minor)).group_by(c.day)
             )
-            return [day for day, _, _ in in_ledger - set(map(tuple, rows))]
+            return in_ledger, set(map(tuple, rows))
 
     def _settled(self, *columns: sa.ColumnElement[Any]) -> sa.Select[Any]:
         both = settled_issues.join(settlements, settlements.c.number == settled_issues.c.settlement)
@@ -159,11 +165,27 @@ class Matches:
 
     def auto_match(self) -> int:
         """Match the certain pairs, except lines whose match a user has undone. Return the number of pairs."""
+        self._undo_void()
         count = self.match_requested_float()  # Its audit entry would lock the log during the search for pairs.
         with self._scope.transaction() as db:
             undone = set(db.scalars(sa.select(bank_lines.c.number).where(self._is_open, bank_lines.c.was_reopened)))
             pairs = matching.matches(self.open_lines(), self.open_entries())
             return count + self._write_pairs([one for one in pairs if int(one[0].id) not in undone], "reference")
+
+    def _undo_void(self) -> None:
+        """Undo the matches of replaced lines, and those of entries that a restored ledger no longer has."""
+        c, is_fresh = settled_issues.c, not self._scope.is_index_behind(self._scope.today)
+        replaced = sa.select(bank_lines.c.settlement).filter_by(currency=self._scope.letters, is_retired=True)
+        with self._scope.transaction() as db:
+            void = dict.fromkeys(db.scalars(replaced), "its bank line could be one of several")
+            in_ledger, matched = self._day_totals(0)
+            first_day = min(in_ledger)[0] if is_fresh and in_ledger else math.inf  # The index may begin later.
+            for day in (day for day, _, _ in matched - in_ledger if (day or 0) >= first_day):
+                present = {one.id for one in self._entries(issues.c.day == day)}
+                rows = db.execute(self._settled(c.id, c.settlement).where(c.day == day))
+                void |= {number: "the ledger no longer has its entry" for key, number in rows if key not in present}
+            for number in filter(None, void):
+                self.undo(number, void[number])
 
     def match_requested_float(self) -> int:
         """Match the lines from which float was requested, once the search index has that float."""
@@ -248,6 +270,14 @@ class Matches:
         )  # fmt: skip
         with self._scope.records.reading() as db:
             return set(db.scalars(query))
+
+    def references_in(self, numbers: Sequence[int]) -> set[str]:
+        """Return the references of the ledger entries in these matches."""
+        with self._scope.records.reading() as db:
+            ids = db.scalars(
+                sa.select(settled_issues.c.id).where(among(db, settled_issues.c.settlement, numbers))
+            ).all()
+        return {one.reference for part in _in_parts(ids) for one in self._entries(issues.c.id.in_(part))}
 
     def undo_all_of(self, bank_account: str) -> None:
         own = sa.select(bank_lines.c.settlement).filter_by(currency=self._scope.letters, bank_account=bank_account)

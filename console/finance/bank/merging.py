@@ -1,19 +1,24 @@
 """This module merges a statement with the stored lines of its bank account.
 
-A bank describes the same line differently in each format, so a line is identified by its date and amount alone. The
-balances prove that no line is lost or counted twice.
+A bank describes the same line differently in each format, so lines are counted by date and amount, and the balances
+prove that none is lost or counted twice. Among lines of one date and amount, only their words tell which are new.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import date
-from itertools import product
+from itertools import chain, product
+from typing import Any
 
+import sqlalchemy as sa
+
+from console.finance.bank.matching import Item, distinctive_references
 from console.finance.bank.statement import BankLine, Statement
 from kibubu_admin.money import money
+from kibubu_client.bank_references import normalise
 from kibubu_tables.problems import TableError
 
 Movements = Counter[tuple[date, int]]  # the number of lines for each date and amount
@@ -73,6 +78,32 @@ def joined(
     raise TableError(_why_not(account, statement))
 
 
+def recognised(stored: Mapping[int, BankLine], lines: Sequence[BankLine]) -> dict[int, int]:
+    """Return the place in `lines` of each stored line that is certainly there. All have one date and amount."""
+    by_words, found = defaultdict(list), {}
+    for at, line in enumerate(lines):
+        by_words[line.reference, line.text, line.bank_reference].append(at)
+    for number, line in stored.items():
+        if places := by_words[line.reference, line.text, line.bank_reference]:
+            found[number] = places.pop()
+    by_key = defaultdict(list)
+    for at in chain.from_iterable(by_words.values()):
+        for key in references_of(lines[at]):
+            by_key[key].append(at)
+    named = {
+        number: {by_key[key][0] for key in references_of(line) if len(by_key[key]) == 1}
+        for number, line in stored.items() if number not in found
+    }  # fmt: skip
+    claims = Counter(chain.from_iterable(named.values()))
+    return found | {number: at for number, own in named.items() for at in own if len(own) == claims[at] == 1}
+
+
+def references_of(line: BankLine | sa.Row[Any]) -> set[str]:
+    """Return the normalised references that can identify a line."""
+    keys = distinctive_references(Item("", line.day, line.amount_minor, line.reference, line.text))
+    return keys | {normalise(line.bank_reference)} - {""}
+
+
 def _follows(account: BankAccount, known: Movements, statement: Statement, own: Movements) -> bool:
     """Return whether the statement continues the account, possibly in the middle of a day or with a backdated line."""
     if statement.opening_minor != account.closing_minor or statement.last_day < account.last_day:
@@ -87,7 +118,7 @@ def _is_dated_back(account: BankAccount, statement: Statement) -> bool:
 
     Otherwise it is a longer statement that happens to have the same opening balance.
     """
-    return statement.lines != [] and account.first_day < statement.first_day == min(statement.lines).day
+    return statement.lines != [] and account.first_day < statement.first_day == min(one.day for one in statement.lines)
 
 
 def _precedes(account: BankAccount, known: Movements, statement: Statement, own: Movements) -> bool:

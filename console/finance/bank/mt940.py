@@ -24,6 +24,7 @@ from console.finance.bank.statement import (
     check_line_count,
 )
 from kibubu_client.amounts import whole_minor
+from kibubu_client.bank_references import REVERSAL, kind_of_line
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.saved_text import unicode_encoding
 from kibubu_tables.problems import TableError, quoted
@@ -149,6 +150,8 @@ def _line(entry: Field, description: list[str], currency: str, closing_day: date
         references[0][:TEXT_CHARACTERS_MAX],
         text[:TEXT_CHARACTERS_MAX],
         bank_reference="" if named[1].upper() in _NO_REFERENCE else named[1],
+        kind=REVERSAL if data["status"].upper().startswith("R") else kind_of_line(data["id"] or ""),
+        value_day=date.fromordinal(data["date"].toordinal()) if data["date"] > day else None,
     )
 
 

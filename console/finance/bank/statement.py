@@ -25,6 +25,9 @@ class BankLine(NamedTuple):
     text: str
     parts: tuple[BankLine, ...] = ()  # the single payments of a batch entry, which add up to its amount
     bank_reference: str = ""  # the bank's own reference, if the format tells it from the payer's
+    is_iso: bool = False  # it is from camt.053, so notifications have the same `bank_reference`
+    kind: str = ""  # CHEQUE or REVERSAL, if the bank's codes say so
+    value_day: date | None = None  # if it is after the booking date
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ import re
 from bisect import bisect
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date
 from functools import cache
@@ -172,7 +173,15 @@ class TableReader:
         words = self._text(line, REFERENCE)[:TEXT_CHARACTERS_MAX], text[:TEXT_CHARACTERS_MAX]
         amount_minor = self._amount_minor(line)
         if day is not None:
-            self._rows.append(_Row(line.number, BankLine(day, amount_minor, *words), balance_minor))
+            found = BankLine(day, amount_minor, *words, value_day=self._value_day(line, day))
+            self._rows.append(_Row(line.number, found, balance_minor))
+
+    def _value_day(self, line: Line, day: date) -> date | None:
+        """Return the value date if it is after the booking date. Banks also leave it out, or omit its year."""
+        with suppress(ValueError):
+            if (at := self._grid.value_date_at) is not None and (found := self._day(cell(line, at))) > day:
+                return found
+        return None
 
     def _amount_minor(self, line: Line) -> int:
         if AMOUNT not in self._places:  # A debit whose sign differs from the rest of its column is a reversal.

@@ -21,6 +21,8 @@ from node.ledger.statuses import TransferCode
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.freezes import freeze_of
 from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
+from node.service.records.codecs import ID_KEY, plain_json
+from node.service.records.record_type import RecordType, always
 from node.storage.books.ledger_store import LedgerStore
 
 _RIGHTS = {
@@ -38,6 +40,8 @@ TITLES = {
     "transfer": "Transfer by the operator", "fraud_list": "Fraud list",
     "issue": "Issue float", "redemption": "Redeem float",
 }  # fmt: skip
+# By the ID of a float's transfer: what its checker must rule out first.
+FLOAT_WARNINGS = RecordType("float-warnings", ID_KEY, plain_json(list[tuple[str, str]]), is_finished=always)
 
 
 class Fact(NamedTuple):
@@ -219,11 +223,14 @@ def _of_float(store: LedgerStore, transfers: Records) -> Summary | None:
     account = int(transfers[0]["credit_account" if is_issue else "debit_account"])
     how = f"Issue {amount} of e-money to" if is_issue else f"Redeem {amount} of e-money from"
     what, party = f"{how} {account_text(store, account)}", _party(store, account)
+    warnings = FLOAT_WARNINGS.read(store, int(transfers[0]["id_hi"]) << 64 | int(transfers[0]["id_lo"])) or []
     facts = (
+        *(Fact(*one) for one in warnings),
         Fact("Amount", amount), Fact("Pay to", party) if is_issue else Fact("Debited from", party),
         Fact("Bank reference", reference or "Not recorded"),
     )  # fmt: skip
     proposed = f"{what}\n" + (f"Bank reference: {reference}\n" if reference else "No bank reference\n")
+    proposed += "".join(f"{name}: {text}\n" for name, text in warnings)
     return Summary(what, "", proposed, "issue" if is_issue else "redemption", f"{amount}, {party}", facts)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -10,8 +11,9 @@ import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.staff.v1 import staff_pb2 as pb
 from kibubu.staff.v1 import staff_pb2_grpc
+from msgspec.structs import replace
 
-from kibubu_client.bank_references import narrative_of
+from kibubu_client.bank_references import narrative_of, normalise
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
@@ -21,12 +23,13 @@ from node.service.approvals import staff_rules
 from node.service.approvals.allowances import FLOAT, Allowances, Use
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
+from node.service.approvals.summaries import FLOAT_WARNINGS
 from node.service.limits import INTEREST_ATTEMPTS_MAX, TEXT_COPIES_MAX
 from node.service.outputs.audit import console_anchors
 from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.notices import TEXT_COPY
 from node.service.products.treasury import interest
-from node.service.products.treasury.public import BankReferences
+from node.service.products.treasury.public import LINES, BankReferences, Line, day_in, line_of
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import AuthContext, person_of, role_of
 from node.service.rpc.codec import id_from_bytes, pack_transfers, status_name
@@ -37,6 +40,13 @@ from node.service.transfers.pipeline import TransferPipeline
 from node.storage.books.ledger_store import LedgerStore
 
 _REFERENCE_CHARACTERS_MAX = 140
+_RIVALS_MAX = 20  # named in one proposal
+_WARNINGS = {
+    pb.DOUBT_CHEQUE: "This is a cheque. Check that it has cleared.",
+    pb.DOUBT_REVERSAL: "This line may be reversed, or may reverse another.",
+    pb.DOUBT_POSSIBLE_DUPLICATE: "Other float may be for the same bank line.",
+    pb.DOUBT_NO_BANK_REFERENCE: "The bank gave this line no reference.",
+}
 _WITHOUT_FLOAT = (0, AccountKind.CUSTOMER, AccountKind.ISSUANCE, AccountKind.SUSPENSE)
 
 
@@ -46,7 +56,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         feed: FeedReader, time_ns: Callable[[], int],
     ) -> None:  # fmt: skip
         self._store, self._admission, self._barrier, self._guard = store, admission, barrier, guard
-        self._pipeline, self._feed = pipeline, feed
+        self._pipeline, self._feed, self._time_ns = pipeline, feed, time_ns
         self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
         self._allowances = Allowances(store, admission, time_ns)
@@ -57,19 +67,50 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             await self._barrier()
             transfer, shown = self._float_transfer(request), context.auth_context()
             packed = pack_transfers([transfer])
-            if request.reference:
-                transfer_id, is_deposit = int.from_bytes(transfer.id, "big"), request.amount_minor > 0
+            transfer_id = int.from_bytes(transfer.id, "big")
+            if request.reference and self._store.lookup_transfer(transfer_id) is None:
+                line = self._line_of(request, transfer.ledger)
                 other = await self._references.claim(
-                    transfer.ledger, request.reference, transfer_id, is_deposit=is_deposit
+                    transfer.ledger, request.reference, transfer_id, is_deposit=request.amount_minor > 0
                 )
                 if other is not None:
-                    return pb.MoveFloatResponse(status_name=other.status_name, proposal_id=other.proposal_id)
+                    earlier = LINES.read(self._store, other.transfer_id)
+                    return pb.MoveFloatResponse(
+                        status_name=other.status_name, proposal_id=other.proposal_id,
+                        is_of_another_line=earlier is not None and not line.repeats(earlier),
+                    )  # fmt: skip
+                await self._record_doubts(request, transfer_id, line)
             proposal_id, status = "", Status.OK
-            if not await self._may_move_alone(transfer, packed, shown):
+            if FLOAT_WARNINGS.version(self._store, transfer_id) or not await self._may_move_alone(
+                transfer, packed, shown
+            ):
                 proposal_id, status = await self._proposals.propose_transfers(person_of(shown), packed)
             if status is Status.OK:
                 status = Status(int((await self._pipeline.create(packed))["status"][0]))
             return pb.MoveFloatResponse(status_name=status_name(status), proposal_id=proposal_id)
+
+    def _line_of(self, request: pb.MoveFloatRequest, ledger: int) -> Line:
+        given, now_ns = request.bank_line, self._time_ns()
+        if (
+            day_in("value_day", given.value_day) > BY_NUMBER[ledger].clock.day_number(now_ns)
+            and request.amount_minor > 0
+        ):
+            raise InvalidRequestError(f"bank_line.value_day: the deposit cannot become float before {given.value_day}")
+        line = line_of(given, ledger, request.amount_minor, request.reference, now_ns)
+        return replace(line, account=request.account_number)
+
+    async def _record_doubts(self, request: pb.MoveFloatRequest, transfer_id: int, line: Line) -> None:
+        """Enter the line in the register, and store any reason why a second person must check it."""
+        rivals = await self._references.rivals(transfer_id, line)
+        uses = Counter(normalise(one.reference) for one in rivals.values())  # A reference explains only one of them.
+        others = {key for key in map(normalise, request.other_references) if uses[key] == 1}
+        named = [str(one) for one in rivals.values() if normalise(one.reference) not in others]
+        doubts = {request.bank_line.doubt, pb.DOUBT_POSSIBLE_DUPLICATE if named else pb.DOUBT_UNSPECIFIED}
+        warnings = [("Warning", text) for doubt, text in _WARNINGS.items() if doubt in doubts]
+        if named:
+            warnings.append(("Similar float", ", ".join(named[:_RIVALS_MAX]) + ", ..." * (len(named) > _RIVALS_MAX)))
+        if warnings and FLOAT_WARNINGS.read(self._store, transfer_id) != warnings:
+            await self._admission.submit(commands=[FLOAT_WARNINGS.put(transfer_id, warnings)])
 
     async def _may_move_alone(self, transfer: ledger_pb2.Transfer, packed: bytes, shown: AuthContext) -> bool:
         """Return whether the caller's allowance covers the transfer, and use the allowance if it does.

@@ -2,5 +2,17 @@
 
 from node.service.products.treasury.interest import check_interest_approval
 from node.service.products.treasury.references import PENDING, USED, BankReferences, Conflict
+from node.service.products.treasury.register import ISO, LINES, Line, day_in, line_of
 
-__all__ = ["PENDING", "USED", "BankReferences", "Conflict", "check_interest_approval"]
+__all__ = [
+    "ISO",
+    "LINES",
+    "PENDING",
+    "USED",
+    "BankReferences",
+    "Conflict",
+    "Line",
+    "check_interest_approval",
+    "day_in",
+    "line_of",
+]

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from kibubu_client.bank_references import normalise
 from kibubu_client.currencies import BY_NUMBER
@@ -26,7 +27,9 @@ from node.ledger.records import OFFSET_BITS, TRANSFER, Records, reference_of
 from node.ledger.statuses import Status, TransferCode
 from node.service.approvals.proposals import ids_used_up, pending_transfers
 from node.service.approvals.staff_rules import kind_of
-from node.service.records.codecs import DECIMAL, NUMBER_KEY, TEXT_KEY
+from node.service.products.treasury import register
+from node.service.products.treasury.register import LINES, Line
+from node.service.records.codecs import DECIMAL, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction
 from node.service.rpc.admission import Admission
@@ -37,11 +40,12 @@ from node.storage.books.replies import NOT_APPLIED
 
 USED, PENDING = "bank_reference_already_used", "bank_reference_is_pending"
 _HOLDER = RecordType("bank-reference", TEXT_KEY, DECIMAL)  # the ID of the transfer that may use the reference
-_SCANNED = RecordType("bank-reference-scan", NUMBER_KEY, DECIMAL)  # the newest scanned transfer, by issuance account
+# The newest scanned transfer, by issuance account. Release 0.3.0 had no register, and wrote keys without the prefix.
+_SCANNED: RecordType[int, int] = RecordType("bank-reference-scan", "lines/{}".format, DECIMAL)
 _IN_FLIGHT_NS = 60 * 10**9  # how long a claim is respected while neither its transfer nor its proposal is in the log
 _SCAN_WAIT_S = 2.0
 _SCAN_ENTRIES = 200  # log entries in one step of a scan; a shorter scan is repeated instead of being recorded
-_SCAN_WRITES = 1_000  # records in one log entry
+_SCAN_WRITES = 300  # transfers whose records are in one log entry
 
 
 class Conflict(NamedTuple):
@@ -94,6 +98,29 @@ class BankReferences:
             raise NotAppliedError("the bank reference could not be recorded; nothing was applied, so try again")
         return None if holder == transfer_id else Conflict(PENDING, holder)
 
+    async def rivals(self, transfer_id: int, line: Line) -> dict[int, Line]:
+        """Enter a line in the register after `claim`, and return the other float that may be for it, by transfer ID."""
+        if LINES.read(self._store, transfer_id) != line:
+            transaction = Transaction(self._store, self._time_ns(), LINES.author)
+            register.enter(transaction, transfer_id, line)
+            if not await transaction.commit(self._admission):
+                raise NotAppliedError("the bank line could not be recorded; nothing was applied, so try again")
+        found = await asyncio.to_thread(lambda: [*self._unregistered(line), *register.near(self._store, line)])
+        return {number: other for number, other in found if number != transfer_id and line.may_repeat(other)}
+
+    def _unregistered(self, line: Line) -> Iterator[tuple[int, Line]]:
+        """Yield the pending float that an earlier release or a raw transfer proposed."""
+        for _, transfers in pending_transfers(self._store, self._time_ns()):
+            for _, one in self._keyed(transfers[transfers["ledger"] == line.ledger]):
+                if not LINES.version(self._store, _id_of(one)):
+                    yield _id_of(one), self._line_in(one)
+
+    def _line_in(self, transfer: Records) -> Line:
+        stored = self._store.lookup_transfer(_id_of(transfer))
+        time_ns = self._time_ns() if stored is None else stored.timestamp_ns
+        line = register.line_in(transfer, time_ns, is_deposit=self._is_issuance(transfer["debit_account"]))
+        return replace(line, account=0) if kind_of(self._store, line.account) == AccountKind.SUSPENSE else line
+
     async def check_approval(self, transfers: bytes) -> None:
         """Raise InvalidRequestError if a proposal moves float under a bank reference that another transfer has."""
         records = np.frombuffer(transfers, TRANSFER)
@@ -108,6 +135,9 @@ class BankReferences:
     def _has_succeeded(self, transfer_id: int) -> bool:
         found = self._store.lookup_transfer(transfer_id)
         return found is not None and int(found.outcome["status"]) == Status.OK
+
+    def _is_used(self, key: str) -> bool:
+        return (holder := _HOLDER.read(self._store, key)) is not None and self._has_succeeded(holder)
 
     def _is_issuance(self, account: Records) -> bool:
         return kind_of(self._store, int(account)) == AccountKind.ISSUANCE
@@ -147,27 +177,31 @@ class BankReferences:
             found, at = await asyncio.to_thread(self._unrecorded, issuance, at, scanned)
             for first in range(0, len(found), _SCAN_WRITES):
                 transaction = Transaction(self._store, self._time_ns(), _HOLDER.author)
-                for key, transfer_id in found[first : first + _SCAN_WRITES]:
-                    transaction.overwrite(_HOLDER, key, transfer_id)
+                for key, one in found[first : first + _SCAN_WRITES]:
+                    if not self._is_used(key):
+                        transaction.overwrite(_HOLDER, key, _id_of(one))
+                    if not LINES.version(self._store, _id_of(one)):
+                        register.enter(transaction, _id_of(one), self._line_in(one))
                 await transaction.commit(self._admission)
             steps += 1
         if steps > 1:
             await self._admission.submit(commands=[_SCANNED.put(issuance, newest)])
 
-    def _unrecorded(self, issuance: int, at: int, scanned: int) -> tuple[list[tuple[str, int]], int]:
-        """Read one step of the history backwards. Return the used references without a record, and where to go on."""
-        found = {}
+    def _unrecorded(self, issuance: int, at: int, scanned: int) -> tuple[list[tuple[str, Records]], int]:
+        """Read one step of the history backwards. Return the float that lacks a record, and where to go on."""
+        found = []
         for _ in range(_SCAN_ENTRIES):
             if at <= scanned:
                 break
             position = at >> OFFSET_BITS
             first, transfers = self._moves_at(position, issuance)
-            for key, transfer_id in self._keyed(transfers):
+            for key, one in self._keyed(transfers):
                 holder = _HOLDER.read(self._store, key)
-                if holder != transfer_id and (holder is None or not self._has_succeeded(holder)):
-                    found[key] = transfer_id
+                is_held = holder == _id_of(one) or self._is_used(key)
+                if not (is_held and LINES.version(self._store, _id_of(one))) and self._has_succeeded(_id_of(one)):
+                    found.append((key, one))
             at = self._store.behind(at if first is None else min(at, reference_of(position, first)), issuance)
-        return list(found.items()), at
+        return found, at
 
     def _moves_at(self, position: int, issuance: int) -> tuple[int | None, Records]:
         """Return the offset of the account's first transfer in a log entry, and all of its transfers there."""
@@ -177,13 +211,13 @@ class BankReferences:
         offsets = np.flatnonzero(is_own & (batch.outcomes[:, O_STATUS] & NOT_APPLIED == 0))
         return int(offsets[0]) if len(offsets) else None, transfers[offsets]
 
-    def _keyed(self, transfers: Records) -> Iterator[tuple[str, int]]:
-        """Yield the key and an ID for each different reference. An entry may hold thousands of transfers with one."""
+    def _keyed(self, transfers: Records) -> Iterator[tuple[str, Records]]:
+        """Yield the key and a transfer for each different reference. An entry may hold thousands with one."""
         floats = transfers[transfers["code"] == TransferCode.ISSUE]
         for of_direction in (floats[floats["debit_account"] == debit] for debit in np.unique(floats["debit_account"])):
             for one in of_direction[np.unique(of_direction["narrative"], return_index=True)[1]]:
                 if key := self._key_of(one):
-                    yield key, _id_of(one)
+                    yield key, one
 
 
 def _key(ledger: int, reference: str, is_deposit: bool) -> str:

@@ -52,8 +52,8 @@ CLEAN = document(
     )
 )  # fmt: skip
 LINES = [
-    BankLine(date(2026, 11, 2), 150_000, "FT1", "B1 Café & Sons Float", bank_reference="B1"),
-    BankLine(date(2026, 11, 3), -25_050, "", ""),
+    BankLine(date(2026, 11, 2), 150_000, "FT1", "B1 Café & Sons Float", bank_reference="B1", is_iso=True),
+    BankLine(date(2026, 11, 3), -25_050, "", "", is_iso=True, kind="reversal"),
 ]
 RIGHT = Statement("0123456", "KES", date(2026, 11, 2), date(2026, 11, 3), 100_000, 224_950, LINES)
 VERSION_8 = (
@@ -181,4 +181,4 @@ def test_a_batch_entry_has_its_payments_as_parts():
 @pytest.mark.parametrize("second", ['<Amt Ccy="KES">21</Amt>', '<Amt Ccy="USD">20</Amt>', "<Amt>x</Amt>", ""])
 def test_a_batch_whose_payments_do_not_add_up_stays_whole(second):
     (line,) = batch_of(payment("DEP1", '<Amt Ccy="KES">10</Amt>'), payment("DEP2", second)).lines
-    assert line[1:] == (3_000, "B1", "DEP1 DEP2", (), "B1")
+    assert line[1:6] == (3_000, "B1", "DEP1 DEP2", (), "B1")

@@ -27,9 +27,6 @@ SAME = {
     "decimal points": CLEAN.replace(",", "."),
     "leading zeros and a funds code": CLEAN.replace("D250,50", "DS000000250,50"),
     "an amount on the next line": CLEAN.replace("D250", "D\n250"),
-    "a reversed credit": CLEAN.replace("D250,50", "RC250,50"),
-    "a reversed debit": CLEAN.replace("C1500,", "RD1500,"),
-    "a later value date": CLEAN.replace(":61:261103", ":61:261105"),
     "two pages": CLEAN.replace(LAST, PAGE_BREAK + LAST),
 }
 
@@ -41,6 +38,19 @@ def read(content):
 @pytest.mark.parametrize("form", SAME)
 def test_each_form_is_the_same_statement(form):
     assert read(SAME[form]) == [RIGHT]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "at", "terms"),
+    [
+        ("D250,50", "RC250,50", 1, {"kind": "reversal"}),
+        ("C1500,", "RD1500,", 0, {"kind": "reversal"}),
+        ("NTRF", "NCHK", 0, {"kind": "cheque"}),
+        (":61:261103", ":61:261105", 1, {"value_day": date(2026, 11, 5)}),
+    ],
+)
+def test_reversals_cheques_and_later_value_dates_are_marked(old, new, at, terms):
+    assert read(CLEAN.replace(old, new))[0].lines[at] == LINES[at]._replace(**terms)
 
 
 def test_a_file_may_have_several_accounts_and_days_without_movements():

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bkibubu/staff/v1/staff.proto\x12\x0fkibubu.staff.v1\"h\n\x10MoveFloatRequest\x12\x13\n\x0btransfer_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x11\n\treference\x18\x04 \x01(\t\"=\n\x11MoveFloatResponse\x12\x13\n\x0bstatus_name\x18\x01 \x01(\t\x12\x13\n\x0bproposal_id\x18\x02 \x01(\t\"1\n\x12PayInterestRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0e\n\x06shares\x18\x02 \x01(\x0c\"\x9d\x01\n\x13PayInterestResponse\x12\x12\n\npaid_minor\x18\x01 \x01(\x03\x12\x42\n\x07refused\x18\x02 \x03(\x0b\x32\x31.kibubu.staff.v1.PayInterestResponse.RefusedEntry\x1a.\n\x0cRefusedEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"W\n\x10TextAgainRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x0e\n\x06offset\x18\x03 \x01(\r\x12\r\n\x05party\x18\x04 \x01(\t\"\x13\n\x11TextAgainResponse\";\n\x15\x41nchorAuditLogRequest\x12\x14\n\x0c\x65ntry_number\x18\x01 \x01(\x04\x12\x0c\n\x04hash\x18\x02 \x01(\x0c\"\x18\n\x16\x41nchorAuditLogResponse\"0\n\x1aListAuditLogAnchorsRequest\x12\x12\n\npage_token\x18\x01 \x01(\t\"h\n\x1bListAuditLogAnchorsResponse\x12\x30\n\x07\x61nchors\x18\x01 \x03(\x0b\x32\x1f.kibubu.staff.v1.AuditLogAnchor\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"J\n\x0e\x41uditLogAnchor\x12\x14\n\x0c\x65ntry_number\x18\x01 \x01(\x04\x12\x0c\n\x04hash\x18\x02 \x01(\x0c\x12\x14\n\x0ctimestamp_ns\x18\x03 \x01(\x03\x32\xe5\x03\n\x0cStaffService\x12R\n\tMoveFloat\x12!.kibubu.staff.v1.MoveFloatRequest\x1a\".kibubu.staff.v1.MoveFloatResponse\x12X\n\x0bPayInterest\x12#.kibubu.staff.v1.PayInterestRequest\x1a$.kibubu.staff.v1.PayInterestResponse\x12R\n\tTextAgain\x12!.kibubu.staff.v1.TextAgainRequest\x1a\".kibubu.staff.v1.TextAgainResponse\x12\x61\n\x0e\x41nchorAuditLog\x12&.kibubu.staff.v1.AnchorAuditLogRequest\x1a\'.kibubu.staff.v1.AnchorAuditLogResponse\x12p\n\x13ListAuditLogAnchors\x12+.kibubu.staff.v1.ListAuditLogAnchorsRequest\x1a,.kibubu.staff.v1.ListAuditLogAnchorsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bkibubu/staff/v1/staff.proto\x12\x0fkibubu.staff.v1\"\xb0\x01\n\x10MoveFloatRequest\x12\x13\n\x0btransfer_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x11\n\treference\x18\x04 \x01(\t\x12,\n\tbank_line\x18\x05 \x01(\x0b\x32\x19.kibubu.staff.v1.BankLine\x12\x18\n\x10other_references\x18\x06 \x03(\t\"\x97\x01\n\x08\x42\x61nkLine\x12\x14\n\x0c\x62\x61nk_account\x18\x01 \x01(\t\x12\x0b\n\x03\x64\x61y\x18\x02 \x01(\t\x12\x11\n\tvalue_day\x18\x03 \x01(\t\x12\x13\n\x0b\x62\x61tch_minor\x18\x04 \x01(\x03\x12\x19\n\x11has_iso_reference\x18\x05 \x01(\x08\x12%\n\x05\x64oubt\x18\x06 \x01(\x0e\x32\x16.kibubu.staff.v1.Doubt\"Y\n\x11MoveFloatResponse\x12\x13\n\x0bstatus_name\x18\x01 \x01(\t\x12\x13\n\x0bproposal_id\x18\x02 \x01(\t\x12\x1a\n\x12is_of_another_line\x18\x03 \x01(\x08\"1\n\x12PayInterestRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0e\n\x06shares\x18\x02 \x01(\x0c\"\x9d\x01\n\x13PayInterestResponse\x12\x12\n\npaid_minor\x18\x01 \x01(\x03\x12\x42\n\x07refused\x18\x02 \x03(\x0b\x32\x31.kibubu.staff.v1.PayInterestResponse.RefusedEntry\x1a.\n\x0cRefusedEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"W\n\x10TextAgainRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x0e\n\x06offset\x18\x03 \x01(\r\x12\r\n\x05party\x18\x04 \x01(\t\"\x13\n\x11TextAgainResponse\";\n\x15\x41nchorAuditLogRequest\x12\x14\n\x0c\x65ntry_number\x18\x01 \x01(\x04\x12\x0c\n\x04hash\x18\x02 \x01(\x0c\"\x18\n\x16\x41nchorAuditLogResponse\"0\n\x1aListAuditLogAnchorsRequest\x12\x12\n\npage_token\x18\x01 \x01(\t\"h\n\x1bListAuditLogAnchorsResponse\x12\x30\n\x07\x61nchors\x18\x01 \x03(\x0b\x32\x1f.kibubu.staff.v1.AuditLogAnchor\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"J\n\x0e\x41uditLogAnchor\x12\x14\n\x0c\x65ntry_number\x18\x01 \x01(\x04\x12\x0c\n\x04hash\x18\x02 \x01(\x0c\x12\x14\n\x0ctimestamp_ns\x18\x03 \x01(\x03*\x7f\n\x05\x44oubt\x12\x15\n\x11\x44OUBT_UNSPECIFIED\x10\x00\x12\x10\n\x0c\x44OUBT_CHEQUE\x10\x01\x12\x12\n\x0e\x44OUBT_REVERSAL\x10\x02\x12\x1c\n\x18\x44OUBT_POSSIBLE_DUPLICATE\x10\x03\x12\x1b\n\x17\x44OUBT_NO_BANK_REFERENCE\x10\x04\x32\xe5\x03\n\x0cStaffService\x12R\n\tMoveFloat\x12!.kibubu.staff.v1.MoveFloatRequest\x1a\".kibubu.staff.v1.MoveFloatResponse\x12X\n\x0bPayInterest\x12#.kibubu.staff.v1.PayInterestRequest\x1a$.kibubu.staff.v1.PayInterestResponse\x12R\n\tTextAgain\x12!.kibubu.staff.v1.TextAgainRequest\x1a\".kibubu.staff.v1.TextAgainResponse\x12\x61\n\x0e\x41nchorAuditLog\x12&.kibubu.staff.v1.AnchorAuditLogRequest\x1a\'.kibubu.staff.v1.AnchorAuditLogResponse\x12p\n\x13ListAuditLogAnchors\x12+.kibubu.staff.v1.ListAuditLogAnchorsRequest\x1a,.kibubu.staff.v1.ListAuditLogAnchorsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,30 +33,34 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_PAYINTERESTRESPONSE_REFUSEDENTRY']._loaded_options = None
   _globals['_PAYINTERESTRESPONSE_REFUSEDENTRY']._serialized_options = b'8\001'
-  _globals['_MOVEFLOATREQUEST']._serialized_start=48
-  _globals['_MOVEFLOATREQUEST']._serialized_end=152
-  _globals['_MOVEFLOATRESPONSE']._serialized_start=154
-  _globals['_MOVEFLOATRESPONSE']._serialized_end=215
-  _globals['_PAYINTERESTREQUEST']._serialized_start=217
-  _globals['_PAYINTERESTREQUEST']._serialized_end=266
-  _globals['_PAYINTERESTRESPONSE']._serialized_start=269
-  _globals['_PAYINTERESTRESPONSE']._serialized_end=426
-  _globals['_PAYINTERESTRESPONSE_REFUSEDENTRY']._serialized_start=380
-  _globals['_PAYINTERESTRESPONSE_REFUSEDENTRY']._serialized_end=426
-  _globals['_TEXTAGAINREQUEST']._serialized_start=428
-  _globals['_TEXTAGAINREQUEST']._serialized_end=515
-  _globals['_TEXTAGAINRESPONSE']._serialized_start=517
-  _globals['_TEXTAGAINRESPONSE']._serialized_end=536
-  _globals['_ANCHORAUDITLOGREQUEST']._serialized_start=538
-  _globals['_ANCHORAUDITLOGREQUEST']._serialized_end=597
-  _globals['_ANCHORAUDITLOGRESPONSE']._serialized_start=599
-  _globals['_ANCHORAUDITLOGRESPONSE']._serialized_end=623
-  _globals['_LISTAUDITLOGANCHORSREQUEST']._serialized_start=625
-  _globals['_LISTAUDITLOGANCHORSREQUEST']._serialized_end=673
-  _globals['_LISTAUDITLOGANCHORSRESPONSE']._serialized_start=675
-  _globals['_LISTAUDITLOGANCHORSRESPONSE']._serialized_end=779
-  _globals['_AUDITLOGANCHOR']._serialized_start=781
-  _globals['_AUDITLOGANCHOR']._serialized_end=855
-  _globals['_STAFFSERVICE']._serialized_start=858
-  _globals['_STAFFSERVICE']._serialized_end=1343
+  _globals['_DOUBT']._serialized_start=1112
+  _globals['_DOUBT']._serialized_end=1239
+  _globals['_MOVEFLOATREQUEST']._serialized_start=49
+  _globals['_MOVEFLOATREQUEST']._serialized_end=225
+  _globals['_BANKLINE']._serialized_start=228
+  _globals['_BANKLINE']._serialized_end=379
+  _globals['_MOVEFLOATRESPONSE']._serialized_start=381
+  _globals['_MOVEFLOATRESPONSE']._serialized_end=470
+  _globals['_PAYINTERESTREQUEST']._serialized_start=472
+  _globals['_PAYINTERESTREQUEST']._serialized_end=521
+  _globals['_PAYINTERESTRESPONSE']._serialized_start=524
+  _globals['_PAYINTERESTRESPONSE']._serialized_end=681
+  _globals['_PAYINTERESTRESPONSE_REFUSEDENTRY']._serialized_start=635
+  _globals['_PAYINTERESTRESPONSE_REFUSEDENTRY']._serialized_end=681
+  _globals['_TEXTAGAINREQUEST']._serialized_start=683
+  _globals['_TEXTAGAINREQUEST']._serialized_end=770
+  _globals['_TEXTAGAINRESPONSE']._serialized_start=772
+  _globals['_TEXTAGAINRESPONSE']._serialized_end=791
+  _globals['_ANCHORAUDITLOGREQUEST']._serialized_start=793
+  _globals['_ANCHORAUDITLOGREQUEST']._serialized_end=852
+  _globals['_ANCHORAUDITLOGRESPONSE']._serialized_start=854
+  _globals['_ANCHORAUDITLOGRESPONSE']._serialized_end=878
+  _globals['_LISTAUDITLOGANCHORSREQUEST']._serialized_start=880
+  _globals['_LISTAUDITLOGANCHORSREQUEST']._serialized_end=928
+  _globals['_LISTAUDITLOGANCHORSRESPONSE']._serialized_start=930
+  _globals['_LISTAUDITLOGANCHORSRESPONSE']._serialized_end=1034
+  _globals['_AUDITLOGANCHOR']._serialized_start=1036
+  _globals['_AUDITLOGANCHOR']._serialized_end=1110
+  _globals['_STAFFSERVICE']._serialized_start=1242
+  _globals['_STAFFSERVICE']._serialized_end=1727
 # @@protoc_insertion_point(module_scope)

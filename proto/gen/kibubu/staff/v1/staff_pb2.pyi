@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -18,6 +19,30 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _Doubt:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _DoubtEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Doubt.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    DOUBT_UNSPECIFIED: _Doubt.ValueType  # 0
+    DOUBT_CHEQUE: _Doubt.ValueType  # 1
+    DOUBT_REVERSAL: _Doubt.ValueType  # 2
+    """it reverses another line, or may have been reversed"""
+    DOUBT_POSSIBLE_DUPLICATE: _Doubt.ValueType  # 3
+    DOUBT_NO_BANK_REFERENCE: _Doubt.ValueType  # 4
+
+class Doubt(_Doubt, metaclass=_DoubtEnumTypeWrapper):
+    """Why a bank line must not become float until two people have checked it."""
+
+DOUBT_UNSPECIFIED: Doubt.ValueType  # 0
+DOUBT_CHEQUE: Doubt.ValueType  # 1
+DOUBT_REVERSAL: Doubt.ValueType  # 2
+"""it reverses another line, or may have been reversed"""
+DOUBT_POSSIBLE_DUPLICATE: Doubt.ValueType  # 3
+DOUBT_NO_BANK_REFERENCE: Doubt.ValueType  # 4
+Global___Doubt: _TypeAlias = Doubt  # noqa: Y015
+
 @_typing.final
 class MoveFloatRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
@@ -26,6 +51,8 @@ class MoveFloatRequest(_message.Message):
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
     REFERENCE_FIELD_NUMBER: _builtins.int
+    BANK_LINE_FIELD_NUMBER: _builtins.int
+    OTHER_REFERENCES_FIELD_NUMBER: _builtins.int
     transfer_id: _builtins.bytes
     """16 bytes: the idempotency key"""
     account_number: _builtins.int
@@ -36,6 +63,16 @@ class MoveFloatRequest(_message.Message):
     """The reference on the bank statement, of at most 140 characters. It can be used once for each currency and direction,
     however it is spelt.
     """
+    @_builtins.property
+    def bank_line(self) -> Global___BankLine:
+        """The statement's line, if there is one. If other float may be for the same line, the request needs a second approver
+        whatever the allowance, and the proposal names that float.
+        """
+
+    @_builtins.property
+    def other_references(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """of float that the statements show to be for other lines"""
+
     def __init__(
         self,
         *,
@@ -43,14 +80,57 @@ class MoveFloatRequest(_message.Message):
         account_number: _builtins.int = ...,
         amount_minor: _builtins.int = ...,
         reference: _builtins.str = ...,
+        bank_line: Global___BankLine | None = ...,
+        other_references: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bank_line", b"bank_line"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "reference", b"reference", "transfer_id", b"transfer_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "bank_line", b"bank_line", "other_references", b"other_references", "reference", b"reference", "transfer_id", b"transfer_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MoveFloatRequest: _TypeAlias = MoveFloatRequest  # noqa: Y015
+
+@_typing.final
+class BankLine(_message.Message):
+    """What a statement or a notification says about a line of the trust account, besides its amount and reference."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BANK_ACCOUNT_FIELD_NUMBER: _builtins.int
+    DAY_FIELD_NUMBER: _builtins.int
+    VALUE_DAY_FIELD_NUMBER: _builtins.int
+    BATCH_MINOR_FIELD_NUMBER: _builtins.int
+    HAS_ISO_REFERENCE_FIELD_NUMBER: _builtins.int
+    DOUBT_FIELD_NUMBER: _builtins.int
+    bank_account: _builtins.str
+    """in any spelling"""
+    day: _builtins.str
+    """the booking date, such as 2027-01-31"""
+    value_day: _builtins.str
+    """a deposit cannot be spent before this day"""
+    batch_minor: _builtins.int
+    """the amount of the bank's entry, if the line is one of several payments in it"""
+    has_iso_reference: _builtins.bool
+    """the reference is the AcctSvcrRef of an ISO 20022 entry"""
+    doubt: Global___Doubt.ValueType
+    def __init__(
+        self,
+        *,
+        bank_account: _builtins.str = ...,
+        day: _builtins.str = ...,
+        value_day: _builtins.str = ...,
+        batch_minor: _builtins.int = ...,
+        has_iso_reference: _builtins.bool = ...,
+        doubt: Global___Doubt.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bank_account", b"bank_account", "batch_minor", b"batch_minor", "day", b"day", "doubt", b"doubt", "has_iso_reference", b"has_iso_reference", "value_day", b"value_day"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BankLine: _TypeAlias = BankLine  # noqa: Y015
 
 @_typing.final
 class MoveFloatResponse(_message.Message):
@@ -58,19 +138,23 @@ class MoveFloatResponse(_message.Message):
 
     STATUS_NAME_FIELD_NUMBER: _builtins.int
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
+    IS_OF_ANOTHER_LINE_FIELD_NUMBER: _builtins.int
     status_name: _builtins.str
     """The name of the ledger's Status, or bank_reference_already_used, or bank_reference_is_pending."""
     proposal_id: _builtins.str
     """with bank_reference_is_pending, the other proposal, if there is one"""
+    is_of_another_line: _builtins.bool
+    """the reference was used with another amount, day, bank account or recipient"""
     def __init__(
         self,
         *,
         status_name: _builtins.str = ...,
         proposal_id: _builtins.str = ...,
+        is_of_another_line: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id", "status_name", b"status_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_of_another_line", b"is_of_another_line", "proposal_id", b"proposal_id", "status_name", b"status_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
