@@ -8,11 +8,12 @@ from __future__ import annotations
 import re
 import ssl
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
+from datetime import date
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, NamedTuple
 
 from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -21,7 +22,7 @@ from yarl import URL
 
 from connectors.leader_link import LeaderLink
 from connectors.partner_tls import InboundTls, Listener, OutboundTls
-from connectors.provider_http import Answer, NotSentError, ProviderHttp, Request
+from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table
@@ -31,8 +32,8 @@ CONCURRENCY_MAX = 1_000
 # A send starts within its lease of 60 s, and staff may refund after 120 s. The call must have ended by then.
 TIMEOUT_S_MAX = 45
 TEXT_LENGTH_MAX = 200  # of a provider's message or reference; keeps a batch of reports small
-TOKENS_MAX = 4
-_DECIMAL = re.compile(r"[0-9]{1,15}(\.[0-9]{1,10})?")
+TOKENS_MAX, TOKEN_LENGTH_MAX, UNITS_LENGTH_MAX = 4, 40, 20  # what the leader keeps
+_DECIMAL = re.compile(r"[0-9]{1,15}(\.[0-9]{1,20})?")
 
 
 class Result(Struct, frozen=True):
@@ -45,17 +46,32 @@ class Result(Struct, frozen=True):
     tokens: tuple[str, ...] = ()
     units: str = ""
     discount_minor: int = 0
+    is_incomplete: bool = False  # see Report.is_incomplete
+    is_refusal: bool = False  # The fault is an answer that the payer's number or amount may have caused.
 
     def report(self, payment_id: bytes, partner: str = "") -> pb.Report:
         return pb.Report(
             payment_id=payment_id, partner=partner, outcome=self.outcome, detail=self.detail[:TEXT_LENGTH_MAX],
             provider_reference=self.provider_reference[:TEXT_LENGTH_MAX], units=self.units[:TEXT_LENGTH_MAX],
             tokens=[token[:TEXT_LENGTH_MAX] for token in self.tokens[:TOKENS_MAX]], discount_minor=self.discount_minor,
+            is_incomplete=self.is_incomplete,
         )  # fmt: skip
 
 
 def unknown(detail: str) -> Result:
     return Result(pb.OUTCOME_UNKNOWN, detail, is_fault=True)
+
+
+class StatementLine(NamedTuple):
+    """A line of the CSV file that `kibubu rails reconcile` reads."""
+
+    date: date  # in the currency's country
+    payment_id: str
+    reference: str
+    direction: str
+    amount: Decimal
+    currency: str
+    status: str
 
 
 class Adapter(ABC):
@@ -65,7 +81,10 @@ class Adapter(ABC):
 
     @abstractmethod
     async def prepare_send(self, claim: pb.Claim) -> Request:
-        """Return the request that delivers the payment. Calls made here must move no money. Raises a ProviderError."""
+        """Return the request that delivers the payment. Calls made here must move no money. Raises a ProviderError.
+
+        If it sets `claim.memo`, the claims for later queries have that memo.
+        """
 
     @abstractmethod
     async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
@@ -89,8 +108,16 @@ class Adapter(ABC):
         """Tell a switch that these numbers are ours, and return the request's ID. Raises a ProviderError."""
         raise NotSentError("this partner keeps no directory of numbers")
 
+    async def balance(self) -> pb.ReportedBalance | None:
+        """Return what the provider holds for us, or None if it cannot be asked. Raises a ProviderError."""
+        return None
+
+    def statement(self, currency: str, first: date, last: date) -> AsyncIterator[StatementLine]:
+        """Yield the provider's own list of the payments of these days. Raises a ProviderError."""
+        raise NotSentError("this partner has no API for statements; download the statement from its portal")
+
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
-        """Return the payment that an unauthenticated callback names. The status in such a callback is never used."""
+        """Return the payment that an unauthenticated callback names. The status in such a callback moves no money."""
         return None
 
     def routes(self) -> Sequence[web.RouteDef]:
@@ -173,6 +200,14 @@ def amount_of(claim: pb.Claim) -> Decimal:
     if claim.currency not in CURRENCIES:
         raise NotSentError(f"this connector does not support the currency {claim.currency}")
     return Decimal(claim.amount_minor).scaleb(-CURRENCIES[claim.currency].exponent)
+
+
+def balance_of(answer: Answer, amount: str, currency: str) -> pb.ReportedBalance:
+    """Return the balance that was read from this answer. Raises ProviderError, so that a bad one never counts as 0."""
+    minor = minor_of(amount.removeprefix("-"), currency, rounds_down=True)
+    if minor is None or not answer.is_success:
+        raise ProviderError(f"HTTP {answer.status} without a balance in a known currency")
+    return pb.ReportedBalance(currency=currency, amount_minor=-minor if amount.startswith("-") else minor)
 
 
 def minor_of(text: str, currency: str, *, rounds_down: bool = False) -> int | None:

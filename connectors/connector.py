@@ -24,6 +24,7 @@ POLL_S = 0.1  # after a call that found less than a batch of work; each call cos
 IDLE_CLAIMS = 6  # what a partner may get in one call if it had no work in the last one
 PAUSE_S = 1.0  # after the leader could not be reached
 STOP_GRACE_S = 30.0
+BALANCE_PAUSE_S = 60.0
 _log = logging.getLogger("kibubu.connectors")
 
 
@@ -44,7 +45,13 @@ class Connector:
 
     async def run(self) -> None:
         """Work until cancelled. Then finish the claimed payments, because an abandoned send may need review."""
-        steps = (self._claim_in_turn, self._report_in_turn, self.request_queries, self.claim_lookups)
+        steps = (
+            self._claim_in_turn,
+            self._report_in_turn,
+            self.request_queries,
+            self.claim_lookups,
+            self._balances_in_turn,
+        )
         loops = [asyncio.create_task(_repeat(step)) for step in steps]
         try:
             ended, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
@@ -74,6 +81,19 @@ class Connector:
         if not await self.report():
             await _wait(self._has_finished)
         return True
+
+    async def _balances_in_turn(self) -> bool:
+        try:
+            await self.report_balances()
+        except KibubuError as error:  # An earlier retry would also call the providers again.
+            _log.warning("the providers' balances did not reach the leader: %s", error)
+        await asyncio.sleep(BALANCE_PAUSE_S)
+        return True
+
+    async def report_balances(self) -> None:
+        read = await asyncio.gather(*(partner.read_balance() for partner in self.partners.values()))
+        if balances := [one for one in read if one is not None]:
+            await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(balances=balances))
 
     async def claim(self) -> set[str]:
         """Claim as much as there is room for, and start it. Return the partners that may have a backlog."""

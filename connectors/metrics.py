@@ -23,6 +23,14 @@ class Metrics:
             "kibubu_connector_discrepancies", "Messages in which a partner's books differ from the ledger", ["partner"],
             registry=registry,
         )  # fmt: skip
+        self.balance = Gauge(
+            "kibubu_connector_balance_minor", "The balance that a provider last reported", ["partner", "currency"],
+            registry=registry,
+        )  # fmt: skip
+        self.balance_unknown = Gauge(
+            "kibubu_connector_balance_unknown", "1 if the last request for a provider's balance failed", ["partner"],
+            registry=registry,
+        )  # fmt: skip
         self.callbacks = Counter(
             "kibubu_connector_callbacks", "Partners' requests, by outcome", ["partner", "outcome"], registry=registry
         )

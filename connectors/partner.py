@@ -6,15 +6,21 @@ import asyncio
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from http import HTTPStatus
+from typing import Any
 
 from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
 from yarl import URL
 
-from connectors.adapter import TEXT_LENGTH_MAX, PartnerConfig, Result, unknown
+from connectors.adapter import TEXT_LENGTH_MAX, Adapter, PartnerConfig, Result, unknown
 from connectors.leader_link import CallLeader, LeaderLink
 from connectors.metrics import Metrics
-from connectors.provider_http import NotSentError, ProviderError, ProviderHttp
+from connectors.provider_http import NoAnswerError, NoConnectionError, NotSentError, ProviderError, ProviderHttp
+from kibubu_client.errors import NotAppliedError
 
 FAULTS_TO_OPEN = 5
 OPEN_S = 30.0
@@ -23,10 +29,14 @@ _log = logging.getLogger("kibubu.connectors")
 
 
 class Breaker:
-    """Stops sends after several faults in a row. After a pause, it allows one trial send at a time."""
+    """Stops sends after several faults in a row. After a pause, it allows one trial send at a time.
+
+    One payer's refusals count as one fault, because a large amount or an odd number can provoke almost any error code.
+    """
 
     def __init__(self) -> None:
         self._faults, self._trial_at_s = 0, 0.0
+        self._refused = set[int]()  # the payers whose refusals are among the faults
 
     @property
     def is_open(self) -> bool:
@@ -35,8 +45,14 @@ class Breaker:
     def sends_max(self, concurrency: int, now_s: float) -> int:
         return int(now_s >= self._trial_at_s) if self.is_open else concurrency
 
-    def record(self, now_s: float, *, is_fault: bool) -> None:
-        self._faults, self._trial_at_s = self._faults + 1 if is_fault else 0, now_s + OPEN_S
+    def record(self, now_s: float, *, is_fault: bool, refused_payer: int = 0) -> None:
+        self._trial_at_s = now_s + OPEN_S
+        if not is_fault:
+            self._faults = 0
+            self._refused.clear()
+        elif not self.is_open and refused_payer not in self._refused:
+            self._faults += 1
+            self._refused |= {refused_payer} - {0}
 
 
 class Partner:
@@ -92,11 +108,26 @@ class Partner:
             detail = result.detail[:TEXT_LENGTH_MAX]
             _log.warning("%s: the %s of payment %s failed: %r", self.name, action, claim.payment_id.hex(), detail)
         if is_send:
-            self._record(result)
+            self._record(result, claim.payer_account)
         elif not result.is_fault:
             self._answer_times_s.append(self._clock())
         self._count(action, pb.Outcome.Name(result.outcome).removeprefix("OUTCOME_"), start_s)
-        return result.report(claim.payment_id, self.name)
+        report = result.report(claim.payment_id, self.name)
+        report.memo = claim.memo
+        return report
+
+    async def read_balance(self) -> pb.ReportedBalance | None:
+        try:
+            balance = await self.adapter.balance()
+        except Exception as error:
+            _log.warning("%s: the balance could not be read: %r", self.name, _described(error)[:TEXT_LENGTH_MAX])
+            self._metrics.balance_unknown.labels(self.name).set(1)
+            return None
+        if balance is not None:
+            balance.partner = self.name
+            self._metrics.balance_unknown.labels(self.name).set(0)
+            self._metrics.balance.labels(self.name, balance.currency).set(balance.amount_minor)
+        return balance
 
     async def look_up(self, lookup: pb.Lookup) -> pb.LookupAnswer:
         """Return the partner's answer, or UNAVAILABLE if it is late, unusable or beyond the concurrency limit."""
@@ -145,13 +176,16 @@ class Partner:
             except NotSentError as error:
                 return _not_sent(error)
             async with asyncio.timeout(self._timeout_s):
-                return await self.adapter.read_send(claim, answer)
+                result = await self.adapter.read_send(claim, answer)
+            if result.is_fault and answer.status < HTTPStatus.TOO_MANY_REQUESTS:  # Higher statuses report an outage.
+                return replace(result, is_refusal=answer.status != HTTPStatus.UNAUTHORIZED)
+            return result
         finally:
             self.adapter.end_send(claim)
 
-    def _record(self, result: Result) -> None:
+    def _record(self, result: Result, payer: int) -> None:
         was_open = self._breaker.is_open
-        self._breaker.record(self._clock(), is_fault=result.is_fault)
+        self._breaker.record(self._clock(), is_fault=result.is_fault, refused_payer=payer if result.is_refusal else 0)
         if self._breaker.is_open != was_open:
             _log.warning("%s: the circuit breaker is now %s", self.name, "closed" if was_open else "open")
 
@@ -159,6 +193,20 @@ class Partner:
         await self.adapter.close()
         await self._leader.close()
         await self._http.close()
+
+
+@asynccontextmanager
+async def without_leader(name: str, config: PartnerConfig) -> AsyncIterator[Adapter]:
+    """Open a partner's adapter for a command that only calls the provider."""
+
+    async def no_leader(method: str, request: Any) -> Any:
+        raise NotAppliedError("this program does not call the ledger")
+
+    partner = Partner(name, config, no_leader, Metrics(CollectorRegistry()))
+    try:
+        yield partner.adapter
+    finally:
+        await partner.close()
 
 
 def _described(error: Exception) -> str:
@@ -170,4 +218,5 @@ def _described(error: Exception) -> str:
 
 def _not_sent(error: Exception) -> Result:
     is_fault = error.is_fault if isinstance(error, NotSentError) else True
-    return Result(pb.OUTCOME_FAILED, f"not sent: {_described(error)}", is_fault=is_fault)
+    is_outage = isinstance(error, NoConnectionError | NoAnswerError | TimeoutError)
+    return Result(pb.OUTCOME_FAILED, f"not sent: {_described(error)}", is_fault=is_fault, is_refusal=not is_outage)

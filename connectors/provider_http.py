@@ -2,6 +2,7 @@
 
 ProviderError
 ├── NotSentError    the request certainly did not reach the provider
+│   └── NoConnectionError
 └── NoAnswerError   the request may have been carried out
 """
 
@@ -34,6 +35,10 @@ class NotSentError(ProviderError):
         self.is_fault = is_fault
 
 
+class NoConnectionError(NotSentError):
+    pass
+
+
 class NoAnswerError(ProviderError):
     pass
 
@@ -43,6 +48,7 @@ class Request(Struct, frozen=True):
     url: URL
     headers: Mapping[str, str]
     body: bytes | None = None
+    answer_bytes_max: int = ANSWER_BYTES_MAX
 
 
 class Answer(Struct, frozen=True):
@@ -83,11 +89,11 @@ class ProviderHttp:
                 body = bytearray()
                 async for chunk in response.content.iter_any():
                     body += chunk
-                    if len(body) > ANSWER_BYTES_MAX:
-                        raise NoAnswerError(f"the answer is longer than {ANSWER_BYTES_MAX} bytes")
+                    if len(body) > request.answer_bytes_max:
+                        raise NoAnswerError(f"the answer is longer than {request.answer_bytes_max} bytes")
                 return Answer(response.status, bytes(body))
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            raise NotSentError(f"no connection: {type(error).__name__}") from error
+            raise NoConnectionError(f"no connection: {type(error).__name__}") from error
         except (aiohttp.ClientError, TimeoutError) as error:
             raise NoAnswerError(f"no answer: {type(error).__name__}") from error
 

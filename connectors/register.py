@@ -10,17 +10,12 @@ import asyncio
 import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any
-
-from prometheus_client import CollectorRegistry
 
 from connectors.adapter import PartnerConfig
 from connectors.config import load_config
-from connectors.metrics import Metrics
-from connectors.partner import Partner
+from connectors.partner import without_leader
 from connectors.provider_http import ProviderError
 from kibubu_client.currencies import CURRENCIES
-from kibubu_client.errors import NotAppliedError
 from kibubu_client.phones import normalised
 from kibubu_process.config import ConfigError
 
@@ -40,18 +35,11 @@ def numbers_in(lines: Iterable[str], currency: str) -> list[str]:
 
 async def register(name: str, config: PartnerConfig, numbers: Sequence[str], currency: str) -> None:
     """Send the numbers, and print a line for each request. Raises a ProviderError."""
-
-    async def no_leader(method: str, request: Any) -> Any:
-        raise NotAppliedError("this program does not call the ledger")
-
-    partner = Partner(name, config, no_leader, Metrics(CollectorRegistry()))
-    try:
+    async with without_leader(name, config) as adapter:
         for start in range(0, len(numbers), NUMBERS_MAX):
             batch = numbers[start : start + NUMBERS_MAX]
-            request_id = await partner.adapter.register(batch, currency)
+            request_id = await adapter.register(batch, currency)
             sys.stdout.write(f"{name} has accepted the request {request_id} with {len(batch)} numbers\n")
-    finally:
-        await partner.close()
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

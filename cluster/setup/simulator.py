@@ -69,7 +69,6 @@ kind = "africastalking"
 url = "{url}/africastalking"
 username = "demo"
 api_key_file = {secret_file}
-bare_failed_is_final = true
 
 [partners.reloadly]
 kind = "reloadly"
@@ -83,6 +82,7 @@ kind = "vtpass"
 url = "{url}/vtpass"
 api_key_file = {secret_file}
 secret_key_file = {secret_file}
+public_key_file = {secret_file}
 phone = "0700000000"
 currency = "{CURRENCY}"
 

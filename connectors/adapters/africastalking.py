@@ -6,9 +6,10 @@ the payment goes to review.
 
 from __future__ import annotations
 
+import re
 from http import HTTPStatus
 from typing import Annotated, Any
-from urllib.parse import parse_qs, urlencode
+from urllib.parse import parse_qsl, urlencode
 
 import msgspec
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -21,14 +22,16 @@ from connectors.adapter import (
     PartnerTable,
     Result,
     amount_of,
+    balance_of,
     minor_of,
     text_secret,
     unknown,
 )
 from connectors.provider_http import Answer, ProviderHttp, Request, read_json
-from kibubu_process.settings import FilePath, Text
+from kibubu_process.settings import FilePath, Text, between
 
 _NOTHING = (None, "", "None")  # The provider writes an absent value as the text "None".
+_ABOUT_OUR_ACCOUNT = re.compile("insufficient|not enabled", re.IGNORECASE)
 _OUTCOMES = {
     "Queued": pb.OUTCOME_ACCEPTED,
     "Sent": pb.OUTCOME_ACCEPTED,  # handed to the network, but not yet delivered
@@ -43,6 +46,9 @@ class AfricasTalkingTable(PartnerTable, frozen=True, kw_only=True, tag="africast
     bare_failed_is_final: Annotated[
         bool, "Whether to refund when a status query returns `Failed` without naming the transaction."
     ] = False
+    retries_max: Annotated[
+        int, between(1, 480), "The `maxNumRetry` that limits the provider's attempts to deliver."
+    ] = 5
 
     def load(self, key: str) -> MakeAdapter:
         api_key = text_secret(self.api_key_file, f"{key}.api_key_file")
@@ -58,7 +64,8 @@ class _Entry(Struct, rename="camel"):
 
 
 class _Sent(Struct, rename="camel"):
-    responses: list[_Entry] = []
+    responses: list[_Entry] | None = None
+    num_sent: int | None = None
     error_message: str | None = None
 
 
@@ -66,17 +73,27 @@ class _Found(_Entry):
     data: _Entry | None = None
 
 
+class _User(Struct, rename="pascal"):
+    user_data: dict[str, Any] = {}
+
+
 class AfricasTalking(Adapter):
     deliveries = frozenset({"airtime"})
 
     def __init__(self, http: ProviderHttp, table: AfricasTalkingTable, api_key: str) -> None:
         self._http, self._url, self._username = http, URL(table.url), table.username
-        self._bare_failed_is_final = table.bare_failed_is_final
+        self._bare_failed_is_final, self._retries_max = table.bare_failed_is_final, table.retries_max
         self._headers = {"apiKey": api_key, "Accept": "application/json"}
 
     async def prepare_send(self, claim: pb.Claim) -> Request:
         recipient = {"phoneNumber": f"+{claim.airtime.msisdn}", "amount": f"{claim.currency} {amount_of(claim)}"}
-        form = urlencode({"username": self._username, "recipients": msgspec.json.encode([recipient])})
+        form = urlencode(
+            {
+                "username": self._username,
+                "recipients": msgspec.json.encode([recipient]),
+                "maxNumRetry": self._retries_max,
+            }
+        )
         # Without a key, a second purchase of the same amount for the same number counts as a duplicate.
         headers = {"Idempotency-Key": claim.payment_id.hex(), "Content-Type": "application/x-www-form-urlencoded"}
         return Request("POST", self._url / "version1/airtime/send", self._headers | headers, form.encode())
@@ -87,12 +104,20 @@ class AfricasTalking(Adapter):
         sent = read_json(answer.body, _Sent) if answer.is_success else None
         if sent is None:
             return unknown(f"HTTP {answer.status} without a readable result")
-        if len(sent.responses) != 1:
-            return unknown(_text(sent.error_message) or "the answer has no result for the recipient")
-        entry = sent.responses[0]
-        if "duplicate" in f"{sent.error_message} {entry.error_message}".lower():
-            return unknown("the provider reports a duplicate request")
-        return _result(claim, entry)
+        entries, message = sent.responses or [], _text(sent.error_message)
+        if "duplicate" in " ".join([message, *(_text(one.error_message) for one in entries)]).lower():
+            return Result(pb.OUTCOME_UNKNOWN, "the provider reports a duplicate request")
+        if len(entries) == 1:
+            return _result(claim, entries[0])
+        if message and sent.responses == [] and sent.num_sent == 0:
+            return Result(pb.OUTCOME_FAILED, message, is_fault=bool(_ABOUT_OUR_ACCOUNT.search(message)))
+        return unknown(message or "the answer has no result for the recipient")
+
+    async def balance(self) -> pb.ReportedBalance:
+        url = self._url / "version1/user" % {"username": self._username}
+        answer = await self._http.call(Request("GET", url, self._headers))
+        currency, _, amount = str((read_json(answer.body, _User) or _User()).user_data.get("balance")).partition(" ")
+        return balance_of(answer, amount, currency)
 
     async def query(self, claim: pb.Claim) -> Result:
         if not claim.provider_reference:
@@ -105,9 +130,12 @@ class AfricasTalking(Adapter):
 
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
         """The provider documents both JSON and a form."""
-        entry = read_json(body, _Entry)
-        reference = entry.request_id if entry else parse_qs(body.decode(errors="replace")).get("requestId", [""])[0]
-        return pb.QueryRequest(provider_reference=reference) if reference else None
+        if (entry := read_json(body, _Entry)) is None:
+            form = dict(parse_qsl(body.decode(errors="replace")))
+            entry = _Entry(form.get("status"), form.get("requestId"))
+        if not entry.request_id:
+            return None
+        return pb.QueryRequest(provider_reference=entry.request_id, denies_delivery=entry.status == "Failed")
 
 
 def read_status(claim: pb.Claim, answer: Answer, *, bare_failed_is_final: bool = False) -> Result:
@@ -131,7 +159,7 @@ def _result(claim: pb.Claim, entry: _Entry) -> Result:
         return unknown("the answer is about another phone number")
     outcome = _OUTCOMES.get(entry.status or "", pb.OUTCOME_UNKNOWN)
     detail = _text(entry.error_message) or entry.status or "the answer has no status"
-    is_fault = outcome == pb.OUTCOME_UNKNOWN or "insufficient" in detail.lower()
+    is_fault = outcome == pb.OUTCOME_UNKNOWN or bool(_ABOUT_OUR_ACCOUNT.search(detail))
     currency, _, discount = str(entry.discount).partition(" ")
     discount_minor = minor_of(discount, currency, rounds_down=True) if currency == claim.currency else None
     return Result(outcome, detail, _text(entry.request_id), is_fault, discount_minor=discount_minor or 0)

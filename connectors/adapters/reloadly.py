@@ -8,26 +8,45 @@ from __future__ import annotations
 import asyncio
 import re
 import time
+from collections.abc import AsyncIterator
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
 from http import HTTPStatus
+from itertools import count
 from typing import Annotated, Any
 
 import msgspec
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 from yarl import URL
 
 from connectors.adapter import (
+    TOKEN_LENGTH_MAX,
+    UNITS_LENGTH_MAX,
     Adapter,
     BaseUrl,
     MakeAdapter,
     PartnerTable,
     Result,
+    StatementLine,
     amount_of,
+    balance_of,
     minor_of,
     text_secret,
     unknown,
 )
-from connectors.provider_http import Answer, NotSentError, ProviderHttp, Request, read_json
+from connectors.provider_http import (
+    ANSWER_BYTES_MAX,
+    Answer,
+    NotSentError,
+    ProviderError,
+    ProviderHttp,
+    Request,
+    read_json,
+)
+from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import country_of, currency_of_phone
 from kibubu_process.settings import FilePath, Text
 
@@ -39,7 +58,20 @@ _OUTCOMES = {
 }
 # The error codes that rule out a delivery, and whether each would affect other payments too.
 # CUSTOM_IDENTIFIER_ALREADY_USED is not among them, because it does not say how the first request ended.
-_REFUSALS = {"PHONE_RECENTLY_RECHARGED": False, "INVALID_AMOUNT_FOR_OPERATOR": False, "INSUFFICIENT_BALANCE": True}
+_NETWORK_IS_DOWN = "OPERATOR_UNAVAILABLE_OR_CURRENTLY_INACTIVE"  # the only one that is final with HTTP 503
+_REFUSALS = dict.fromkeys((
+    "COULD_NOT_AUTO_DETECT_OPERATOR", "COUNTRY_NOT_SUPPORTED", "INVALID_AMOUNT", "INVALID_AMOUNT_FOR_OPERATOR",
+    "INVALID_INPUT_PROVIDED", "INVALID_LOCAL_AMOUNT_FOR_OPERATOR", "INVALID_PHONE_NUMBER", "INVALID_RECIPIENT_PHONE",
+    "INVALID_SENDER_PHONE", "LOCAL_AMOUNTS_NOT_SUPPORTED_BY_OPERATOR", "OPERATOR_AND_RECIPIENT_PHONE_MISMATCH",
+    "OPERATOR_NOT_IN_SERVICE", "PHONE_RECENTLY_RECHARGED", "TOPUP_TRANSACTION_FAILED",
+    "TRANSACTION_CANNOT_BE_PROCESSED_AT_THE_MOMENT", _NETWORK_IS_DOWN,
+), False) | dict.fromkeys((
+    "ACCOUNT_NOT_FOUND", "INACTIVE_ACCOUNT", "INSUFFICIENT_BALANCE", "MAX_DAILY_TRANSACTION_AMOUNT_REACHED",
+    "MAX_DAILY_TRANSACTION_COUNT_REACHED",
+), True)  # fmt: skip
+_VOUCHER_MEMO = "voucher"  # The network sells vouchers instead of crediting the phone.
+DELIVERED_PERCENT_MIN = 99  # A currency conversion loses a little.
+STATEMENT_PAGE_MAX = 200
 _JSON = {"Content-Type": "application/json"}
 _PAYMENT_ID = re.compile(r"[0-9a-f]{32}")
 _encode = msgspec.json.Encoder(decimal_format="number").encode
@@ -62,6 +94,14 @@ class _Token(Struct):
 
 class _Operator(Struct, rename="camel"):
     operator_id: int
+    pin: bool | None = None
+    supports_local_amounts: bool | None = None
+    sender_currency_code: str | None = None  # that of the Reloadly account
+
+
+class _Balance(Struct, rename="camel"):
+    balance: Any = None
+    currency_code: str = ""
 
 
 class _Transaction(Struct, rename="camel"):
@@ -70,6 +110,12 @@ class _Transaction(Struct, rename="camel"):
     status: str | None = None
     discount: Any = None
     discount_currency_code: Any = None  # that of the Reloadly account
+    requested_amount: Any = None
+    requested_amount_currency_code: Any = None
+    delivered_amount: Any = None
+    delivered_amount_currency_code: Any = None
+    transaction_date: Any = None  # in UTC
+    pin_detail: Any = None
 
 
 class _Status(_Transaction):
@@ -108,12 +154,18 @@ class Reloadly(Adapter):
         answer = await self._get(self._url / f"operators/auto-detect/phone/{msisdn}/countries/{country}")
         operator = read_json(answer.body, _Operator) if answer.is_success else None
         if operator is None:
+            if (problem := read_json(answer.body, _Problem)) and problem.error_code in _REFUSALS:
+                raise NotSentError(problem.error_code, is_fault=_REFUSALS[problem.error_code])
             is_about_number = answer.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND)
             raise NotSentError(f"HTTP {answer.status} instead of the number's network", is_fault=not is_about_number)
+        is_local = operator.supports_local_amounts is not False
+        if not is_local and operator.sender_currency_code != claim.currency:
+            raise NotSentError(f"the number's network takes no amounts in {claim.currency}", is_fault=False)
+        claim.memo = _VOUCHER_MEMO if operator.pin else ""
         top_up = {
             "operatorId": operator.operator_id,
             "amount": amount_of(claim),
-            "useLocalAmount": True,  # Otherwise the amount is in the currency of the Reloadly account.
+            "useLocalAmount": is_local,  # Otherwise the amount is in the currency of the Reloadly account.
             "customIdentifier": claim.payment_id.hex(),
             "recipientPhone": {"countryCode": country, "number": msisdn},
         }
@@ -125,10 +177,12 @@ class Reloadly(Adapter):
             return Result(pb.OUTCOME_FAILED, "HTTP 401: the provider refused the access token", is_fault=True)
         if answer.is_success and (sent := read_json(answer.body, _Transaction)):
             return _result(claim, sent, sent.status)
-        problem = read_json(answer.body, _Problem)
-        if problem and problem.error_code in _REFUSALS and 400 <= answer.status < 500:
-            return Result(pb.OUTCOME_FAILED, problem.error_code, is_fault=_REFUSALS[problem.error_code])
-        return unknown(f"HTTP {answer.status} {problem.error_code if problem else 'without a readable result'}")
+        code = (read_json(answer.body, _Problem) or _Problem("without a readable result")).error_code
+        if code in _REFUSALS and (400 <= answer.status < 500 or (answer.status, code) == (503, _NETWORK_IS_DOWN)):
+            return Result(pb.OUTCOME_FAILED, code, is_fault=_REFUSALS[code])
+        return Result(
+            pb.OUTCOME_UNKNOWN, f"HTTP {answer.status} {code}", is_fault=code != "CUSTOM_IDENTIFIER_ALREADY_USED"
+        )
 
     async def query(self, claim: pb.Claim) -> Result:
         if claim.provider_reference.isdecimal():
@@ -143,15 +197,43 @@ class Reloadly(Adapter):
         named = status.transaction or status
         if _PAYMENT_ID.fullmatch(identifier := named.custom_identifier or ""):
             return pb.QueryRequest(payment_id=bytes.fromhex(identifier))
-        return pb.QueryRequest(provider_reference=str(named.transaction_id)) if named.transaction_id else None
+        if not named.transaction_id:
+            return None
+        is_denied = (status.status or named.status) in ("FAILED", "REFUNDED")
+        return pb.QueryRequest(provider_reference=str(named.transaction_id), denies_delivery=is_denied)
 
-    async def _get(self, url: URL) -> Answer:
+    async def balance(self) -> pb.ReportedBalance:
+        answer = await self._get(self._url / "accounts/balance")
+        found = read_json(answer.body, _Balance) or _Balance()
+        return balance_of(answer, str(found.balance), found.currency_code)
+
+    async def statement(self, currency: str, first: date, last: date) -> AsyncIterator[StatementLine]:
+        """The filter's time zone is not documented, so the request covers a further day on each side."""
+        period = {
+            "startDate": f"{first - timedelta(days=1)} 00:00:00",
+            "endDate": f"{last + timedelta(days=2)} 00:00:00",
+        }
+        url, seen = self._url / "topups/reports/transactions" % period, set[int | None]()
+        for number in count(1):
+            answer = await self._get(url % {"page": number, "size": STATEMENT_PAGE_MAX}, 16 * ANSWER_BYTES_MAX)
+            if (page := read_json(answer.body, _Page) if answer.is_success else None) is None:
+                raise ProviderError(f"HTTP {answer.status} instead of page {number} of the statement")
+            if not page.content:
+                return
+            if not (new := [one for one in page.content if one.transaction_id not in seen]):
+                raise ProviderError(f"page {number} of the statement only repeats earlier transactions")
+            seen.update(one.transaction_id for one in new)
+            for one in new:
+                if (line := _statement_line(one, currency)) is not None and first <= line.date <= last:
+                    yield line
+
+    async def _get(self, url: URL, bytes_max: int = ANSWER_BYTES_MAX) -> Answer:
         """Make a call that moves no money, and repeat it once with a new token if the old one was refused."""
-        answer = await self._http.call(Request("GET", url, await self._headers()))
+        answer = await self._http.call(Request("GET", url, await self._headers(), answer_bytes_max=bytes_max))
         if answer.status != HTTPStatus.UNAUTHORIZED:
             return answer
         self._renew_at_s = 0.0
-        return await self._http.call(Request("GET", url, await self._headers()))
+        return await self._http.call(Request("GET", url, await self._headers(), answer_bytes_max=bytes_max))
 
     async def _headers(self) -> dict[str, str]:
         if time.monotonic() >= self._renew_at_s:
@@ -191,7 +273,45 @@ def _result(claim: pb.Claim, transaction: _Transaction, status: str | None) -> R
     outcome = _OUTCOMES.get(status or "", pb.OUTCOME_UNKNOWN)
     reference = str(transaction.transaction_id or "")
     discount = str(transaction.discount) if transaction.discount_currency_code == claim.currency else ""
-    return Result(
+    result = Result(
         outcome, status or "the answer has no status", reference, is_fault=outcome == pb.OUTCOME_UNKNOWN,
         discount_minor=minor_of(discount, claim.currency, rounds_down=True) or 0,
     )  # fmt: skip
+    return _delivery(claim, transaction, result) if outcome == pb.OUTCOME_SETTLED else result
+
+
+def _delivery(claim: pb.Claim, transaction: _Transaction, settled: Result) -> Result:
+    """Add the voucher to a successful top-up, or leave the payment to staff if the customer got too little."""
+    voucher = transaction.pin_detail if isinstance(transaction.pin_detail, dict) else {}
+    code, instruction = (str(voucher.get(name) or "").strip() for name in ("code", "info1"))
+    if 0 < len(code) <= TOKEN_LENGTH_MAX:
+        return replace(settled, tokens=(code,), units=instruction if len(instruction) <= UNITS_LENGTH_MAX else "")
+    amount = str(transaction.delivered_amount) if transaction.delivered_amount_currency_code == claim.currency else ""
+    delivered_minor = minor_of(amount, claim.currency, rounds_down=True)
+    if code or claim.memo == _VOUCHER_MEMO:
+        detail = "delivered, but without a usable voucher"
+    elif delivered_minor is not None and 100 * delivered_minor < DELIVERED_PERCENT_MIN * claim.amount_minor:
+        detail = f"delivered only {claim.currency} {amount}"
+    else:
+        return settled
+    return replace(settled, outcome=pb.OUTCOME_ACCEPTED, detail=detail, is_incomplete=True)
+
+
+def _statement_line(one: _Transaction, currency: str) -> StatementLine | None:
+    """Return None for a top-up in another currency. Raises ProviderError, because a gap looks like a difference."""
+    if (one.delivered_amount_currency_code or currency) != currency:
+        return None
+    text = str(one.requested_amount if one.requested_amount_currency_code == currency else one.delivered_amount)
+    is_amount = minor_of(text, currency, rounds_down=True) is not None
+    try:
+        moment = datetime.fromisoformat(str(one.transaction_date))
+    except ValueError as error:
+        raise ProviderError(f"the transaction {one.transaction_id} has no readable date") from error
+    if not one.transaction_id or one.status not in _OUTCOMES or (one.status == "SUCCESSFUL" and not is_amount):
+        raise ProviderError(f"the transaction {one.transaction_id} has no readable ID, status or amount")
+    day = moment.replace(tzinfo=moment.tzinfo or UTC).astimezone(clock_of(currency).zone).date()
+    ours = _PAYMENT_ID.fullmatch(one.custom_identifier or "")
+    amount = round(Decimal(text if is_amount else 0), CURRENCIES[currency].exponent)
+    return StatementLine(
+        day, ours[0] if ours else "", str(one.transaction_id), "out", amount, currency, one.status.lower()
+    )

@@ -23,6 +23,7 @@ from connectors.adapter import (
     PartnerTable,
     Result,
     amount_of,
+    balance_of,
     minor_of,
     text_secret,
     unknown,
@@ -37,6 +38,8 @@ _OUTCOMES = {  # by the answer's code and the transaction's status
     ("000", "pending"): pb.OUTCOME_ACCEPTED,
     ("000", "delivered"): pb.OUTCOME_SETTLED,
     ("000", "reversed"): pb.OUTCOME_REVERSED,
+    ("000", "failed"): pb.OUTCOME_FAILED,
+    ("040", ""): pb.OUTCOME_REVERSED,
     ("040", "reversed"): pb.OUTCOME_REVERSED,
     ("099", ""): pb.OUTCOME_ACCEPTED,
     ("099", "initiated"): pb.OUTCOME_ACCEPTED,
@@ -44,11 +47,17 @@ _OUTCOMES = {  # by the answer's code and the transaction's status
     ("016", ""): pb.OUTCOME_FAILED,
     ("016", "failed"): pb.OUTCOME_FAILED,
     ("091", ""): pb.OUTCOME_FAILED,
+    ("091", "failed"): pb.OUTCOME_FAILED,
 }
 # The codes that refuse a purchase, and whether each would affect all other purchases too. They are final only in the
 # answer to the purchase itself.
-_REFUSALS = {"013": False, "017": False, "018": True, "030": False}
-_DUPLICATES = ("014", "019")  # They do not say how the first request ended.
+_REFUSALS = {
+    **dict.fromkeys(("011", "013", "017", "019", "020", "025", "026", "031", "032", "085"), False),  # this purchase
+    **dict.fromkeys(("010", "012", "028", "030", "034", "035"), False),  # one biller
+    **dict.fromkeys(("018", "021", "022", "023", "024", "027", "087"), True),  # our account
+}
+_WITH_STATUS = ("000", "001", "044")  # processed, queried and resolved: only the status gives the outcome
+_UNDECIDED = ("001", "014", "015", "044", "089")  # VTpass works, but does not say how the purchase ended.
 _REQUEST_ID = re.compile(r"[0-9]{12}([0-9a-f]{32})")
 _TOKEN_DIGITS = 20
 _DIGIT_GROUPS = re.compile(r"(?<![0-9])(?:[0-9]{4}(?:[ -]?[0-9]{4}){4,}|[0-9]{5}(?:[ -][0-9]{5}){3,})(?![0-9])")
@@ -66,12 +75,17 @@ class VtpassTable(PartnerTable, frozen=True, kw_only=True, tag="vtpass"):
     secret_key_file: Annotated[FilePath, "The file with that account's secret key."]
     phone: Annotated[Text, "Your own phone number, which is sent with each purchase instead of the customer's."]
     currency: Annotated[str, one_of(CURRENCIES), "The account's currency. Payments in any other are refunded."] = "NGN"
+    public_key_file: Annotated[
+        FilePath | None, "The file with that account's public key. Without it, the balance is not read."
+    ] = None
 
     def load(self, key: str) -> MakeAdapter:
         keys = {
             "api-key": text_secret(self.api_key_file, f"{key}.api_key_file"),
             "secret-key": text_secret(self.secret_key_file, f"{key}.secret_key_file"),
         }
+        if self.public_key_file is not None:
+            keys["public-key"] = text_secret(self.public_key_file, f"{key}.public_key_file")
         return lambda http, leader: Vtpass(http, self, keys)
 
 
@@ -84,6 +98,7 @@ class Vtpass(Adapter):
     ) -> None:
         self._http, self._table, self._time_ns = http, table, time_ns
         self._url, self._headers = URL(table.url) / "api", keys | {"Content-Type": "application/json"}
+        self._public_key = self._headers.pop("public-key", "")
 
     async def look_up(self, claim: pb.Claim) -> pb.LookupAnswer:
         service, _, variation = claim.bill.code.partition("/")
@@ -111,6 +126,14 @@ class Vtpass(Adapter):
         request = self._request("requery", {"request_id": request_id_of(claim)})
         return read_purchase(claim, await self._http.call(request))
 
+    async def balance(self) -> pb.ReportedBalance | None:
+        if not self._public_key:
+            return None
+        headers = {"api-key": self._headers["api-key"], "public-key": self._public_key}
+        answer = await self._http.call(Request("GET", self._url / "balance", headers))
+        contents = _part(read_json(answer.body, Fields) or {}, "contents")
+        return balance_of(answer, _text(contents, "balance"), self._table.currency)
+
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
         data = _part(read_json(body, Fields) or {}, "data")
         found = _REQUEST_ID.fullmatch(_text(data, "requestId"))
@@ -129,7 +152,7 @@ def read_holder(claim: pb.Claim, answer: Answer) -> pb.LookupAnswer:
     """A wrong meter also has the code 000. Raises ProviderError if the answer says nothing about the account."""
     fields = (read_json(answer.body, Fields) if answer.is_success else None) or {}
     content = _part(fields, "content")
-    if _text(fields, "code") == "000":
+    if _text(fields, "code") in ("000", "020"):
         if content.get("error") or _text(content, "WrongBillersCode").lower() == "true":
             return pb.LookupAnswer(result=pb.LOOKUP_RESULT_NOT_FOUND)
         if _text(content, "Can_Vend").lower() in ("no", "false"):
@@ -151,17 +174,18 @@ def read_purchase(claim: pb.Claim, answer: Answer, *, is_send: bool = False) -> 
     detail, reference = f"{code} {status or _text(fields, 'response_description')}", _text(transaction, "transactionId")
     if is_send and code in _REFUSALS and status in ("", "failed"):
         return Result(pb.OUTCOME_FAILED, detail, reference, is_fault=_REFUSALS[code])
-    outcome = _OUTCOMES.get((code, status), pb.OUTCOME_UNKNOWN)
+    outcome = _OUTCOMES.get(("000" if code in _WITH_STATUS else code, status), pb.OUTCOME_UNKNOWN)
     if outcome == pb.OUTCOME_UNKNOWN:
-        return Result(outcome, detail, is_fault=code not in _DUPLICATES)
+        return Result(outcome, detail, is_fault=code not in _UNDECIDED)
     if outcome != pb.OUTCOME_SETTLED:
         return Result(outcome, detail, reference)
     tokens = tokens_in(fields)
-    # The token is what the customer bought. Without all of them, the payment stays open and goes to review.
-    if len(tokens) > TOKENS_MAX or (not tokens and claim.bill.code.endswith("/prepaid")):
-        return Result(pb.OUTCOME_ACCEPTED, f"delivered, but with {len(tokens)} tokens", reference)
     units = _text(fields, "units") or _text(fields, "Units") or _text(fields, "mainTokenUnits")
     discount_minor = minor_of(_text(transaction, "commission"), claim.currency, rounds_down=True) or 0
+    # The token is what the customer bought. Without all of them, the payment stays open and goes to review.
+    if len(tokens) > TOKENS_MAX or (not tokens and claim.bill.code.endswith("/prepaid")):
+        detail = f"delivered, but with {len(tokens)} tokens"
+        return Result(pb.OUTCOME_ACCEPTED, detail, reference, discount_minor=discount_minor, is_incomplete=True)
     return Result(outcome, detail, reference, tokens=tokens, units=units, discount_minor=discount_minor)
 
 

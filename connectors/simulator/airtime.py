@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
+from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any
 from urllib.parse import urlencode
@@ -11,8 +12,9 @@ from urllib.parse import urlencode
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from connectors.simulator.codes import CODES, code_for
 from connectors.simulator.host import NOTICE, Provider
-from connectors.simulator.network import DeliveryStatus, Fate, Network, Order
+from connectors.simulator.network import CURRENCY, DeliveryStatus, Fate, Network, Order
 from kibubu_client.phones import currency_of_phone
 
 AFRICAS_TALKING, RELOADLY = "africastalking", "reloadly"
@@ -26,6 +28,18 @@ _RELOADLY_STATUSES = {
     DeliveryStatus.FAILED: "FAILED", DeliveryStatus.REVERSED: "REFUNDED",
 }  # fmt: skip
 _OPERATOR_ID = 1
+_HTTP_STATUSES = {
+    "TOKEN_EXPIRED": 401,
+    "COULD_NOT_AUTO_DETECT_OPERATOR": 404,
+    "COUNTRY_NOT_SUPPORTED": 409,
+    "OPERATOR_UNAVAILABLE_OR_CURRENTLY_INACTIVE": 503,
+}
+_NO_LOCAL_AMOUNTS, _HALF_DELIVERED, _VOUCHER_LOST, _VOUCHER = (
+    "992",
+    "993",
+    "994",
+    "995",
+)  # endings of Reloadly's numbers
 
 
 class Airtime(Provider):
@@ -39,6 +53,8 @@ class Airtime(Provider):
         routes = [
             web.post(f"/{AFRICAS_TALKING}/version1/airtime/send", self._send),
             web.get(f"/{AFRICAS_TALKING}/query/transaction/find", self._find),
+            web.get(f"/{AFRICAS_TALKING}/version1/user", self._user),
+            web.get(f"/{RELOADLY}/accounts/balance", self._balance),
             web.post("/reloadly-auth/oauth/token", self._log_in),
             web.get(f"/{RELOADLY}/operators/auto-detect/phone/{{phone}}/countries/{{country}}", self._detect),
             web.post(f"/{RELOADLY}/topups", self._top_up),
@@ -65,11 +81,12 @@ class Airtime(Provider):
         (recipient,) = json.loads(str((await request.post())["recipients"]))
         currency, number = recipient["amount"].split()
         msisdn, amount = recipient["phoneNumber"].removeprefix("+"), f"{currency} {Decimal(number):.4f}"
+        if message := code_for(AFRICAS_TALKING, msisdn):
+            return _nothing_sent(message)
 
         def answer(top_up: Order | None) -> web.Response:
             if top_up is None:
-                message = "A duplicate request was received within the last 5 minutes"
-                return web.json_response({"errorMessage": message, "numSent": 0, "responses": []}, status=201)
+                return _nothing_sent(CODES[AFRICAS_TALKING][-1])
             is_sent = top_up.status is DeliveryStatus.PENDING
             entry = {
                 "phoneNumber": f"+{msisdn}", "amount": amount,
@@ -90,6 +107,11 @@ class Airtime(Provider):
             return web.json_response({"status": "Failed", "errorMessage": "The transaction was not found"})
         return web.json_response({"status": _AFRICAS_TALKING_STATUSES[top_up.status]})
 
+    async def _user(self, request: web.Request) -> web.Response:
+        return web.json_response(
+            {"UserData": {"balance": f"{CURRENCY} {self._network.balance_of(AFRICAS_TALKING):.4f}"}}
+        )
+
     # --- Reloadly -----------------------------------------------------------------------------------------------------
 
     async def _log_in(self, request: web.Request) -> web.Response:
@@ -99,7 +121,17 @@ class Airtime(Provider):
         return web.json_response({"access_token": self.token, "expires_in": 86_400, "token_type": "Bearer"})
 
     async def _detect(self, request: web.Request) -> web.Response:
-        return web.json_response({"operatorId": _OPERATOR_ID, "name": "Simulated network"})
+        phone = request.match_info["phone"]
+        if (code := code_for(RELOADLY, phone)) in ("COULD_NOT_AUTO_DETECT_OPERATOR", "COUNTRY_NOT_SUPPORTED"):
+            return _problem(_HTTP_STATUSES[code], code)
+        flags = {
+            "pin": phone[-3:] in (_VOUCHER, _VOUCHER_LOST),
+            "supportsLocalAmounts": phone[-3:] != _NO_LOCAL_AMOUNTS,
+        }
+        return web.json_response({"operatorId": _OPERATOR_ID, "name": "Simulated network", **flags})
+
+    async def _balance(self, request: web.Request) -> web.Response:
+        return web.json_response({"balance": float(self._network.balance_of(RELOADLY)), "currencyCode": CURRENCY})
 
     async def _top_up(self, request: web.Request) -> web.Response:
         order = json.loads(await request.read(), parse_float=Decimal)
@@ -113,6 +145,8 @@ class Airtime(Provider):
             return web.json_response(self._transaction(top_up))
 
         msisdn = str(order["recipientPhone"]["number"])
+        if code := code_for(RELOADLY, msisdn):
+            return _problem(_HTTP_STATUSES.get(code, 400), code)
         return await self._network.take(request, RELOADLY, str(order["customIdentifier"]), msisdn, amount, answer)
 
     async def _status(self, request: web.Request) -> web.Response:
@@ -123,8 +157,16 @@ class Airtime(Provider):
         )
 
     async def _search(self, request: web.Request) -> web.Response:
-        top_up = self._network.by_key.get(request.query["customIdentifier"])
-        return web.json_response({"content": [self._transaction(top_up)] if top_up else []})
+        if "customIdentifier" in (query := request.query):
+            top_up = self._network.by_key.get(query["customIdentifier"])
+            return web.json_response({"content": [self._transaction(top_up)] if top_up else []})
+        # The real filter is not in UTC either, although the transactions' dates are.
+        start_s, end_s = (datetime.fromisoformat(f"{query[one]}-04:00").timestamp() for one in ("startDate", "endDate"))
+        own = [
+            one for one in self._network.orders.values() if one.provider == RELOADLY and start_s <= one.time_s <= end_s
+        ]
+        end = (size := int(query["size"])) * int(query["page"])
+        return web.json_response({"content": [*map(self._transaction, own[end - size : end])]})
 
     def _numbered(self, provider: str, number: str) -> Order | None:
         top_up = self._network.orders.get(int(number))
@@ -140,11 +182,27 @@ class Airtime(Provider):
         return (json.dumps(fields) if top_up.number % 2 else urlencode(fields)).encode()  # Both forms are documented.
 
     def _transaction(self, top_up: Order) -> dict[str, Any]:
+        amount, currency, ending = (
+            float(top_up.amount.split()[1]),
+            currency_of_phone(top_up.recipient),
+            top_up.recipient[-3:],
+        )
+        has_voucher = ending == _VOUCHER and top_up.status is DeliveryStatus.DELIVERED
         return {
             "transactionId": top_up.number, "customIdentifier": top_up.key,
             "status": _RELOADLY_STATUSES[top_up.status], "discount": float(self._network.discount_of(top_up)),
-            "discountCurrencyCode": currency_of_phone(top_up.recipient),
+            "discountCurrencyCode": currency, "requestedAmount": amount, "requestedAmountCurrencyCode": currency,
+            "deliveredAmount": amount / 2 if ending == _HALF_DELIVERED else amount,
+            "deliveredAmountCurrencyCode": currency,
+            "transactionDate": f"{datetime.fromtimestamp(top_up.time_s, UTC):%Y-%m-%d %H:%M:%S}",
+            "pinDetail": {"code": 10**14 + top_up.number, "info1": "DIAL *130*PIN#"} if has_voucher else None,
         }  # fmt: skip
+
+
+def _nothing_sent(message: str) -> web.Response:
+    is_about_recipient = message in CODES[AFRICAS_TALKING][:2]
+    responses = [{"status": "Failed", "errorMessage": message, "requestId": "None"}] * is_about_recipient
+    return web.json_response({"errorMessage": message, "numSent": 0, "responses": responses}, status=201)
 
 
 def _problem(status: int, code: str) -> web.Response:

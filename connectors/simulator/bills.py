@@ -9,6 +9,7 @@ from typing import Any
 
 from aiohttp import web
 
+from connectors.simulator.codes import code_for
 from connectors.simulator.host import Provider
 from connectors.simulator.network import UNKNOWN_ENDING, DeliveryStatus, Network, Order
 
@@ -26,12 +27,20 @@ _PREPAID, _PRICE_OF_KWH = "prepaid", 25
 
 class Bills(Provider):
     def __init__(self, network: Network, secret: str) -> None:
-        """`secret` is both the API key and the secret key."""
+        """`secret` is the API key, the secret key and the public key."""
         self._network, self._secret = network, secret
         network.callback_bodies[VTPASS] = self._webhook
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.post(f"/{VTPASS}/api/{{call:merchant-verify|pay|requery}}", self._serve)]
+        return [
+            web.post(f"/{VTPASS}/api/{{call:merchant-verify|pay|requery}}", self._serve),
+            web.get(f"/{VTPASS}/api/balance", self._balance),
+        ]
+
+    async def _balance(self, request: web.Request) -> web.Response:
+        if (request.headers.get("api-key"), request.headers.get("public-key")) != (self._secret, self._secret):
+            return web.json_response({"code": "087"}, status=401)
+        return web.json_response({"code": 1, "contents": {"balance": float(self._network.balance_of(VTPASS))}})
 
     async def _serve(self, request: web.Request) -> web.Response:
         if (request.headers.get("api-key"), request.headers.get("secret-key")) != (self._secret, self._secret):
@@ -40,10 +49,14 @@ class Bills(Provider):
         if call == "merchant-verify":
             is_known = not fields["billersCode"].endswith(UNKNOWN_ENDING)
             content = {"Customer_Name": HOLDER} if is_known else {"error": "No such meter", "WrongBillersCode": True}
-            return web.json_response({"code": "000", "content": content})
+            return web.json_response(
+                {"code": "020" if fields["billersCode"].endswith("020") else "000", "content": content}
+            )
         if call == "requery":
             order = self._network.by_key.get(fields["request_id"])
             return web.json_response(self._purchase(order) if order else {"code": "015"})
+        if code := code_for(VTPASS, fields["billersCode"]):
+            return web.json_response({"code": code})
 
         def answer(order: Order | None) -> web.Response:
             return web.json_response(self._purchase(order) if order else {"code": "014"})

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import secrets
+import time
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from decimal import ROUND_DOWN, Decimal
 from enum import StrEnum, auto
 from typing import Any
@@ -14,6 +15,7 @@ from aiohttp import web
 from connectors.simulator.host import LISTED_MAX, Provider
 
 ORDERS_MAX = 100_000  # Older ones are forgotten.
+CURRENCY, PREPAID = "KES", 50000  # each provider's opening balance, as the demo books it
 UNKNOWN_ENDING = "000"  # of the account numbers that do not exist
 
 
@@ -68,6 +70,7 @@ class Order:
     amount: str  # a currency and a number, such as "KES 50.0000"
     fate: Fate
     status: DeliveryStatus
+    time_s: float = field(default_factory=time.time)
 
 
 class Network(Provider):
@@ -101,6 +104,11 @@ class Network(Provider):
 
     def discount_of(self, order: Order) -> Decimal:
         return (Decimal(order.amount.split()[1]) * self.discount_percent / 100).quantize(Decimal("0.01"), ROUND_DOWN)
+
+    def balance_of(self, provider: str) -> Decimal:
+        charged = (DeliveryStatus.PENDING, DeliveryStatus.DELIVERED)
+        own = (one for one in self.orders.values() if one.provider == provider and one.status in charged)
+        return Decimal(PREPAID) - sum(Decimal(one.amount.split()[1]) - self.discount_of(one) for one in own)
 
     async def take(
         self, request: web.Request, provider: str, key: str, recipient: str, amount: str,

@@ -102,7 +102,7 @@ class Rig:
             url=urls[RELOADLY], auth_url=urls["reloadly-auth"], client_id="c", client_secret_file=None, **common
         )
         bills = VtpassTable(url=urls[VTPASS], api_key_file=None, secret_key_file=None, phone="1", currency="KES")
-        keys = {"api-key": secret, "secret-key": secret}
+        keys = {"api-key": secret, "secret-key": secret, "public-key": secret}
         bank = Iso20022Table(
             url=f"{urls[BANK]}/iso20022", own_id=KIBUBU_ID, partner_id=BANK_ID, trust_accounts=(TRUST_ACCOUNT,),
             **common | self.bank_settings,

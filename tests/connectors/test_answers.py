@@ -49,7 +49,7 @@ SAMPLES: dict[str, tuple[Reader, Any]] = {
 }
 EVIDENCE = {
     pb.OUTCOME_SETTLED: (b'"Success"', b'"SUCCESSFUL"'),
-    pb.OUTCOME_FAILED: (b'"Failed"', b'"FAILED"', b'"INSUFFICIENT_BALANCE"'),
+    pb.OUTCOME_FAILED: (b'"Failed"', b'"FAILED"', b'"INSUFFICIENT_BALANCE"', b'"numSent": 0, "responses": []'),
     pb.OUTCOME_REVERSED: (b'"REFUNDED"',),
 }
 VALUES = [

@@ -34,6 +34,7 @@ def answer(fields: Any) -> Answer:
 
 async def test_the_payer_sees_the_holder_of_the_meter(rig: Rig) -> None:
     assert (await rig.quote(VTPASS, "45010000001")).payee_name == HOLDER
+    assert (await rig.quote(VTPASS, "45010000020")).payee_name == HOLDER  # with the code 020
     assert (await rig.quote(VTPASS, "45010000000")).status_name == "payee_not_found"
 
 
@@ -84,7 +85,9 @@ def test_every_token_is_found_once(fields: dict[str, Any], tokens: tuple[str, ..
         ("000", None, "UNKNOWN", "UNKNOWN"), ("099", None, "ACCEPTED", "ACCEPTED"), ("016", None, "FAILED", "FAILED"),
         ("016", "delivered", "UNKNOWN", "UNKNOWN"), ("040", "reversed", "REVERSED", "REVERSED"),
         ("018", None, "FAILED", "UNKNOWN"), ("030", "pending", "UNKNOWN", "UNKNOWN"),
-        *((code, None, "UNKNOWN", "UNKNOWN") for code in ("014", "015", "019", "083")),
+        ("001", "delivered", "SETTLED", "SETTLED"), ("044", "reversed", "REVERSED", "REVERSED"),
+        ("019", None, "FAILED", "UNKNOWN"),
+        *((code, None, "UNKNOWN", "UNKNOWN") for code in ("014", "015", "044", "083")),
     ],
 )  # fmt: skip
 def test_codes_and_statuses(code: str, status: str | None, after_send: str, after_query: str) -> None:
@@ -117,7 +120,7 @@ def test_only_a_clear_answer_ends_a_purchase() -> None:
             if result.outcome == pb.OUTCOME_SETTLED:
                 assert b'"delivered"' in body
                 assert re.fullmatch(r"[0-9]{4}( [0-9]{4}){4}", *result.tokens)
-            assert result.outcome != pb.OUTCOME_FAILED or re.search(rb'"0(1[3678]|30|91)"', body)
+            assert result.outcome != pb.OUTCOME_FAILED or re.search(rb'"(0(1[0-36-9]|2[0-8]|3[0-5]|91)|failed)"', body)
     assert {pb.OUTCOME_UNKNOWN, pb.OUTCOME_SETTLED, pb.OUTCOME_FAILED} <= seen
 
 
