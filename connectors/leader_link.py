@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -76,6 +76,7 @@ class LeaderLink:
         self._reads = asyncio.Semaphore(READS_MAX)
         self._reports = Batcher(self._send_reports)
         self._incoming = Batcher(self._send_incoming)
+        self._amendments = Batcher(self._send_amendments)
 
     async def report(self, report: pb.Report) -> pb.State.ValueType:
         """Record an outcome, and return the payment's state. It is unspecified if the partner has no such payment."""
@@ -85,10 +86,31 @@ class LeaderLink:
     async def receive(self, incoming: pb.Incoming) -> pb.Received:
         """Credit money that the partner has sent, once for each reference."""
         incoming.partner = self._partner
-        return await self._incoming.submit(incoming)
+        received = await self._incoming.submit(incoming)
+        if received.result == pb.INCOMING_RESULT_DIFFERS and not incoming.may_refuse:
+            self._note_unrecorded(incoming.reference, received.detail or "the reference was used with other content")
+        return received
 
-    async def get_received(self, reference: str) -> pb.Received:
-        request = pb.GetReceivedPaymentRequest(partner=self._partner, reference=reference)
+    async def amend(self, amendment: pb.Amendment) -> pb.Received:
+        """Commit an incoming payment or take it back. The result is unspecified if the payment has not arrived."""
+        amendment.partner = self._partner
+        received = await self._amendments.submit(amendment)
+        if received.result in (pb.INCOMING_RESULT_TRY_AGAIN, pb.INCOMING_RESULT_INVALID):
+            self._note_unrecorded(amendment.reference, received.detail)
+            raise UnknownOutcomeError(f"the message about {amendment.reference!r} must be repeated: {received.detail}")
+        return received
+
+    async def request_query(self, query: pb.QueryRequest) -> bool:
+        """Have an outgoing payment's status queried, even if it has ended. Return whether the payment was found."""
+        query.partner = self._partner
+        return bool((await self._read("RequestQueries", pb.RequestQueriesRequest(queries=[query]))).found)
+
+    def _note_unrecorded(self, reference: str, reason: str) -> None:
+        _log.error("%s: discrepancy: the ledger did not take a message about %r: %s", self._partner, reference, reason)
+        self._on_discrepancy()
+
+    async def get_received(self, reference: str, identifiers: Mapping[str, str] | None = None) -> pb.Received:
+        request = pb.GetReceivedPaymentRequest(partner=self._partner, reference=reference, identifiers=identifiers)
         received: pb.Received = (await self._read("GetReceivedPayment", request)).result
         return received
 
@@ -112,6 +134,10 @@ class LeaderLink:
     async def _send_incoming(self, payments: list[pb.Incoming]) -> list[pb.Received]:
         return [*(await self._call_leader("ReceivePayments", pb.ReceivePaymentsRequest(payments=payments))).results]
 
+    async def _send_amendments(self, amendments: list[pb.Amendment]) -> list[pb.Received]:
+        return [*(await self._call_leader("AmendPayments", pb.AmendPaymentsRequest(amendments=amendments))).results]
+
     async def close(self) -> None:
+        await self._amendments.close()
         await self._reports.close()
         await self._incoming.close()

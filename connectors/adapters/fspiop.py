@@ -1,4 +1,4 @@
-"""Sends to and receives from other wallet providers by Mojaloop's FSPIOP 1.1, through a switch or directly."""
+"""Sends to and receives from other wallet providers by Mojaloop's FSPIOP, through a switch or directly."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from yarl import URL
 from connectors.adapter import Adapter, BaseUrl, ListeningTable, MakeAdapter, Result
 from connectors.fspiop import jws
 from connectors.fspiop.endpoints import routes_of
-from connectors.fspiop.link import Link, LinkSettings
+from connectors.fspiop.link import VERSIONS, Link, LinkSettings
 from connectors.fspiop.messages import FSP_ID_PATTERN
 from connectors.fspiop.payee import Payee
 from connectors.fspiop.payer import Payer
@@ -23,7 +23,7 @@ from connectors.leader_link import LeaderLink
 from connectors.provider_http import Answer, ProviderHttp, Request
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError
-from kibubu_process.settings import FilePath, host_and_port
+from kibubu_process.settings import FilePath, host_and_port, one_of
 
 CONNECTORS_MAX = 16
 _FSP_ID_RULE = "1 to 32 letters, digits, dots, hyphens or underscores"
@@ -48,6 +48,14 @@ class FspiopTable(ListeningTable, frozen=True, kw_only=True, tag="fspiop"):
     not_found_is_final: Annotated[
         bool, "Refund a transfer that the partner does not know after its expiry. Otherwise it goes to review."
     ] = False
+    version: Annotated[
+        str, one_of(tuple(VERSIONS.values())), "The version of your own requests. Both are always accepted."
+    ] = "1.1"
+    reserve: Annotated[
+        str,
+        one_of(("switch", "always", "never")),
+        "Which incoming transfers get `RESERVED`, and are credited on `PATCH`. `switch` means those through a switch.",
+    ] = "switch"
     verify_signatures: Annotated[
         bool, "Turn it off only for a test tool. Then `url` and `inbound.listen` must be on loopback."
     ] = True
@@ -77,6 +85,7 @@ class FspiopTable(ListeningTable, frozen=True, kw_only=True, tag="fspiop"):
             public_keys={one: jws.public_key_in(files[one], f"{key}.public_key_files.{one}") for one in files},
             other_connectors=tuple(map(URL, self.other_connectors)),
             verifies_signatures=self.verify_signatures,
+            version=self.version,
         )
 
 
@@ -90,7 +99,7 @@ class Fspiop(Adapter):
     ) -> None:  # fmt: skip
         self.link = Link(http, settings, clock_ns)
         self._payer = Payer(self.link, leader, timeout_s=table.timeout_s, is_not_found_final=table.not_found_is_final)
-        self._payee = Payee(self.link, leader)
+        self._payee = Payee(self.link, leader, reserve=table.reserve)
 
     async def look_up(self, claim: pb.Claim) -> pb.LookupAnswer:
         return await self._payer.look_up(claim)
@@ -114,4 +123,5 @@ class Fspiop(Adapter):
         return routes_of(self.link, self._payee)
 
     async def close(self) -> None:
+        self._payee.is_closed = True
         await self.link.close()

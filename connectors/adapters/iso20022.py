@@ -34,6 +34,7 @@ _ACCEPTING = ("RCVD", "PDNG", "ACTC", "ACCP", "ACFC", "ACSP", "ACWC", "ACWP", "A
 _Accepting = Annotated[str, one_of(_ACCEPTING[3:])]
 # A duplicate, a time-out, or a transfer that the partner cannot find. None of them rules out a delivery.
 _UNKNOWN_REASONS = ("AM05", "DUPL", "DU01", "DU02", "DU03", "DU04", "DU05", "RF01", "AB05", "AB06", "AG09", "NOOR")
+_TIME_OUTS = frozenset({"AB05", "AB06"})
 _REASONS = {"payee_not_found": "AC01", "payee_closed": "AC04", "payee_frozen": "AC06", "currency_differs": "AM03"}
 _NO_SUCH_ACCOUNT, _BLOCKED_ACCOUNT = ("", "AC01", "AC03", "BE01"), ("AC04", "AC06", "AC07", "AG01")
 _BOOKED = (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE)
@@ -56,6 +57,10 @@ class Iso20022Table(ListeningTable, frozen=True, kw_only=True, tag="iso20022"):
     may_reject: Annotated[
         bool, "Whether you may reject an incoming transfer. If not, what cannot be credited goes to suspense."
     ] = True
+    provisional_status: Annotated[
+        Annotated[str, one_of(_ACCEPTING)] | None,
+        "Set it if the scheme confirms incoming transfers: you answer this status, and credit on its confirmation.",
+    ] = None
     trust_accounts: Annotated[
         tuple[Text, ...], Meta(title="a list of texts"), "The account numbers whose booked credits issue float."
     ] = ()
@@ -83,7 +88,7 @@ class Iso20022(Adapter):
         self._handlers: dict[str, Callable[[Document], Awaitable[bytes]]] = {
             "acmt.023": self._answer_enquiries, "acmt.024": self._take_holders, "pacs.008": self._credit_transfers,
             "pacs.002": self._take_statuses, "pacs.028": self._answer_status_requests, "pacs.004": self._take_returns,
-            "camt.054": self._take_deposits,
+            "pacs.007": self._take_reversals, "camt.054": self._take_deposits,
         }  # fmt: skip
 
     # --- our requests -------------------------------------------------------------------------------------------------
@@ -128,7 +133,7 @@ class Iso20022(Adapter):
             statuses = reading.read_statuses(document) if document and document.kind == "pacs.002" else []
         except MessageError as error:
             return unknown(f"HTTP {answer.status}: {error}")
-        own = [one for one in statuses if reading.payment_id_of(one.original) == claim.payment_id]
+        own = [one for one in statuses if reading.payment_id_of(one.original, is_reply=True) == claim.payment_id]
         if len(own) != 1:
             return unknown(f"HTTP {answer.status} with {len(own)} statuses for this payment")
         return self._result_of(own[0])
@@ -184,16 +189,39 @@ class Iso20022(Adapter):
         return self._writer.holders(text_at(document.message, "Assgnmt/MsgId"), holders, _now())
 
     async def _take_statuses(self, document: Document) -> bytes:
-        async def take(status: Status) -> None:
-            payment_id, reference = reading.payment_id_of(status.original), reading.reference_of(status.original)
-            if payment_id and await self._leader.report(self._result_of(status).report(payment_id)):
-                return
-            # A scheme also rejects a transfer to us, if our answer reaches it too late.
-            if status.code == "RJCT" and reference and (await self._leader.get_received(reference)).result in _BOOKED:
-                self._leader.note_discrepancy(f"the partner has rejected the transfer {reference!r}, which was booked")
-
-        await _all(map(take, reading.read_statuses(document)))
+        await _all(self._take_status(one) for one in reading.read_statuses(document) if one.original.is_transfer)
         return b""
+
+    async def _take_status(self, status: Status) -> None:
+        """A posted status may be about a transfer in either direction. If both fit, only ask about our own."""
+        original = status.original
+        payment_id = reading.payment_id_of(original)
+        if payment_id and not (await self._get_received(original)).result:
+            if await self._leader.report(self._result_of(status).report(payment_id)):
+                return
+        elif named_id := reading.named_id_of(original):
+            is_ours = await self._leader.request_query(pb.QueryRequest(payment_id=named_id))
+            if is_ours and payment_id:
+                return
+        # A scheme rejects a transfer to us if our answer is late. The rejection of a duplicate leaves the first intact.
+        is_rejected = status.code == "RJCT" and ({*status.reason.split()} - _TIME_OUTS).isdisjoint(
+            self._table.unknown_reasons
+        )
+        if (is_rejected or status.code in self._table.settled_statuses) and reading.reference_of(original):
+            amendment = pb.Amendment(
+                reference=reading.reference_of(original), identifiers=reading.identifiers_of(original),
+                is_commit=not is_rejected, detail=f"{status.code} {status.reason}".strip(),
+            )  # fmt: skip
+            await self._leader.amend(amendment)
+
+    async def _take_reversals(self, document: Document) -> bytes:
+        await _all(map(self._leader.amend, reading.read_reversals(document)))
+        return b""
+
+    async def _get_received(self, original: Original) -> pb.Received:
+        if not (reference := reading.reference_of(original)):
+            return pb.Received()
+        return await self._leader.get_received(reference, reading.identifiers_of(original))
 
     async def _credit_transfers(self, document: Document) -> bytes:
         async def credit(transfer: reading.CreditTransfer) -> Status:
@@ -204,15 +232,14 @@ class Iso20022(Adapter):
                 return Status(original, "RJCT", "AM12")
             if agent_ids and agent_ids.isdisjoint(self._own_ids):
                 return Status(original, "RJCT", "AGNT")
-            incoming.may_refuse = self._table.may_reject
+            incoming.may_refuse, incoming.is_provisional = self._table.may_reject, bool(self._table.provisional_status)
             return self._status_of(original, await self._leader.receive(incoming))
 
         return self._writer.status_report(await _all(map(credit, reading.read_transfers(document))), _now())
 
     async def _answer_status_requests(self, document: Document) -> bytes:
         async def status(original: Original) -> Status:
-            reference = reading.reference_of(original)
-            return self._status_of(original, await self._leader.get_received(reference) if reference else pb.Received())
+            return self._status_of(original, await self._get_received(original))
 
         return self._writer.status_report(await _all(map(status, reading.read_status_requests(document))), _now())
 
@@ -220,6 +247,8 @@ class Iso20022(Adapter):
         match received.result:
             case pb.INCOMING_RESULT_CREDITED:
                 return Status(original, self._table.settled_statuses[0], reference=received.receipt)
+            case pb.INCOMING_RESULT_RESERVED:
+                return Status(original, self._table.provisional_status or "PDNG")
             case pb.INCOMING_RESULT_IN_SUSPENSE:
                 return Status(original, "ACWP")
             case pb.INCOMING_RESULT_REFUSED:  # A limit is not named, because it would reveal the customer's balance.
@@ -267,9 +296,6 @@ class Iso20022(Adapter):
         received = await self._leader.receive(incoming)
         if received.result in (pb.INCOMING_RESULT_TRY_AGAIN, pb.INCOMING_RESULT_INVALID):  # Nothing was booked.
             raise UnknownOutcomeError(f"{incoming.reference!r} must be repeated: {received.detail}")
-        if received.result not in _BOOKED:
-            reason = f"{pb.IncomingResult.Name(received.result)} {received.status_name} {received.detail}"
-            self._leader.note_discrepancy(f"the credit {incoming.reference!r} was not booked: {reason}")
 
 
 def _answer_of(holder: Holder) -> pb.LookupAnswer:

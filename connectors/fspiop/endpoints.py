@@ -7,17 +7,19 @@ from collections.abc import Callable
 from http import HTTPStatus
 
 from aiohttp import web
+from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.fspiop.link import RELAYED, Inbound, Link
-from connectors.fspiop.messages import UUID_PATTERN, QuoteRequest, RegistrationResult, Transfer, TransferResult
+from connectors.fspiop.messages import ID_PATTERN, QuoteRequest, RegistrationResult, Transfer, TransferResult
 from connectors.fspiop.payee import Payee
+from connectors.fspiop.payer import result_of
 
-_NUMBER, _ID = r"MSISDN/{number:(?:\+|%2B)?[0-9]{1,20}}", f"{{id:{UUID_PATTERN}}}"
+_NUMBER, _ID = r"MSISDN/{number:(?:\+|%2B)?[0-9]{1,20}}", f"{{id:{ID_PATTERN}}}"
 _log = logging.getLogger("kibubu.connectors")
 
 
 def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
-    def route(method: str, path: str, handle: Callable[[Inbound, web.Request], None]) -> web.RouteDef:
+    def route(method: str, path: str, handle: Callable[[Inbound, web.Request], object]) -> web.RouteDef:
         async def handler(request: web.Request) -> web.Response:
             handle(await link.authenticate(request), request)
             return web.Response(status=HTTPStatus.ACCEPTED if method in ("GET", "POST") else HTTPStatus.OK)
@@ -25,12 +27,12 @@ def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
         return web.route(method, link.settings.path_prefix + path, handler)
 
     def note_transfer(callback: Inbound, request: web.Request) -> None:
-        """A switch also tells the payee's provider when it aborts a transfer."""
-        link.deliver(callback, request)
-        result = callback.result(TransferResult)
-        is_aborted = callback.error is not None or (result is not None and result.transfer_state == "ABORTED")
-        if is_aborted and callback.source == link.settings.partner_fsp_id and RELAYED not in request.headers:
-            link.start(payee.check_abort(request.match_info["id"]))
+        if (request.method == "PUT" and link.deliver(callback, request)) or RELAYED in request.headers:
+            return
+        state = result.transfer_state if (result := callback.result(TransferResult)) else str(callback.error)
+        if state == "COMMITTED" or result_of(callback, "").outcome == pb.OUTCOME_FAILED:
+            transfer_id = request.match_info["id"]
+            link.start(payee.take_result(callback.source, transfer_id, is_committed=state == "COMMITTED", detail=state))
 
     def note_registration(callback: Inbound, request: web.Request) -> None:
         results = [] if callback.error else callback.required(RegistrationResult).party_list
@@ -41,7 +43,7 @@ def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
             callback.source, request.match_info["id"], len(errors) - len(refusals), sorted(set(refusals))[:5],
         )  # fmt: skip
 
-    callbacks = {
+    callbacks: dict[str, Callable[[Inbound, web.Request], object]] = {
         f"/parties/{_NUMBER}": link.deliver,
         f"/quotes/{_ID}": link.deliver,
         f"/transfers/{_ID}": note_transfer,
@@ -50,11 +52,9 @@ def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
     return [
         route("GET", f"/parties/{_NUMBER}", lambda one, _: link.start(payee.answer_party(one))),
         route("GET", f"/participants/{_NUMBER}", lambda one, _: link.start(payee.answer_party(one))),
-        route("POST", "/quotes", lambda one, _: link.start(payee.answer_quote(one.source, one.required(QuoteRequest)))),
+        route("POST", "/quotes", lambda one, _: link.start(payee.answer_quote(one, one.required(QuoteRequest)))),
         route("GET", f"/quotes/{_ID}", lambda one, _: link.start(payee.answer_quote_query(one))),
-        route(
-            "POST", "/transfers", lambda one, _: link.start(payee.answer_transfer(one.source, one.required(Transfer)))
-        ),
+        route("POST", "/transfers", lambda one, _: link.start(payee.answer_transfer(one, one.required(Transfer)))),
         route("GET", f"/transfers/{_ID}", lambda one, _: link.start(payee.answer_transfer_query(one))),
         route("PATCH", f"/transfers/{_ID}", note_transfer),
         *(route("PUT", path + end, handle) for path, handle in callbacks.items() for end in ("", "/error")),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import time
 from collections.abc import Callable, Collection, Coroutine, Mapping
 from dataclasses import dataclass
@@ -27,6 +28,7 @@ from kibubu_client.errors import KibubuError
 TASKS_MAX = 2_000  # requests that have got their 202 and not yet their callback
 CALLBACK_PAUSES_S = (0.5, 1.0, 2.0, 4.0)  # before each further attempt to deliver a callback
 STOP_S_MAX = 10.0
+VERSIONS = {"1": "1.1", "2": "2.0"}  # by major version
 RELAYED = "Kibubu-Relayed"
 _RELAYED_HEADERS = ("Content-Type", "Date", "FSPIOP-Source", "FSPIOP-Destination", "FSPIOP-Signature")
 _log = logging.getLogger("kibubu.connectors")
@@ -43,6 +45,7 @@ class LinkSettings:
     other_connectors: tuple[URL, ...] = ()
     verifies_signatures: bool = True
     path_prefix: str = ""  # of our own routes; a signature does not cover it
+    version: str = "1.1"  # of our own requests
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +56,7 @@ class Inbound:
     path: str
     body: bytes
     date_ns: int  # when the source says that it signed the message; 0 if it has not signed a date
+    version: str = ""  # in which to answer
 
     @property
     def error(self) -> ErrorInformation | None:
@@ -98,14 +102,23 @@ class Link:
         self._waiters: dict[str, list[Waiter]] = {}
 
     def request(
-        self, method: str, path: str, destination: str, message: Message | None = None, *, date_ns: int = 0
+        self,
+        method: str,
+        path: str,
+        destination: str,
+        message: Message | None = None,
+        *,
+        date_ns: int = 0,
+        version: str = "",
     ) -> Request:
         """Return a request to the partner, which is signed if it has a body. `destination` may be empty."""
         date = formatdate((date_ns or self.clock_ns()) // 10**9, usegmt=True)
-        media_type = f"application/vnd.interoperability.{path.split('/')[1]}+json"
-        headers = {"Content-Type": f"{media_type};version=1.1", "Date": date, "FSPIOP-Source": self.settings.fsp_id}
-        if method != "PUT":
-            headers["Accept"] = f"{media_type};version=1.1"
+        media_type = (
+            f"application/vnd.interoperability.{path.split('/')[1]}+json;version={version or self.settings.version}"
+        )
+        headers = {"Content-Type": media_type, "Date": date, "FSPIOP-Source": self.settings.fsp_id}
+        if method in ("GET", "POST"):
+            headers["Accept"] = media_type
         if destination:
             headers["FSPIOP-Destination"] = destination
         body = None if message is None else encode(message)
@@ -123,11 +136,9 @@ class Link:
             raise refusal(Code.INVALID_SIGNATURE, "FSPIOP-Source must be a provider whose key is configured")
         if headers.get("FSPIOP-Destination", "") not in ("", self.settings.fsp_id):
             raise refusal(Code.INVALID, f"FSPIOP-Destination must be {self.settings.fsp_id}")
-        accepted = headers.get("Accept", "").replace(" ", "")
-        if request.method != "PUT" and "version=" in accepted and "version=1" not in accepted:
-            raise refusal(Code.UNACCEPTABLE_VERSION, "Accept must allow version 1", web.HTTPNotAcceptable)
+        version = _version_of(headers) if request.method in ("GET", "POST") else ""
         if request.method == "GET" or not self.settings.verifies_signatures:
-            return Inbound(source, path, body, 0)
+            return Inbound(source, path, body, 0, version)
         signed = jws.verify(self.settings.public_keys[source], headers.get("FSPIOP-Signature", ""), body)
         if signed is None:
             raise refusal(Code.INVALID_SIGNATURE, "FSPIOP-Signature must be the source's RS256 signature of the body")
@@ -136,7 +147,7 @@ class Link:
             raise refusal(
                 Code.INVALID_SIGNATURE, "The signed method, URI, source and destination must be the request's"
             )
-        return Inbound(source, path, body, _date_ns_of(signed.date))
+        return Inbound(source, path, body, _date_ns_of(signed.date), version)
 
     # --- our requests -------------------------------------------------------------------------------------------------
 
@@ -169,8 +180,8 @@ class Link:
         finally:
             self.forget(waiter)
 
-    def deliver(self, callback: Inbound, request: web.Request) -> None:
-        """Pass a callback to the requests that wait for it, or else to the other connectors."""
+    def deliver(self, callback: Inbound, request: web.Request) -> bool:
+        """Pass a callback to the requests that wait for it, or else to the other connectors and return False."""
         code = error.error_code if (error := callback.error) else None
         waiters = [
             one
@@ -183,6 +194,7 @@ class Link:
             headers = {name: request.headers[name] for name in _RELAYED_HEADERS if name in request.headers}
             for url in self.settings.other_connectors:
                 self.start(self.send(Request("PUT", url / callback.path[1:], headers | {RELAYED: "1"}, callback.body)))
+        return bool(waiters)
 
     # --- the partner's requests ---------------------------------------------------------------------------------------
 
@@ -203,10 +215,16 @@ class Link:
                 "%s: a callback was not sent: %r", self.settings.partner_fsp_id, str(error), exc_info=unexpected
             )
 
-    async def call_back(self, path: str, destination: str, message: Message, *, date_ns: int = 0) -> None:
+    async def answer(self, request: Inbound, message: Message, resource_id: str = "", *, date_ns: int = 0) -> None:
+        path = f"{request.path}/{resource_id}" if resource_id else request.path
+        await self.call_back(path, request.source, message, date_ns=date_ns, version=request.version)
+
+    async def call_back(
+        self, path: str, destination: str, message: Message, *, date_ns: int = 0, version: str = "", method: str = "PUT"
+    ) -> None:
         """Deliver a result or an error, in several attempts if necessary. Raises a ProviderError."""
         path += "/error" if isinstance(message, Error) else ""
-        request = self.request("PUT", path, destination, message, date_ns=date_ns)
+        request = self.request(method, path, destination, message, date_ns=date_ns, version=version)
         for pause_s in (0.0, *CALLBACK_PAUSES_S):
             await asyncio.sleep(pause_s)
             try:
@@ -229,6 +247,15 @@ class Link:
         for task in self.tasks:
             task.cancel()
         await asyncio.gather(*self.tasks, return_exceptions=True)
+
+
+def _version_of(headers: Mapping[str, str]) -> str:
+    """Return a version that the request accepts, preferably its own, or raise HTTP 406."""
+    own, accepted = (re.findall(r"version *= *([0-9]+)", headers.get(name, "")) for name in ("Content-Type", "Accept"))
+    for major in (*own, *VERSIONS):
+        if major in VERSIONS and major in (accepted or VERSIONS):
+            return VERSIONS[major]
+    raise refusal(Code.UNACCEPTABLE_VERSION, "Accept must allow version 1 or 2", web.HTTPNotAcceptable)
 
 
 def _date_ns_of(text: str) -> int:

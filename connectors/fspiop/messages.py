@@ -13,7 +13,8 @@ from msgspec import Meta, Struct
 
 from kibubu_client.currencies import CURRENCIES
 
-UUID_PATTERN = "[0-9a-f]{8}-[0-9a-f]{4}-[1-5][0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}"
+_UUID, _ULID = "[0-9a-f]{8}-[0-9a-f]{4}-[1-7][0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", "[0-9A-HJKMNP-TV-Z]{26}"
+ID_PATTERN = f"(?:{_UUID}|{_ULID})"
 FSP_ID_PATTERN = "[A-Za-z0-9][A-Za-z0-9._-]{0,31}"
 TEXT_LENGTH_MAX = 128  # of a name, a note or an error's description
 AMOUNT_MINOR_MAX = 10**15
@@ -22,7 +23,7 @@ _TIME = re.compile(r"[1-9]\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[+-][01]\d:[0-
 _BASE64URL = re.compile(r"[A-Za-z0-9_-]*={0,2}")
 _EPOCH, _MILLISECOND = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
 
-Uuid = Annotated[str, Meta(pattern=rf"\A{UUID_PATTERN}\Z")]
+CorrelationId = Annotated[str, Meta(pattern=rf"\A{ID_PATTERN}\Z")]
 FspId = Annotated[str, Meta(min_length=1, max_length=32)]
 Text = Annotated[str, Meta(max_length=TEXT_LENGTH_MAX)]
 Hash = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9_-]{43}\Z")]  # a condition or a fulfilment
@@ -117,8 +118,8 @@ class TransactionType(Message, frozen=True):
 
 
 class QuoteRequest(Message, frozen=True):
-    quote_id: Uuid
-    transaction_id: Uuid
+    quote_id: CorrelationId
+    transaction_id: CorrelationId
     payee: Party
     payer: Party
     amount_type: Literal["SEND", "RECEIVE"]
@@ -142,8 +143,8 @@ class Quote(Message, frozen=True):
 class Transaction(Message, frozen=True):
     """The terms of a quote, as the payee's provider writes them into the ILP packet."""
 
-    transaction_id: Uuid
-    quote_id: Uuid
+    transaction_id: CorrelationId
+    quote_id: CorrelationId
     payee: Party
     payer: Party
     amount: Money
@@ -153,7 +154,7 @@ class Transaction(Message, frozen=True):
 
 
 class Transfer(Message, frozen=True):
-    transfer_id: Uuid
+    transfer_id: CorrelationId
     payee_fsp: FspId
     payer_fsp: FspId
     amount: Money
@@ -189,7 +190,7 @@ class Participant(Message, frozen=True):
 
 
 class Registration(Message, frozen=True):
-    request_id: Uuid
+    request_id: CorrelationId
     party_list: tuple[PartyId, ...]
     currency: Text
 

@@ -12,14 +12,14 @@ import hashlib
 import hmac
 import uuid
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Literal, Protocol
 
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
 from connectors.fspiop import ilp
-from connectors.fspiop.link import Inbound, Link
+from connectors.fspiop.link import TASKS_MAX, Inbound, Link
 from connectors.fspiop.messages import (
     TEXT_LENGTH_MAX,
     Code,
@@ -48,6 +48,7 @@ from kibubu_client.errors import KibubuError
 QUOTE_NS = 300 * 10**9  # how long a quote is valid
 CALLBACK_NS = 5 * 10**9  # A transfer is credited only if its result has this long to reach the partner.
 LEDGER_PAUSES_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0)  # before each further attempt to get the ledger's result
+COMMIT_WAITS_S = (20.0, 100.0)  # after RESERVED, when to ask for a result that has not come
 _DIGEST_BYTES = 32
 _NO_SEAL = bytes(ilp.SEAL_BYTES)
 _SCENARIOS = ("TRANSFER", "PAYMENT", "REFUND")
@@ -62,7 +63,7 @@ _ERRORS = {  # by the ledger's status
 _REJECTED = Error.of(Code.REJECTED, "The payee's provider has rejected the transaction")
 _NOT_QUOTED = Error.of(Code.QUOTE_NOT_FOUND, "The packet, condition, amount and providers must be those of a quote")
 _EXPIRED = Error.of(Code.TRANSFER_EXPIRED, "The transfer or its quote has expired, or expires within 5 seconds")
-_BOOKED = (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE)  # A blocked sender's money is held.
+_ACCEPTED = (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE, pb.INCOMING_RESULT_RESERVED)
 _MODIFIED = Error.of(Code.MODIFIED_REQUEST, "This transfer ID was used with other content")
 
 
@@ -75,13 +76,18 @@ class Books(Protocol):
 
     async def get_received(self, reference: str) -> pb.Received: ...
 
-    def note_discrepancy(self, description: str) -> None: ...
+    async def amend(self, amendment: pb.Amendment) -> pb.Received: ...
+
+    async def request_query(self, query: pb.QueryRequest) -> bool: ...
 
 
 class Payee:
-    def __init__(self, link: Link, books: Books, convert: Callable[[int, str], Money] = Money.of) -> None:
+    def __init__(
+        self, link: Link, books: Books, convert: Callable[[int, str], Money] = Money.of, reserve: str = "never"
+    ) -> None:
         """`convert` returns what the payee gets for an amount and its currency."""
         self._link, self._fsp_id, self._books, self._convert = link, link.settings.fsp_id, books, convert
+        self._reserve, self.is_closed = reserve, False
         key = link.settings.signing_key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
         # One key may serve several partners, and a quote is valid only through the partner that got it.
         self._secret = hmac.digest(key, f"ILP {self._fsp_id} {link.settings.partner_fsp_id}".encode(), "sha256")
@@ -105,14 +111,14 @@ class Payee:
         else:
             name = customer.name[:TEXT_LENGTH_MAX] or None
             answer = PartyResult(Party(PartyId("MSISDN", msisdn, fsp_id=self._fsp_id), name))
-        await self._link.call_back(request.path, request.source, answer)
+        await self._link.answer(request, answer)
 
-    async def answer_quote(self, source: str, request: QuoteRequest) -> None:
-        await self._link.call_back(f"/quotes/{request.quote_id}", source, await self._quote(source, request))
+    async def answer_quote(self, request: Inbound, asked: QuoteRequest) -> None:
+        await self._link.answer(request, await self._quote(request.source, asked), asked.quote_id)
 
     async def answer_quote_query(self, request: Inbound) -> None:
         error = Error.of(Code.QUOTE_NOT_FOUND, "Quotes are not stored; request a new one")
-        await self._link.call_back(request.path, request.source, error)
+        await self._link.answer(request, error)
 
     async def _quote(self, source: str, request: QuoteRequest) -> Quote | Error:
         payee, currency = request.payee.party_id_info, request.amount.currency
@@ -144,20 +150,25 @@ class Payee:
             terms.amount, terms.expiration, base64url(packet), condition, self._convert(amount_minor, currency)
         )
 
-    async def answer_transfer(self, source: str, transfer: Transfer) -> None:
-        incoming = self._incoming_of(source, transfer)
+    async def answer_transfer(self, request: Inbound, transfer: Transfer) -> None:
+        incoming = self._incoming_of(request.source, transfer)
+        is_direct = request.source == self._link.settings.partner_fsp_id  # Then our answer is itself the commit.
+        incoming.is_provisional = self._reserve == "always" or (self._reserve == "switch" and not is_direct)
         received = await self._record(incoming)
+        if received.result == pb.INCOMING_RESULT_RESERVED and not received.is_repeat:
+            for wait_s in COMMIT_WAITS_S:
+                asyncio.get_running_loop().call_later(wait_s, self._start_asking, transfer.transfer_id)
         answer: Message
         # The seal changes with the signing key, so only the hash of the request tells whether a repeat differs.
         if received.digest[ilp.SEAL_BYTES :] != incoming.digest[ilp.SEAL_BYTES :]:
             answer = _MODIFIED
-        elif received.result in _BOOKED:
-            answer = _committed(received)
+        elif received.result in _ACCEPTED:
+            answer = _fulfilled(received)
         elif received.digest.startswith(_NO_SEAL):
             answer = _NOT_QUOTED
         else:
             answer = _EXPIRED if "expired" in received.status_name else _ERRORS.get(received.status_name, _REJECTED)
-        await self._link.call_back(f"/transfers/{transfer.transfer_id}", source, answer)
+        await self._link.answer(request, answer, transfer.transfer_id)
 
     def _incoming_of(self, source: str, transfer: Transfer) -> pb.Incoming:
         """Return the credit that our own quote describes, or else one that the ledger will record as refused."""
@@ -194,7 +205,7 @@ class Payee:
                 problem = received.detail or problem
                 if received.result in (pb.INCOMING_RESULT_DIFFERS, pb.INCOMING_RESULT_INVALID):
                     received = await self._books.get_received(incoming.reference)
-                if received.result in (*_BOOKED, pb.INCOMING_RESULT_REFUSED):
+                if received.result in (*_ACCEPTED, pb.INCOMING_RESULT_REFUSED):
                     return received
                 if received.result != pb.INCOMING_RESULT_TRY_AGAIN:
                     break
@@ -207,21 +218,38 @@ class Payee:
         answer: Message = TransferResult("RECEIVED")
         if received.result == pb.INCOMING_RESULT_UNSPECIFIED:
             answer = Error.of(Code.TRANSFER_NOT_FOUND, "There is no such transfer")
-        elif received.result in _BOOKED:
-            answer = _committed(received)
+        elif received.result in _ACCEPTED:
+            answer = _fulfilled(received)
         elif received.result == pb.INCOMING_RESULT_REFUSED:
             answer = TransferResult("ABORTED", completed_timestamp=time_text(received.receive_time_ns))
-        await self._link.call_back(request.path, request.source, answer, date_ns=asked_ns)
+        await self._link.answer(request, answer, date_ns=asked_ns)
 
-    async def check_abort(self, transfer_id: str) -> None:
-        """Alert staff if the switch has aborted a transfer that we credited, because our result came too late."""
-        received = await self._books.get_received(transfer_id)
-        if received.result in _BOOKED:
-            self._books.note_discrepancy(
-                f"the partner has aborted the transfer {transfer_id}, which was credited as {received.receipt}"
-            )
+    def _start_asking(self, transfer_id: str) -> None:
+        if not self.is_closed and len(self._link.tasks) < TASKS_MAX:
+            self._link.start(self._ask_for_result(transfer_id))
+
+    async def _ask_for_result(self, transfer_id: str) -> None:
+        if (await self._books.get_received(transfer_id)).result == pb.INCOMING_RESULT_RESERVED:
+            link = self._link
+            await link.send(link.request("GET", f"/transfers/{transfer_id}", link.settings.partner_fsp_id))
+
+    async def take_result(self, source: str, transfer_id: str, *, is_committed: bool, detail: str) -> None:
+        """Handle a final result that no request waits for: that of an incoming transfer, or late news of our own."""
+        amendment = pb.Amendment(reference=transfer_id, is_commit=is_committed, detail=detail)
+        query = pb.QueryRequest(provider_reference=transfer_id, denies_delivery=not is_committed)
+        for pause_s in (0.0, *LEDGER_PAUSES_S):
+            await asyncio.sleep(pause_s)
+            with contextlib.suppress(KibubuError):
+                # Other members of a switch can only cause a query.
+                if source != self._link.settings.partner_fsp_id or not (await self._books.amend(amendment)).result:
+                    await self._books.request_query(query)
+                return
+        raise ProviderError(f"the leader did not take the result of the transfer {transfer_id}: {detail}")
 
 
-def _committed(received: pb.Received) -> TransferResult:
+def _fulfilled(received: pb.Received) -> TransferResult:
     fulfilment = ilp.fulfilment_of(received.digest[: ilp.SEAL_BYTES])
-    return TransferResult("COMMITTED", fulfilment, time_text(received.receive_time_ns))
+    state: Literal["RESERVED", "COMMITTED"] = (
+        "RESERVED" if received.result == pb.INCOMING_RESULT_RESERVED else "COMMITTED"
+    )
+    return TransferResult(state, fulfilment, time_text(received.receive_time_ns))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Protocol
 
@@ -31,8 +32,9 @@ from connectors.fspiop.messages import (
     time_ns_of,
     time_text,
 )
-from connectors.provider_http import Answer, NotSentError, Request
+from connectors.provider_http import Answer, NotSentError, ProviderError, Request
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.errors import KibubuError
 
 # These three are not settings, because connectors with different values could refund a transfer that is still valid.
 EXPIRY_NS = 45 * 10**9  # after the leader has committed the intent to send
@@ -70,7 +72,11 @@ def transfer_id_of(fsp_id: str, payment_id: bytes) -> str:
 
 
 class Payer:
-    def __init__(self, link: Link, leader: Reports, *, timeout_s: float, is_not_found_final: bool) -> None:
+    def __init__(
+        self, link: Link, leader: Reports, *, timeout_s: float, is_not_found_final: bool, switch: Link | None = None
+    ) -> None:
+        """`switch` lets the simulator send commits in the name of its switch."""
+        self._committer = switch or link
         self._link, self._settings, self._leader = link, link.settings, leader
         self._timeout_s, self._is_not_found_final = timeout_s, is_not_found_final
         self._sending: dict[bytes, tuple[Waiter, str]] = {}  # the waiter and the condition, by payment ID
@@ -117,7 +123,7 @@ class Payer:
             callback = await waiter.callback
             if (error := callback.error) and error.error_code in _NOT_FOUND_CODES:
                 return Result(pb.OUTCOME_FAILED, str(error))
-            return result_of(callback, condition)
+            return await self._result_of(claim, callback, condition)
         error, detail = error_in(answer), described(answer)
         is_invalid = error is not None and error.error_code in _REQUEST_CODES and 400 <= answer.status < 500
         if is_invalid or answer.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
@@ -135,12 +141,30 @@ class Payer:
         async with asyncio.timeout(self._timeout_s):
             callback = await self._link.ask(self._link.request("GET", path, fsp_id), path, self._sources(fsp_id))
         if (error := callback.error) is None or error.error_code != Code.TRANSFER_NOT_FOUND:
-            return result_of(callback, condition)
+            return await self._result_of(claim, callback, condition)
         # The signed date rules out a delayed or replayed answer to an earlier query, and a partner whose clock is slow.
         final_ns = claim.send_time_ns + EXPIRY_NS + NOT_FOUND_MARGIN_NS
         if self._is_not_found_final and claim.send_time_ns and min(asked_ns, callback.date_ns) >= final_ns:
             return Result(pb.OUTCOME_FAILED, f"{error}, after the transfer expired")
         return Result(pb.OUTCOME_UNKNOWN, str(error))
+
+    async def _result_of(self, claim: pb.Claim, callback: Inbound, condition: str) -> Result:
+        """Without a switch, we commit a transfer that the payee's provider has reserved, after charging the payer."""
+        found = callback.result(TransferResult)
+        is_reserved = found is not None and found.transfer_state == "RESERVED"
+        is_direct = {*self._settings.public_keys} == {callback.source}
+        if not (found and is_reserved and is_direct and ilp.condition_of(found.fulfilment or "") == condition):
+            return result_of(callback, condition)
+        settled = Result(pb.OUTCOME_SETTLED, "COMMITTED")
+        try:
+            state = await self._leader.report(settled.report(claim.payment_id))
+        except KibubuError:
+            return result_of(callback, condition)
+        if state == pb.STATE_SETTLED:
+            commit = TransferResult("COMMITTED", completed_timestamp=time_text(self._link.clock_ns()))
+            with suppress(ProviderError):  # The payee's provider then finds the transfer in its reconciliation.
+                await self._committer.call_back(callback.path, callback.source, commit, method="PATCH")
+        return settled
 
     def _transfer_id(self, claim: pb.Claim) -> str:
         return transfer_id_of(self._settings.fsp_id, claim.payment_id)

@@ -17,7 +17,9 @@ DOCUMENT_BYTES_MAX = 1_024 * 1_024
 DEPTH_MAX = 32  # The deepest path of these messages has about half as many elements.
 ELEMENTS_MAX = 50_000
 _NAMESPACE = "urn:iso:std:iso:20022:tech:xsd:"
-_DOCUMENT = re.compile(rf"{_NAMESPACE}([a-z]{{4}}\.[0-9]{{3}}\.[0-9]{{3}}\.[0-9]{{2}}) Document")
+# A national namespace also names the message, as in http://www.six-interbank-clearing.com/de/pacs.008.001.02.ch.02.
+_VERSION = re.compile(r"[a-z]{4}\.[0-9]{3}(\.[0-9]{3}\.[0-9]{2})?")
+_NAMESPACE_LENGTH_MAX = 200
 _SCHEMA_AMOUNT = re.compile(r"\+?([0-9]{0,18})(?:\.([0-9]{0,18}))?")
 
 
@@ -38,17 +40,21 @@ class _Reader:
     def __init__(self) -> None:
         self.builder = TreeBuilder()
         self.documents: list[tuple[str, Element]] = []
-        self._depth = self._count = 0
+        self._depth = self._count = self._document_depth = 0
 
     def start(self, name: str, attributes: dict[str, str]) -> None:
         self._depth, self._count = self._depth + 1, self._count + 1
         if self._depth > DEPTH_MAX or self._count > ELEMENTS_MAX:
             raise MessageError(f"a message has at most {DEPTH_MAX} levels and {ELEMENTS_MAX} elements")
         element = self.builder.start(name.rpartition(" ")[2], attributes)
-        if self._depth <= 2 and (found := _DOCUMENT.fullmatch(name)):  # An envelope may also hold a header.
-            self.documents.append((found[1], element))
+        is_outermost = element.tag == "Document" and not self._document_depth  # Supplementary data may hold another.
+        if is_outermost and (found := _VERSION.search(name[:_NAMESPACE_LENGTH_MAX])):
+            self.documents.append((found[0], element))
+            self._document_depth = self._depth
 
     def end(self, name: str) -> None:
+        if self._depth == self._document_depth:
+            self._document_depth = 0
         self._depth -= 1
         self.builder.end(name.rpartition(" ")[2])
 

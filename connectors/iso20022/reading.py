@@ -13,7 +13,7 @@ from xml.etree.ElementTree import Element
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.iso20022.documents import Document, MessageError, money_at, text_at
-from connectors.iso20022.writing import Holder, Original, Status
+from connectors.iso20022.writing import Holder, Original, Status, original_of
 
 ENTRIES_MAX = 1_000  # transactions in one message
 ENQUIRIES_MAX = 20
@@ -34,16 +34,35 @@ class Return(NamedTuple):
     incoming: pb.Incoming  # the returned money, in case it cannot be booked as a reversal
 
 
-def payment_id_of(original: Original) -> bytes | None:
-    """Return the ID of our payment that the identifiers name, or None.
+def named_id_of(original: Original) -> bytes | None:
+    """Return the first identifier that could be the ID of our payment. It justifies a status request, but no more."""
+    texts = (original.end_to_end_id, original.transaction_id, original.message_id) if original.is_transfer else ()
+    return next((bytes.fromhex(one) for one in texts if _PAYMENT_ID.fullmatch(one)), None)
 
-    The end-to-end ID comes first, because a scheme may replace the others on the way.
+
+def payment_id_of(original: Original, *, is_reply: bool = False) -> bytes | None:
+    """Return the ID of our payment if all identifiers agree on it. A scheme may replace only the message ID.
+
+    A payer can choose the end-to-end ID and the UETR of another transfer, so they suffice only in a direct reply.
     """
-    if original.version and not original.version.startswith("pacs.008"):
-        return None  # For example, the partner rejects our status request, and not the transfer.
-    texts = (original.end_to_end_id, original.transaction_id, original.message_id)
-    named = next((one for one in texts if one not in ABSENT), "")
-    return bytes.fromhex(named) if _PAYMENT_ID.fullmatch(named) else None
+    if (payment_id := named_id_of(original)) is None:
+        return None
+    own = original_of(payment_id)
+    pairs = (
+        (original.end_to_end_id, own.end_to_end_id),
+        (original.transaction_id, own.transaction_id),
+        (original.uetr, own.uetr),
+    )
+    is_proven = is_reply or payment_id.hex() in (original.transaction_id.lower(), original.message_id.lower())
+    return payment_id if is_proven and all(given in ABSENT or given.lower() == ours for given, ours in pairs) else None
+
+
+def identifiers_of(original: Original) -> dict[str, str]:
+    """Return what tells incoming transfers with the same reference apart. The payer's own text is stored as a hash."""
+    given = {"message": original.message_id, "uetr": original.uetr.lower(), **dict(original.sender_ids)}
+    if original.end_to_end_id not in ABSENT:
+        given["end_to_end"] = hashlib.sha256(original.end_to_end_id.encode()).hexdigest()[:16]
+    return {name: value for name, value in given.items() if value not in ABSENT}
 
 
 def reference_of(original: Original) -> str:
@@ -77,13 +96,12 @@ def read_transfers(document: Document) -> list[CreditTransfer]:
     message_id, transfers = _id(document.message, "GrpHdr/MsgId"), []
     for one in _counted(document.message, "CdtTrfTxInf"):
         ids = _id(one, "PmtId/EndToEndId"), _id(one, "PmtId/TxId"), _id(one, "PmtId/UETR")
-        original = Original(message_id, document.version, *ids)
+        original = Original(message_id, document.version, *ids, _sender_ids(one, "DbtrAgt"))
         amount_minor, currency = money_at(one, "IntrBkSttlmAmt")
         incoming = pb.Incoming(
             reference=reference_of(original), amount_minor=amount_minor, currency=currency,
             payee=_account(one, "CdtrAcct"), payer_name=text_at(one, "Dbtr/Nm")[:140],
-            payer_account=_account(one, "DbtrAcct"),
-            # Two banks of one scheme may use the same transaction ID. The second must not count as a repeat.
+            payer_account=_account(one, "DbtrAcct"), identifiers=identifiers_of(original),
             digest=hashlib.sha256("\n".join([*ids, *sorted(_agent_ids(one, "DbtrAgt"))]).encode()).digest(),
         )  # fmt: skip
         transfers.append(CreditTransfer(original, _agent_ids(one, "CdtrAgt"), incoming))
@@ -107,6 +125,26 @@ def read_returns(document: Document) -> list[Return]:
         )  # fmt: skip
         returns.append(Return(original, text_at(one, "RtrRsnInf/Rsn/Cd", "RtrRsnInf/Rsn/Prtry"), incoming))
     return returns
+
+
+def read_reversals(document: Document) -> list[pb.Amendment]:
+    """Read a pacs.007. A reversal that names no transfer, such as that of a whole group, goes to staff."""
+    message, reversals = document.message, []
+    group = next(iter(message.findall("OrgnlGrpInf")), Element("none"))
+    is_group = message.find("TxInf") is None
+    path = "GrpHdr/TtlRvsdIntrBkSttlmAmt" if is_group else "RvsdIntrBkSttlmAmt"
+    for number, one in enumerate([message] if is_group else _counted(message, "TxInf"), 1):
+        original, (amount_minor, currency) = _original(one, group), money_at(one, path)
+        if not amount_minor:
+            raise MessageError(f"TxInf {number}, {path}: must be a positive amount in a known currency")
+        own_id = _id(one, "RvslId") or f"{_id(message, 'GrpHdr/MsgId')}/{number}"
+        reversal = pb.Amendment(
+            reference=(original.is_transfer and reference_of(original)) or f"reversal {own_id}", amendment_id=own_id,
+            identifiers=identifiers_of(original), amount_minor=amount_minor, currency=currency,
+            detail=f"pacs.007 {text_at(one, 'RvslRsnInf/Rsn/Cd', 'RvslRsnInf/Rsn/Prtry')}".strip(),
+        )  # fmt: skip
+        reversals.append(reversal)
+    return reversals
 
 
 def read_enquiries(document: Document) -> list[tuple[str, str]]:
@@ -156,7 +194,17 @@ def _original(entry: Element, group: Element) -> Original:
         _id(entry, "OrgnlGrpInf/OrgnlMsgId") or _id(group, "OrgnlMsgId"),
         _id(entry, "OrgnlGrpInf/OrgnlMsgNmId") or _id(group, "OrgnlMsgNmId"),
         _id(entry, "OrgnlEndToEndId"), _id(entry, "OrgnlTxId"), _id(entry, "OrgnlUETR"),
+        _sender_ids(entry, "OrgnlTxRef/DbtrAgt"),
     )  # fmt: skip
+
+
+def _sender_ids(entry: Element, path: str) -> tuple[tuple[str, str], ...]:
+    ids = {
+        "sender_bic": _id(entry, f"{path}/FinInstnId/BICFI", f"{path}/FinInstnId/BIC")[:8],  # without the branch
+        "sender_member": _id(entry, f"{path}/FinInstnId/ClrSysMmbId/MmbId"),
+        "sender_other": _id(entry, f"{path}/FinInstnId/Othr/Id"),
+    }
+    return tuple(one for one in ids.items() if one[1] not in ABSENT)
 
 
 def _reason(element: Element) -> str:

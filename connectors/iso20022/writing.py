@@ -32,6 +32,12 @@ class Original(NamedTuple):
     end_to_end_id: str = ""
     transaction_id: str = ""
     uetr: str = ""
+    sender_ids: tuple[tuple[str, str], ...] = ()  # each kind of ID of the payer's bank, and the ID
+
+    @property
+    def is_transfer(self) -> bool:
+        """False if the message is about something else, such as our status request."""
+        return not self.version or self.version.startswith("pacs.008")
 
 
 class Status(NamedTuple):

@@ -86,18 +86,23 @@ class MemoryBooks:
     async def get_received(self, reference: str) -> pb.Received:
         return self.transfers[reference][1] if reference in self.transfers else pb.Received()
 
-    def note_discrepancy(self, description: str) -> None:
-        """The simulated providers have no staff to alert."""
+    async def amend(self, amendment: pb.Amendment) -> pb.Received:
+        return await self.get_received(amendment.reference)
+
+    async def request_query(self, query: pb.QueryRequest) -> bool:
+        return False
 
     async def report(self, report: pb.Report) -> pb.State.ValueType:
-        return pb.STATE_SENDING
+        return pb.STATE_SETTLED if report.outcome == pb.OUTCOME_SETTLED else pb.STATE_SENDING
 
 
 class Wallets(Provider):
     def __init__(self, settings: LinkSettings, clock_ns: Callable[[], int] = time.time_ns) -> None:
         self.http, self.books = ProviderHttp(settings.url, timeout_s=TIMEOUT_S), MemoryBooks(clock_ns)
         self.links = {one: Link(self.http, replace(settings, fsp_id=one), clock_ns) for one in (SWITCH, HOME, ABROAD)}
-        self._payer = Payer(self.links[HOME], self.books, timeout_s=TIMEOUT_S, is_not_found_final=False)
+        self._payer = Payer(
+            self.links[HOME], self.books, timeout_s=TIMEOUT_S, is_not_found_final=False, switch=self.links[SWITCH]
+        )
 
     def routes(self) -> Sequence[web.RouteDef]:
         def routed(*routes: web.RouteDef) -> web.RouteDef:

@@ -11,13 +11,13 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.iso20022 import reading
 from connectors.iso20022.documents import DOCUMENT_BYTES_MAX, parse
-from connectors.iso20022.writing import Holder, Status, Writer, original_of
+from connectors.iso20022.writing import Holder, Original, Status, Writer, original_of
 from connectors.serving import serving
 from connectors.simulator import bank
 from connectors.simulator.bank import BANK, BANK_ID, HOLDER, KIBUBU_ID, TRUST_ACCOUNT
 from connectors.simulator.network import Fate, Reply
 from tests.connectors.rig import LOOPBACK, Rig
-from tests.connectors.test_iso20022 import detail, entry, notification
+from tests.connectors.test_iso20022 import detail, entry, notification, reversal_of
 from tests.service.one_node import raw
 from tests.service.products.rails.exchange import FUNDS_MINOR, PRICE_MINOR
 
@@ -110,7 +110,6 @@ async def test_an_incoming_transfer_is_credited_once_whatever_is_lost(rig: Rig) 
     await rig.restart()
     assert await asyncio.gather(*(status_of(rig, one) for one in (transfer, transfer, request))) == ["ACCC"] * 3
     assert await status_of(rig, bank.transfer(raw(7), OTIENO, 99_999, "KES")) == "RJCT AM05"
-    assert await status_of(rig, transfer.replace(BANK_ID.encode(), b"OTHER")) == "RJCT AM05"
     assert (rig.balance_minor("otieno"), rig.balance_minor("bank")) == (FUNDS_MINOR + 12_345, -12_345)
 
 
@@ -172,11 +171,59 @@ async def test_each_credit_that_is_not_booked_counts_as_a_discrepancy(rig: Rig) 
     assert (count(), rig.balance_minor("till")) == (3, 500)
 
 
-async def test_a_credited_transfer_that_the_scheme_rejects_counts_as_a_discrepancy(rig: Rig) -> None:
+async def post_status(rig: Rig, original: Original, code: str, reason: str = "") -> int:
+    assert (await rig.post_as_bank(WRITER.status_report([Status(original, code, reason)], NOW))).status == 204
+    return rig.balance_minor("otieno") - FUNDS_MINOR
+
+
+async def test_a_reversal_and_a_late_rejection_take_a_credit_back(rig: Rig) -> None:
     await rig.post_as_bank(bank.transfer(raw(7), OTIENO, 500, "KES"))
-    statuses = [Status(original_of(raw(number)), code, "AB05") for number in (7, 8) for code in ("ACSC", "RJCT")]
-    await rig.post_as_bank(WRITER.status_report(statuses, NOW))
-    assert rig.registry.get_sample_value("kibubu_connector_discrepancies_total", {"partner": BANK}) == 1
+    for _ in range(2):
+        await rig.post_as_bank(reversal_of(raw(7).hex(), "KES 2"))
+    assert await post_status(rig, original_of(raw(7)), "RJCT", "AM05") == 300
+    assert await post_status(rig, original_of(raw(7))._replace(end_to_end_id="other"), "RJCT", "AB05") == 300
+    assert await post_status(rig, original_of(raw(7)), "RJCT", "AB05") == 0
+
+
+async def test_a_provisional_transfer_is_credited_on_the_schemes_confirmation(rig: Rig) -> None:
+    rig.bank_settings = {"provisional_status": "ACCP"}
+    await rig.restart()
+    assert await status_of(rig, bank.transfer(raw(7), OTIENO, 500, "KES")) == "ACCP"
+    assert [await post_status(rig, original_of(raw(7)), code) for code in ("ACSP", "ACSC", "ACSC")] == [0, 500, 500]
+
+
+async def test_the_status_of_another_transfer_refunds_nothing(rig: Rig) -> None:
+    await rig.buy(BANK, 1)
+    await rig.work()
+    copied = original_of(raw(1))._replace(message_id="theirs")
+    for transaction_id in ("theirs", ""):
+        await post_status(rig, copied._replace(transaction_id=transaction_id), "RJCT", "AC01")
+    assert await status_of(rig, bank.transfer(raw(1), "0712999999", 1, "KES")) == "RJCT AC01"
+    await post_status(rig, copied, "RJCT", "AC01")
+    assert await rig.state(1) == pb.STATE_ACCEPTED
+
+
+async def test_a_settlement_after_a_refund_reopens_the_payment(rig: Rig) -> None:
+    await rig.buy(BANK, 1)
+    await rig.work()
+    for code in ("RJCT", "ACSC"):
+        await post_status(rig, original_of(raw(1)), code)
+    assert (await rig.state(1), await rig.exchange.in_review()) == (pb.STATE_FAILED, [1])
+
+
+async def test_two_banks_may_use_one_transaction_id(rig: Rig) -> None:
+    def with_first_id(message: bytes, number: int) -> bytes:
+        message = message.replace(BANK_ID.encode(), b"BANK%d" % number)
+        return message.replace(b"TxId>%032x" % number, b"TxId>1")
+
+    for number, payee, status in ((7, OTIENO, "ACCC"), (8, "0712999999", "RJCT AC01"), (9, OTIENO, "ACCC")):
+        request, transfer = (
+            WRITER.status_request(original_of(raw(number)), NOW),
+            bank.transfer(raw(number), payee, 5, "KES"),
+        )
+        answers = [await status_of(rig, with_first_id(one, number)) for one in (request, transfer, transfer, request)]
+        assert answers == ["PDNG AG09", *[status] * 3]
+    assert rig.balance_minor("otieno") == FUNDS_MINOR + 10
 
 
 @pytest.mark.filterwarnings("ignore:Sending a large body")

@@ -52,7 +52,14 @@ def notification(*entries: str, account: str = TRUST_ACCOUNT) -> bytes:
     ).encode()
 
 
+def reversal_of(key: str, amount: str) -> bytes:
+    """A pacs.007 has the shape of a pacs.004."""
+    returned = bank.returned(key, amount).replace(b"pacs.004", b"pacs.007").replace(b"PmtRtr", b"FIToFIPmtRvsl")
+    return returned.replace(b"Rtrd", b"Rvsd").replace(b"Rtr", b"Rvsl")
+
+
 SAMPLES = {
+    "pacs.007": reversal_of(OWN.message_id, "KES 50.00"),
     "pacs.008": bank.transfer(bytes(16), "0712000002", 5_000, "KES"),
     "pacs.002": WRITER.status_report([Status(OWN, "RJCT", "AC01")], NOW),
     "pacs.028": WRITER.status_request(OWN, NOW),
@@ -79,8 +86,15 @@ class AgreeableLeader:
         self.moved.append(incoming)
         return pb.Received(result=pb.INCOMING_RESULT_CREDITED, receipt="R1")
 
-    async def get_received(self, reference: str) -> pb.Received:
+    async def get_received(self, reference: str, identifiers: Any = None) -> pb.Received:
         return pb.Received()
+
+    async def amend(self, amendment: pb.Amendment) -> pb.Received:
+        self.moved.append(amendment)
+        return pb.Received()
+
+    async def request_query(self, query: pb.QueryRequest) -> bool:
+        return True
 
     def note_discrepancy(self, description: str) -> None:
         assert description
@@ -144,7 +158,7 @@ async def test_every_message_that_is_sent_matches_its_schema() -> None:
                 continue
             versions.add(validate(reply))
     versions |= {validate(SAMPLES["pacs.004"]), validate(bank.deposit("D1", "TILL 1", 100, "KES"))}
-    assert {version[:8] for version in versions} == {*SAMPLES}
+    assert {version[:8] for version in versions} == {*SAMPLES} - {"pacs.007"}
 
 
 def test_the_schema_check_finds_a_planted_fault() -> None:
@@ -185,7 +199,9 @@ async def test_any_message_is_carried_out_or_refused_before_it_moves_money(kind:
         (Status(OWN, ""), "UNKNOWN"),
         (Status(OWN._replace(version="pacs.028.001.03"), "RJCT"), "UNKNOWN"), (Status(OWN, "CANC"), "UNKNOWN"),
         (Status(OWN._replace(end_to_end_id="f" * 32), "RJCT"), "UNKNOWN"), (Status(Original(), "RJCT"), "UNKNOWN"),
-        (Status(OWN._replace(message_id="m", transaction_id="t"), "ACSC"), "SETTLED"),
+        (Status(OWN._replace(message_id="m"), "ACSC"), "SETTLED"),
+        (Status(OWN._replace(transaction_id="t"), "ACSC"), "UNKNOWN"),
+        (Status(Original(end_to_end_id=OWN.end_to_end_id), "ACSC"), "SETTLED"),
     ],
 )  # fmt: skip
 def test_only_a_clear_status_of_this_transfer_ends_it(status: Status, outcome: str) -> None:
@@ -247,6 +263,21 @@ def test_only_booked_credits_with_a_bank_reference_are_deposits(text: str, depos
 def test_hostile_xml_is_refused(body: bytes, message: str) -> None:
     with pytest.raises(MessageError, match=message):
         parse(body)
+
+
+@pytest.mark.parametrize(
+    "namespace",
+    ["urn:swift:xsd:pacs.008.001.08", "http://ch.example/de/pacs.008.001.02.ch.02", "https://br.example/pacs.008/1.13"],
+)
+def test_a_document_is_read_in_a_deep_envelope_and_a_national_namespace(namespace: str) -> None:
+    inner = SAMPLES["pacs.008"].decode().partition("?>")[2]
+    national = inner.replace("urn:iso:std:iso:20022:tech:xsd:pacs.008.001.08", namespace)
+    national = national.replace("</CdtTrfTxInf>", f"</CdtTrfTxInf><SplmtryData><Envlp>{inner}</Envlp></SplmtryData>")
+    document = parse(f"<Envelope><Body><DataPDU><AppHdr/>{national}</DataPDU></Body></Envelope>".encode())
+    assert (document.kind, [one.incoming.amount_minor for one in reading.read_transfers(document)]) == (
+        "pacs.008",
+        [5_000],
+    )
 
 
 def test_too_many_entries_are_refused() -> None:

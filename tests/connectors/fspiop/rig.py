@@ -43,7 +43,7 @@ class Scheme(Rig):
 
     def __init__(self, node: OneNode, **settings: Any) -> None:
         self.process, self.url = AsyncExitStack(), ""
-        self.lose, self.not_found_is_final = "", True
+        self.lose, self.not_found_is_final, self.settings = "", True, {"reserve": "never"}
         self.sent: list[Request] = []
         self.held: list[Request] = []
         self.disturb: Callable[[Request], Reply | None] = lambda request: Reply.NORMAL  # None holds the request back
@@ -85,7 +85,7 @@ class Scheme(Rig):
         unread: Any = {"signing_key_file": None, "public_key_files": {}}
         table = FspiopTable(
             url=self.url, fsp_id=KIBUBU, partner_fsp_id=SWITCH, not_found_is_final=self.not_found_is_final,
-            timeout_s=45, **unread,
+            timeout_s=45, **self.settings, **unread,
         )  # fmt: skip
         settings = LinkSettings(
             URL(self.url), KIBUBU, key_of("kibubu"), SWITCH,

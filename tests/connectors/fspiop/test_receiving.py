@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import json
-import logging
 import uuid
 from typing import Any
 
 import pytest
+from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 from yarl import URL
 
-from connectors.fspiop import ilp, jws, link
+from connectors.fspiop import ilp, jws, link, payee
 from connectors.fspiop.link import Inbound, error_in
 from connectors.fspiop.messages import (
     Code,
@@ -71,9 +71,11 @@ async def transfer(scheme: Scheme, message: Transfer) -> Inbound | None:
 
 
 async def test_the_simulator_pays_a_customer(scheme: Scheme) -> None:
+    await with_defaults(scheme)
     url = URL(scheme.url) / "send"
     form = {"Content-Type": "application/x-www-form-urlencoded"}
     answer = await scheme.post(Request("POST", url, form, b"to=0712000002&amount=100.50"))
+    await scheme.settle_down()
     assert (json.loads(answer.body)["outcome"], gained(scheme)) == ("settled", 10_050)
     assert (await scheme.post(Request("POST", url, form, b"to=0712000002&amount=-1"))).status == 400
     assert await scheme.wallets.send("254712000999", 100) == ("failed", "3204 There is no such customer")
@@ -232,11 +234,52 @@ async def test_a_credit_is_confirmed_again_after_the_partner_has_lost_the_right_
     assert gained(scheme) == 10_050
 
 
-async def test_a_credit_that_the_switch_aborts_is_logged(scheme: Scheme, caplog: pytest.LogCaptureFixture) -> None:
-    await transfer(scheme, await quoted(scheme))
-    await scheme.wallets.links[SWITCH].call_back(PATH, KIBUBU, Error.of(Code.TRANSFER_EXPIRED, "Expired"))
+async def with_defaults(scheme: Scheme) -> None:
+    scheme.settings = {}
+    await scheme.restart()
+
+
+async def notify(scheme: Scheme, message: Any, source: str = SWITCH, method: str = "PUT") -> int:
+    await scheme.wallets.links[source].call_back(PATH, KIBUBU, message, method=method)
     await scheme.settle_down()
-    assert [ID in one.getMessage() for one in caplog.records if one.levelno == logging.ERROR] == [True]
+    return gained(scheme)
+
+
+async def test_a_credit_that_the_switch_aborts_is_taken_back(scheme: Scheme) -> None:
+    await transfer(scheme, await quoted(scheme))
+    assert await notify(scheme, Error.of(Code.UNAVAILABLE, "Not final")) == 10_050
+    assert await notify(scheme, Error.of(Code.TRANSFER_EXPIRED, "Expired"), HOME) == 10_050
+    assert await notify(scheme, Error.of(Code.TRANSFER_EXPIRED, "Expired")) == 0
+    assert await scheme.exchange.reviews() == [("taken_back", 0)]
+
+
+@pytest.mark.parametrize(("state", "gained_minor"), [("COMMITTED", 10_050), ("ABORTED", 0)])
+async def test_a_reserved_transfer_ends_on_the_switchs_patch(scheme: Scheme, state: Any, gained_minor: int) -> None:
+    await with_defaults(scheme)
+    result = (await transfer(scheme, message := await quoted(scheme))).result(TransferResult)
+    assert (result.transfer_state, ilp.condition_of(result.fulfilment)) == ("RESERVED", message.condition)
+    assert await notify(scheme, TransferResult("COMMITTED"), HOME, "PATCH") == 0
+    await scheme.restart()
+    for _ in range(2):
+        assert await notify(scheme, TransferResult(state), SWITCH, "PATCH") == gained_minor
+    assert (await scheme.ask("GET", PATH)).result(TransferResult).transfer_state == state
+    assert not await scheme.exchange.reviews()
+
+
+async def test_a_switch_that_sends_no_patch_is_asked(scheme: Scheme, monkeypatch: pytest.MonkeyPatch) -> None:
+    await with_defaults(scheme)
+    monkeypatch.setattr(payee, "COMMIT_WAITS_S", (0,))
+    await scheme.wallets.books.receive(pb.Incoming(reference=ID, expire_time_ns=2**62))
+    await transfer(scheme, await quoted(scheme))
+    assert gained(scheme) == 10_050
+
+
+async def test_version_2_with_a_ulid_is_answered_in_version_2(scheme: Scheme) -> None:
+    ulid, home = "01JE8SG3F4WNHY8B9876THQ344", scheme.wallets.links[HOME]
+    message = replace(await quoted(scheme, transaction_id=ulid), transfer_id=ulid)
+    assert scheme.sent[-1].headers["Content-Type"].endswith("version=1.1")
+    await home.ask(home.request("POST", "/transfers", KIBUBU, message, version="2.0"), f"/transfers/{ulid}", [KIBUBU])
+    assert (scheme.sent[-1].headers["Content-Type"][-11:], gained(scheme)) == ("version=2.0", 10_050)
 
 
 def signed(request: Request, body: bytes | None = None, key: str = "switch", **changes: str) -> Request:
@@ -282,7 +325,7 @@ async def test_oversized_nested_and_malformed_requests_are_refused(
     for body in (b'{"x":' + b"[" * 100_000, b'{"x":' * 20_000, b"\xff", b"{}", good.body.replace(b"3f2b", b"3F2B")):
         assert error_in(await scheme.post(signed(good, body))).error_code == Code.MALFORMED
     newer = replace(
-        good, headers={**good.headers, "Accept": "application/vnd.interoperability.transfers+json;version=2"}
+        good, headers={**good.headers, "Accept": "application/vnd.interoperability.transfers+json;version=3"}
     )
     assert (await scheme.post(newer)).status == 406
     monkeypatch.setattr(link, "TASKS_MAX", 0)

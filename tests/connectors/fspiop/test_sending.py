@@ -10,7 +10,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 from yarl import URL
 
-from connectors.fspiop.messages import UUID_PATTERN, Error, ErrorInformation, Message, Money, Quote, TransferResult
+from connectors.fspiop.messages import ID_PATTERN, Error, ErrorInformation, Message, Money, Quote, TransferResult
 from connectors.fspiop.payer import RefusedError, receive_minor_of, transfer_id_of
 from connectors.provider_http import Answer, Request
 from connectors.simulator import wallets
@@ -102,11 +102,23 @@ def test_a_quote_must_transfer_the_reserved_amount(currency: str, terms: dict, e
         assert receive_minor_of(claim, quote) == expected
 
 
+async def test_a_commit_after_a_refund_reopens_the_payment(scheme: Scheme) -> None:
+    await send_and_hold(scheme)
+    assert await call_back(scheme, TransferResult("ABORTED")) == pb.STATE_FAILED
+    await scheme.restart()
+    scheme.exchange.new_leader()
+    await scheme.post(*scheme.transfers_sent())
+    await scheme.settle_down()
+    await scheme.exchange.wait(60)
+    await scheme.work()
+    assert await scheme.exchange.in_review() == [1]
+
+
 def test_transfer_ids_are_uuids_that_never_change_and_differ_between_clusters() -> None:
     assert transfer_id_of("kibubu", raw(1)) == "5fbb376a-68f3-59b4-b2a1-ba2e463bc595"
     ids = {transfer_id_of(fsp_id, raw(number)) for fsp_id in ("a", "b") for number in range(200)}
     assert len(ids) == 400
-    assert all(re.fullmatch(UUID_PATTERN, one) for one in ids)
+    assert all(re.fullmatch(ID_PATTERN, one) for one in ids)
 
 
 @pytest.mark.parametrize(

@@ -166,7 +166,7 @@ async def test_scheme_adapter(node: OneNode, modules: Path, tmp_path: Path) -> N
     } | dict.fromkeys((
         "INBOUND_MUTUAL_TLS_ENABLED", "OUTBOUND_MUTUAL_TLS_ENABLED", "JWS_SIGN", "JWS_SIGN_PUT_PARTIES", "CHECK_ILP",
         "VALIDATE_INBOUND_JWS", "VALIDATE_INBOUND_PUT_PARTIES_JWS", "REJECT_EXPIRED_QUOTE_RESPONSES",
-        "REJECT_EXPIRED_TRANSFER_FULFILS",
+        "REJECT_EXPIRED_TRANSFER_FULFILS", "SEND_FINAL_NOTIFICATION_IF_REQUESTED",
     ), "true")  # fmt: skip
     table = manual.partner_table("ours", "peer", f"https://127.0.0.1:{PEER_PORT}", OUR_PORT)
     ours, transfers = Ours(node), list[dict[str, Any]]()
@@ -189,6 +189,11 @@ async def test_scheme_adapter(node: OneNode, modules: Path, tmp_path: Path) -> N
             assert paid.get("currentState") == "COMPLETED", paid
             assert (await pay_from_peer("254712000999"))["statusCode"] == "3204"
 
+        async with ours.connected(tmp_path, table | {"reserve": "always"}), asyncio.timeout(60):
+            assert (await pay_from_peer("254712000004"))["fulfil"]["body"]["transferState"] == "RESERVED"
+            while ours.available("ade") != 50_100:
+                await asyncio.sleep(0.05)
+
         # Each side must notice a key that it does not know.
         key_files(tmp_path, "wrong")
         async with ours.connected(tmp_path, table | {"signing_key_file": "wrong.key"}):
@@ -197,7 +202,29 @@ async def test_scheme_adapter(node: OneNode, modules: Path, tmp_path: Path) -> N
         async with ours.connected(tmp_path, table | {"public_key_files": {"peer": "wrong.pem"}}):
             assert (await pay_from_peer("254712000004"))["transferState"]["currentState"] == "ERROR_OCCURRED"
     assert [(one["to"]["idValue"], one["amount"]) for one in transfers] == [("254733000007", "100.5")]
-    assert (ours.available("ade"), ours.available("hub")) == (25_050, 10_050 - 25_050)
+    assert (ours.available("ade"), ours.available("hub")) == (50_100, 10_050 - 50_100)
+
+
+@pytest.mark.parametrize(
+    ("state", "changes"), [("COMMITTED", {}), ("RESERVED", {"reserve": "always", "version": "2.0"})]
+)
+async def test_current_sdk(node: OneNode, modules: Path, tmp_path: Path, state: str, changes: dict[str, str]) -> None:
+    ours = Ours(node)
+    for name in ("ours", "peer"):
+        key_files(tmp_path, name)
+    (tmp_path / "patches").touch()
+    table = {
+        "kind": "fspiop", "url": f"http://127.0.0.1:{PEER_PORT}", "fsp_id": "ours", "partner_fsp_id": "peer",
+        "signing_key_file": "ours.key", "public_key_files": {"peer": "peer.pem"},
+        "inbound": {"listen": f"127.0.0.1:{OUR_PORT}"}, **changes,
+    }  # fmt: skip
+    command = ["node", str(Path(__file__).with_name("current.js")), str(PEER_PORT), str(OUR_PORT)]
+    async with started(command, tmp_path, PEER_PORT, NODE_PATH=modules, STATE=state), ours.connected(tmp_path, table):
+        assert await ours.send(1, "0733000007") == (pb.STATE_SETTLED, "COMMITTED")
+        async with aiohttp.request("GET", f"http://127.0.0.1:{PEER_PORT}/pay/254712000002") as response:
+            assert await response.text() == state
+    assert (tmp_path / "patches").read_text() == ("COMMITTED" if changes else "")
+    assert ours.available("hub") == 10_050 - 25_050
 
 
 async def ask_from_toolkit(method: str, operation: str, body: object = None, **parameters: str) -> dict[str, Any]:

@@ -20,6 +20,8 @@ from cluster.home import cache_folder
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(1_200)]
 FOLDER = Path(__file__).resolve().parent
+# npm has no current release of the scheme adapter, but the toolkit depends on its library.
+PACKAGES = {"scheme-adapter": "scheme-adapter", "testing-toolkit": "testing-toolkit", "current-sdk": "testing-toolkit"}
 AS_ROOT = () if os.geteuid() == 0 else ("--map-root-user",)
 ISOLATED = (
     "unshare", *AS_ROOT, "--net", "--pid", "--mount-proc", "--fork", "--kill-child",
@@ -44,7 +46,7 @@ def installed(name: str) -> Path:
     return folder / "node_modules"
 
 
-@pytest.mark.parametrize("name", ["scheme-adapter", "testing-toolkit"])
+@pytest.mark.parametrize("name", PACKAGES)
 def test_transfers_complete_with(name: str, tmp_path: Path) -> None:
     if missing := [one for one in ("node", "npm", "unshare", "ip", "redis-server", "openssl") if not shutil.which(one)]:
         pytest.skip(f"{', '.join(missing)} must be installed")
@@ -54,6 +56,6 @@ def test_transfers_complete_with(name: str, tmp_path: Path) -> None:
     test = f"{FOLDER / 'inside.py'}::test_{name.replace('-', '_')}"
     command = [*ISOLATED, sys.executable, "-m", "pytest", "--tb=short", f"--basetemp={tmp_path}/t", test]
     command += ["-p", "no:cacheprovider"]
-    environment = os.environ | {"PEER_MODULES": str(installed(name))}
+    environment = os.environ | {"PEER_MODULES": str(installed(PACKAGES[name]))}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
