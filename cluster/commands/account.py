@@ -193,6 +193,32 @@ def close(account: str, *, yes: bool) -> None:
     _update_flags(account, "is closed", add=AccountFlag.CLOSED)
 
 
+@account.command("change-number")
+@_ACCOUNT
+@click.argument("msisdn")
+@AS
+def change_number(account: str, msisdn: str, person: str) -> None:
+    """Propose a new phone number for a customer.
+
+    Another person must approve. The customer keeps the PIN and all products, and the change counts as a SIM swap.
+    """
+    from kibubu.holdings.v1 import holdings_pb2, holdings_pb2_grpc
+
+    from cluster.operations import proposals
+    from cluster.operations.accounts import find_account
+    from kibubu_admin.ids import new_id
+
+    with caller_as(person) as caller:
+        found = find_account(caller, account)
+        answer = caller.leader(
+            lambda channel: holdings_pb2_grpc.HoldingsServiceStub(channel).ProposeNumberChange,
+            holdings_pb2.ProposeNumberChangeRequest(
+                request_id=new_id(), account_number=found.account_number, msisdn=msisdn
+            ),
+        )
+    output.result(proposals.pending_report(f"{found.name or account} (#{found.account_number})", answer.proposal_id))
+
+
 @account.command("free-number")
 @_ACCOUNT
 @YES

@@ -175,6 +175,16 @@ def _record_sim_swap(ctx: RequestContext) -> Response:
     return _change(ctx, "swapped_sim", done, request_id=new_id(), set_sim_swap_time_ns=ctx.parts.time_ns())
 
 
+@pages.post("/accounts/{number}/new-number", (CARE,), back=account_page)
+def _propose_number(ctx: RequestContext) -> Response:
+    account, reason = account_in_path(ctx), ctx.needed("phone_reason")
+    number, phone = account.account_number, ctx.phone(currency_of_ledger(account.ledger).letters)
+    request = holdings_pb2.ProposeNumberChangeRequest(request_id=ctx.request_id, account_number=number, msisdn=phone)
+    proposal = f"/proposals/{ctx.ask(request).proposal_id}"
+    ctx.record("proposed", proposal, reason, about=[number])
+    return ctx.done(proposal, N_("The request is pending approval."))
+
+
 @pages.post("/accounts/{number}/close", (CARE,), back=account_page)
 def _close(ctx: RequestContext) -> Response:
     account, reason = account_in_path(ctx), ctx.needed("closed_reason")

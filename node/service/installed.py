@@ -46,7 +46,7 @@ def _install(product: Product) -> Product:
     extensions.MERCHANT_NOTES.extend(product.merchant_notes)
     REFERENCE_FINDERS.extend(product.reference_finders)
     extensions.REVERSAL_FINDERS.extend(product.reversal_finders)
-    holdings.DECLARED.append(product.holdings)
+    holdings.declare(product.holdings)
     CLOSING_CHECKS.extend(filter(None, [product.holdings.check_closing]))
     DELEGATIONS.extend(product.delegations)
     supervision.PAUSABLE.update(product.jobs)

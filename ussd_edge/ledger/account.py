@@ -111,8 +111,9 @@ async def _request_payment(holder: PhoneReader, ids: StepIds, ask: AskForPayment
 
 def _recent(one: payments_pb2.RecentPayment) -> StatementLine:
     return StatementLine(
-        one.timestamp_ns, one.amount_minor, one.other_name, one.other_number, one.kind, one.waits, one.commission_minor
-    )
+        one.timestamp_ns, one.amount_minor, one.other_name, one.other_number, one.kind, one.waits, one.commission_minor,
+        one.is_from_savings, one.is_court_order,
+    )  # fmt: skip
 
 
 def _purchase(one: rails_pb2.Token) -> PrepaidTokens:

@@ -86,7 +86,7 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
         fee_minor=outcome.fee_minor,
         balance_minor=outcome.payer_available_minor,
         tries_left=outcome.pin_tries_left,
-        receipt=outcome.receipt,
+        receipt=outcome.ended_receipt or outcome.receipt,
         amount_minor=outcome.amount_minor,
         hides_balance=outcome.balance_is_withheld,
         secret=outcome.voucher_secret,

@@ -46,6 +46,10 @@ def _line(words: Words, recent: StatementLine) -> str:
         name = words(N_("Airtime"))
     elif recent.kind in OF_SAVINGS:
         name = words(N_("Savings"))
+    elif recent.is_court_order:
+        name = words(N_("Court order"))
+    if recent.is_from_savings:
+        name = words.say(N_("{name}, from savings"), name=name)
     amount = ("+" if recent.amount_minor > 0 else "") + words.currency.plain(recent.amount_minor)
     on_hold = (words(N_("(on hold)")),) if recent.waits else ()
     return " ".join((words.day(recent.timestamp_ns), amount, name, *on_hold))

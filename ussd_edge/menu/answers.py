@@ -21,6 +21,8 @@ class StatementLine:
     kind: int = 0
     waits: bool = False
     commission_minor: int = 0
+    is_from_savings: bool = False
+    is_court_order: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -80,7 +80,7 @@ REFUSED = {
     "payer_is_no_party_of_the_original": N_("This payment is not yours."),
     "reversal_window_is_over": N_("It is too late to reverse this payment. {care}"),
     "reversals_exceed_original": N_("This exceeds what is left of the payment."),
-    "receiver_has_not_the_money": N_("The recipient no longer has the money. {care}"),
+    "receiver_has_not_the_money": N_("This money cannot be recovered by phone. {care}"),
     "reversal_is_reserved": N_("Reversal requested. The money is on hold until the recipient agrees or we decide."),
     "another_reversal_came_between": texts.BUSY,
     "payee_is_registered": N_("This number has an account. Use Send money."),

@@ -112,5 +112,5 @@ def _balances(words: Words, savings: Savings) -> list[str]:
         day = words.date(savings.release_time_ns)
         lines.append(words.say(N_("Locked: {amount} of {target}, until {day}."), day=day, **values))
     if savings.reserved_minor:
-        return [*lines, words.say(N_("Another {amount} is on hold."), amount=plain(savings.reserved_minor))]
+        lines.append(words.say(N_("Another {amount} is on hold."), amount=plain(savings.reserved_minor)))
     return [*lines, words(N_("You have declined interest."))] if savings.declines_interest else lines

@@ -131,8 +131,15 @@ def _of_manual_debit(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes)
             writer = writers[language, payment.currency]
             fields = {"receipt": details.outcome.receipt, "amount": writer.money(payment.amount_minor)}
             news = writer.say(sentence, **fields, **writer.moment(event.timestamp_ns))
+            if party == "payer":
+                news = _with_savings(news, details, writer)
             balance = writer.say(sentences.SHORT_ENDING.balance, balance=writer.money(available_minor))
             yield party, msisdn, joined(news, balance, writer.where_to_get_help)
+
+
+def _with_savings(text: str, details: feed_pb2.PaymentEvent, writer: SmsFormatter) -> str:
+    minor = details.from_savings_minor
+    return joined(text, writer.say(sentences.FROM_SAVINGS, amount=writer.money(minor))) if minor else text
 
 
 def _account_of(details: feed_pb2.PaymentEvent, side: Party) -> int:
@@ -158,8 +165,11 @@ def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Party, writer
     fields.update(writer.moment(timestamp_ns))
     is_for_programs = writer.style.grammar == MPESA and writer.language == "en"
     if is_for_programs and mpesa.has_words_for(side):
-        return mpesa.receipt(details, side, fields, writer)
+        text = mpesa.receipt(details, side, fields, writer)
+        return _with_savings(text, details, writer) if side.sentence == sentences.RETURNED else text
     news = joined(writer.say(side.sentence, **fields), *_what_next(details, side, writer))
+    if side.sentence == sentences.RETURNED:
+        news = _with_savings(news, details, writer)
     full = joined(news, *_ending(sentences.FULL_ENDING, details, side, writer))
     if is_for_programs or is_within(full, ONE_SMS_SEPTETS_MAX) or length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
         return full

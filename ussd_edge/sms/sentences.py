@@ -58,6 +58,7 @@ OVER_MONTH = N_(
 OVER_BALANCE = N_("Your payment of {amount} to {name} failed: it would exceed the recipient's balance limit.")
 
 # Sentences that may follow one of the above.
+FROM_SAVINGS = N_("{amount} came from savings.")
 TO_ANSWER = N_("To accept or dispute, dial {code}.")
 TO_SEE_THE_SECRET = N_("For the withdrawal code, dial {code}.")
 DECIDED_BY, SMS_WILL_FOLLOW = N_("We will decide by {day}."), N_("You will get an SMS.")

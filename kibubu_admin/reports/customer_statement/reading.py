@@ -61,7 +61,8 @@ class CustomerStatement:
             page_size=min(lines_max or books.PAGE_SIZE, books.PAGE_SIZE),
         )  # fmt: skip
         page = self._page("")
-        self.issuer, self.owner_name, self.owner_number = page.issuer, account.name, page.owner_number
+        self.issuer, self.owner_number = page.issuer, page.owner_number
+        self.owner_name = f"{page.owner_name} ({account.name})" if page.owner_name else account.name
         self.currency = currency_of_ledger(account.ledger)
         self.totals = Totals()
         self.lines = self._summed(islice(_one_a_payment(self._lines_from(page)), lines_max))

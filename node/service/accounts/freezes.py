@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.columns import AccountFlag, Column
+from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag, Column
+from node.ledger.history import Int64s
 from node.ledger.records import Records, TransferFlag
 from node.ledger.rules import GIVEN_BACK
 from node.ledger.statuses import Status, TransferCode
+from node.payments.plan import derived_id
 from node.service.accounts.blocks import account_of
+from node.service.accounts.closings import is_closed
 from node.service.accounts.customer_records import SUSPENSION
 from node.service.accounts.sub_accounts import owner_of
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
@@ -91,6 +94,15 @@ def legal_refusals(
                 break
 
 
+def legally_frozen(store: LedgerStore, accounts: Int64s, unapplied: Sequence[raft_pb2.Command]) -> list[int]:
+    """Return those of many accounts whose holder has a legal freeze. It reads no record for an ordinary account."""
+    accounts = accounts[(accounts > 0) & (accounts <= store.accounts_total)]
+    if all(one.put_document.kind != LEGAL_FREEZE.name for one in unapplied):
+        is_frozen = store.columns[accounts, Column.FLAGS] & _FROZEN > 0
+        accounts = accounts[is_frozen | (store.columns[accounts, Column.KIND] >= min(SUB_ACCOUNT_KINDS))]
+    return [one for one in set(accounts.tolist()) if has_legal_freeze(store, owner_of(store, one) or one, unapplied)]
+
+
 def changes_freeze(command: raft_pb2.Command, account: int) -> bool:
     """Return whether a command can change the account's frozen flag or its legal freeze."""
     if command.WhichOneof("action") in ("change_flags", "set_flags"):
@@ -125,6 +137,27 @@ def is_above_care(store: LedgerStore, account: int) -> bool:
 def depends_on_freeze(update: ledger_pb2.AccountUpdate) -> bool:
     flags = update.change_flags
     return update.HasField("set_flags") or bool((flags.add | flags.remove) & (_FROZEN | AccountFlag.CLOSED))
+
+
+def for_other_wallets(
+    store: LedgerStore, update: ledger_pb2.AccountUpdate, wallets_of: Callable[[LedgerStore, int], list[int]]
+) -> Iterator[ledger_pb2.AccountUpdate]:
+    """Yield the updates that extend a new freeze to the person's other wallets, or that end that same freeze."""
+    account, add, remove = (
+        update.account_number,
+        update.change_flags.add & _FROZEN,
+        update.change_flags.remove & _FROZEN,
+    )
+    if add == remove:
+        return
+    freeze = freeze_of(store, account)
+    for wallet in wallets_of(store, account):
+        if not is_closed(store, account) and (
+            add or (freeze and freeze.time_ns and freeze == freeze_of(store, wallet))
+        ):
+            request_id = derived_id(int.from_bytes(update.request_id), "other wallet", wallet).to_bytes(16)
+            flags = ledger_pb2.FlagChange(add=add, remove=remove)
+            yield ledger_pb2.AccountUpdate(request_id=request_id, account_number=wallet, change_flags=flags)
 
 
 def freeze_records(

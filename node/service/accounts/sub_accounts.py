@@ -12,7 +12,7 @@ import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag, AccountKind, Column
-from node.ledger.commands import OWNER, owner_in
+from node.ledger.commands import owner_in
 from node.ledger.history import Int64s
 from node.ledger.statuses import TransferCode
 from node.payments.plan import derived_id
@@ -39,12 +39,6 @@ def opening(store: LedgerStore, owner: int, kind: AccountKind, name: str) -> raf
 def owner_of(store: LedgerStore, account: int) -> int:
     """Return the wallet that a sub-account belongs to, or 0 for any other account."""
     return owner_in(store.stored_profile(account)) if account else 0
-
-
-def sub_accounts_of(store: LedgerStore, wallet: int) -> list[int]:
-    ledger = store.columns.item(wallet, Column.LEDGER)
-    found = (store.account_by_handle(ledger, OWNER, f"{wallet}/{kind:d}") for kind in SUB_ACCOUNT_KINDS)
-    return [account for account in found if account]
 
 
 class SubAccounts:

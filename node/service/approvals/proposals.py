@@ -247,7 +247,8 @@ class Proposals:
         if decision.approve and policy.complete is not None:
             completed = policy.complete(self._store, stored.proposed)
             commands, transfers = completed.commands, completed.transfers
-            groups = [(1, 0), (len(commands), len(transfers) // TRANSFER.itemsize)]  # The decision stands alone.
+            if all(one.HasField("put_document") for one in commands):  # A group cannot change accounts.
+                groups = [(1, 0), (len(commands), len(transfers) // TRANSFER.itemsize)]  # The decision stands alone.
         if decision.approve:
             policy.check_approval(self._store, stored.proposed, self._time_ns())
             claims = [*claims_on_approval(self._store, stored.proposed), *closing_records(self._store, commands)]

@@ -14,6 +14,8 @@ from kibubu.review.v1 import review_pb2
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger import layout
 from node.ledger.columns import Column
+from node.ledger.commands import FORMER
+from node.ledger.history import Profile
 from node.ledger.records import TRANSFER, Records, TransferFlag, reference_of
 from node.ledger.statuses import Status
 from node.service import sources
@@ -86,13 +88,19 @@ def check_not_frozen(store: LedgerStore, accounts: Sequence[int], unapplied: Seq
             raise InvalidRequestError(f"verdict: must be refuse, because account {account} is frozen")
 
 
+def present_handles(profile: Profile | None) -> list[tuple[str, str]]:
+    """Return an account's handles, without the former ones unless it has no other."""
+    handles = [*profile.handles] if profile is not None else []
+    return [one for one in handles if not one[0].startswith(FORMER)] or handles
+
+
 def review_party(store: LedgerStore, account: int) -> review_pb2.Party:
     row, profile = store.applied_row(account), store.profile(account)
     balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
     return review_pb2.Party(
         account_number=account,
         name=profile.name if profile is not None else "",
-        handle=next((value for _, value in profile.handles), "") if profile is not None else "",
+        handle=next((value for _, value in present_handles(profile)), ""),
         balance_minor=balance_minor,
         available_minor=balance_minor - int(row[Column.DEBITS_PENDING]),
         create_time_ns=int(row[Column.CREATED_NS]),

@@ -214,6 +214,12 @@ class PaymentHistory:
         tries = self.tries(lambda number: derived_id(payment_id, "end", LEGS_MAX * number))
         return self._store.lookup_transfer(derived_id(payment_id, "end", LEGS_MAX * tries))
 
+    def ended_receipt(self, end: Records) -> str:
+        """Return the receipt of the payment whose reservation this post or void ends."""
+        leg = self._store.lookup_transfer(int(end["pending_id_hi"]) << 64 | int(end["pending_id_lo"]))
+        stored = self.payment_of(leg) if leg is not None else None
+        return receipt_text(self._store, stored) if stored is not None else ""
+
     def pack_end(self, stored: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> bytes:
         return pack_chain(id_of(stored), self.ending_legs(stored, narrative, end, code))
 

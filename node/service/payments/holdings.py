@@ -10,9 +10,9 @@ from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.holdings.v1 import holdings_pb2 as pb
 
 from node.ledger.columns import AccountKind, Column
+from node.ledger.commands import OWNER
 from node.ledger.statuses import TransferCode
 from node.service.accounts.closings import is_closed
-from node.service.accounts.sub_accounts import SubAccounts
 from node.service.payments.history import receipt_text
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore
@@ -27,12 +27,21 @@ class Holdings:
     funds: Mapping[AccountKind, str] = field(default_factory=dict)  # sub-accounts, in the order of recovery
     debts: Mapping[AccountKind, str] = field(default_factory=dict)
     items: Callable[[LedgerView, int], Iterable[pb.Holding]] | None = None  # what has no account of its own
+    wallets: Callable[[LedgerStore, int], Iterable[int]] | None = None  # the same person's other open wallets
     export: Callable[[LedgerView, PersonalAccount], None] | None = None  # adds details and history to a data export
     check_closing: Callable[[LedgerStore, int], None] | None = None  # refuses for what the ledger does not show
     none_because: str = ""
 
 
 DECLARED: list[Holdings] = []  # Products add theirs when they are installed.
+FUNDS: dict[AccountKind, str] = {}
+DEBTS: dict[AccountKind, str] = {}
+
+
+def declare(holdings: Holdings) -> None:
+    DECLARED.append(holdings)
+    FUNDS.update(holdings.funds)
+    DEBTS.update(holdings.debts)
 
 
 def scheduled(name: str, amount_minor: int, reference: object, other_name: str) -> pb.Holding:
@@ -42,15 +51,28 @@ def scheduled(name: str, amount_minor: int, reference: object, other_name: str) 
     )  # fmt: skip
 
 
-def fund_accounts(view: LedgerView, holder: int) -> dict[int, str]:
+def fund_accounts(store: LedgerStore, holder: int) -> dict[int, str]:
     """Return the names of the accounts with the holder's money, by number. The holder's own account is the first."""
-    return {holder: "wallet"} | _sub_accounts(view, holder, (one.funds for one in DECLARED))
+    return {holder: "wallet"} | _sub_accounts(store, holder, FUNDS)
+
+
+def all_accounts(store: LedgerStore, holder: int) -> list[int]:
+    """Return the accounts of the holder's funds, and then those of the debts."""
+    return [*fund_accounts(store, holder), *_sub_accounts(store, holder, DEBTS)]
+
+
+def funds_minor(store: LedgerStore, holder: int) -> int:
+    return sum(store.newest_move(one)[0] for one in fund_accounts(store, holder))
+
+
+def other_wallets(store: LedgerStore, holder: int) -> list[int]:
+    return [wallet for one in DECLARED if one.wallets is not None for wallet in one.wallets(store, holder)]
 
 
 def sources_of(view: LedgerView, holder: int, amount_minor: int) -> dict[int, int]:
     """Return how much of an amount each of the holder's accounts can supply, without borrowing."""
     sources = {}
-    for account in fund_accounts(view, holder):
+    for account in fund_accounts(view.store, holder):
         row = view.store.columns[account].tolist()
         free_minor = row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED] - row[Column.DEBITS_PENDING]
         if (part_minor := min(amount_minor, free_minor)) > 0:
@@ -61,10 +83,10 @@ def sources_of(view: LedgerView, holder: int, amount_minor: int) -> dict[int, in
 
 def holdings_of(view: LedgerView, holder: int) -> list[pb.Holding]:
     """List everything, sorted by kind. A closed account has nothing, because it is empty and can never pay."""
-    store, funds = view.store, fund_accounts(view, holder)
+    store, funds = view.store, fund_accounts(view.store, holder)
     if is_closed(store, holder):
         return []
-    debts = _sub_accounts(view, holder, (one.debts for one in DECLARED))
+    debts = _sub_accounts(store, holder, DEBTS)
     found = [
         pb.Holding(kind=kind, name=name, account_number=account, amount_minor=store.newest_move(account)[0])
         for kind, names in ((pb.HOLDING_KIND_FUNDS, funds), (pb.HOLDING_KIND_DEBT, debts))
@@ -76,12 +98,22 @@ def holdings_of(view: LedgerView, holder: int) -> list[pb.Holding]:
     reserved_minor -= sum(one.amount_minor for one in found if one.kind == pb.HOLDING_KIND_RESERVED)
     if reserved_minor > 0:
         found.append(pb.Holding(kind=pb.HOLDING_KIND_RESERVED, name="other", amount_minor=reserved_minor))
+    found += (
+        pb.Holding(
+            kind=pb.HOLDING_KIND_OTHER_WALLET, name="wallet", account_number=one, amount_minor=funds_minor(store, one)
+        )
+        for one in other_wallets(store, holder)
+    )
     return sorted(found, key=lambda one: one.kind)
 
 
-def _sub_accounts(view: LedgerView, holder: int, declared: Iterable[Mapping[AccountKind, str]]) -> dict[int, str]:
-    index = view.cached(SubAccounts)
-    return {account: name for one in declared for kind, name in one.items() if (account := index.of(holder, kind))}
+def _sub_accounts(store: LedgerStore, holder: int, names: Mapping[AccountKind, str]) -> dict[int, str]:
+    ledger = store.columns.item(holder, Column.LEDGER)
+    return {
+        account: name
+        for kind, name in names.items()
+        if (account := store.account_by_handle(ledger, OWNER, f"{holder}/{kind:d}"))
+    }
 
 
 def _reserved_payments(view: LedgerView, accounts: Iterable[int]) -> Iterator[pb.Holding]:

@@ -24,6 +24,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments.receipts import POSITIONS, ParsedReceipt
 from node.service.accounts.sub_accounts import owner_of
+from node.service.payments.holdings import FUNDS
 from node.service.payments.view import LedgerView
 from node.service.rpc.audit_records import MANUAL_CODE, MANUAL_METHODS
 from node.storage.batch_codec import OpenBatch, open_batch
@@ -40,7 +41,7 @@ _STATUS_AND_FLAGS = 0xFFFF_FFFF  # These bits of an outcome are zero unless the 
 class ManualDebit(NamedTuple):
     transfer: StoredTransfer
     receipt: str  # Empty for another code, or if the entry has no receipt number left.
-    to_court_minor: int = 0  # The total of a court hold's payout, of which `transfer` is the last part.
+    earlier_parts: tuple[StoredTransfer, ...] = ()  # of a court hold's payout, of which `transfer` is the last part
 
 
 def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
@@ -75,8 +76,8 @@ def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
     payouts: dict[int, ManualDebit] = {}
     for part in (store.filled(stored_transfer(opened, at)) for at in np.flatnonzero(to_court).tolist()):
         holder = owner_of(store, account := int(part.record["debit_account"])) or account
-        earlier_minor = payouts[holder].to_court_minor if holder in payouts else 0
-        payouts[holder] = ManualDebit(part, "", earlier_minor + int(part.record["amount_minor"]))
+        before = payouts.get(holder)
+        payouts[holder] = ManualDebit(part, "", (*before.earlier_parts, before.transfer) if before else ())
     return [*debits, *payouts.values()]
 
 
@@ -122,7 +123,9 @@ def lookup_receipt(view: LedgerView, place: ParsedReceipt, receipt: str) -> paym
 
 def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
     stored, parties = debit.transfer, view.parties
-    record, amount_minor = stored.record, debit.to_court_minor or int(stored.record["amount_minor"])
+    record, parts = stored.record, [one.record for one in (*debit.earlier_parts, stored)]
+    amount_minor = sum(int(one["amount_minor"]) for one in parts)
+    saved_minor = sum(int(one["amount_minor"]) for one in parts if parties.kind_of(int(one["debit_account"])) in FUNDS)
     payer, payee, currency = (
         int(record["debit_account"]),
         int(record["credit_account"]),
@@ -130,8 +133,10 @@ def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
     )
     from_owner, to_owner = (owner_of(view.store, account) or account for account in (payer, payee))
     available_minor = int(stored.outcome["debit_available_minor"])
-    if debit.to_court_minor:
-        payer, (_, available_minor) = from_owner, view.past.balances_at(from_owner, stored.position)
+    if saved_minor:
+        _, available_minor = view.past.balances_at(from_owner, stored.position)
+    if record["code"] == TransferCode.COURT_HOLD:
+        payer = from_owner
     payment = payments_pb2.Payment(
         payment_id=(int(record["id_hi"]) << 64 | int(record["id_lo"])).to_bytes(16, "big"),
         payer_msisdn=parties.handle_of(from_owner, "msisdn"), payer=parties.handle_of(payer, *_NUMBERS),
@@ -146,7 +151,7 @@ def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
         state=feed_pb2.PAYMENT_STATE_DONE, payment=payment, outcome=outcome, payer_account=payer, payee_account=payee,
         payer_name=parties.name_of(payer), payer_language=parties.language_of(from_owner),
         payee_msisdn=parties.handle_of(to_owner, "msisdn"), payee_language=parties.language_of(to_owner),
-        payer_available_minor=available_minor,
+        payer_available_minor=available_minor, from_savings_minor=saved_minor,
         payee_balance_minor=int(stored.outcome["credit_balance_minor"]),
         payee_available_minor=int(stored.outcome["credit_available_minor"]),
         payee_amount_minor=amount_minor, payee_currency=payment.currency,

@@ -16,11 +16,13 @@ from node.ledger.statuses import TransferCode
 from node.payments.kinds import terms_of
 from node.service.limits import RECENT_WALK_MAX
 from node.service.payments.history import payment_id_of, reference_text
+from node.service.payments.holdings import fund_accounts
 from node.service.payments.outside import outside_party
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
 _PENDING, _POST, _VOID = int(TransferFlag.PENDING), int(TransferFlag.POST), int(TransferFlag.VOID)
+_TAKEN = (TransferCode.REVERSAL, TransferCode.COURT_HOLD)
 
 
 class _Move(NamedTuple):
@@ -31,10 +33,16 @@ class _Move(NamedTuple):
 def recent_payments(
     view: LedgerView, account: int, count: int, *, with_reserved: bool
 ) -> list[payments_pb2.RecentPayment]:
-    """Return the latest payments, newest first. At most RECENT_WALK_MAX transfers are read."""
-    moves = _moves(view, account, with_reserved=with_reserved)
-    groups = groupby(moves, _line_key)
-    return [_line(view, account, list(group)) for _, group in islice(groups, count)]
+    """Return the latest payments, newest first. At most RECENT_WALK_MAX transfers of each account are read."""
+    lines: list[payments_pb2.RecentPayment] = []
+    for source in fund_accounts(view.store, account):
+        since_ns = lines[-1].timestamp_ns if 0 < count == len(lines) else 0
+        moves = _moves(view, source, since_ns, with_reserved=with_reserved)
+        if source != account:  # Savings add only what was taken from them without passing through the wallet.
+            moves = (one for one in moves if int(one.leg.record["code"]) in _TAKEN)
+        lines += (_line(view, account, source, [*group]) for _, group in islice(groupby(moves, _line_key), count))
+        lines = sorted(lines, key=lambda one: -one.timestamp_ns)[:count]
+    return lines
 
 
 def _line_key(move: _Move) -> int | tuple[int, int]:
@@ -43,9 +51,11 @@ def _line_key(move: _Move) -> int | tuple[int, int]:
     return (0 if is_draw else payment_id_of(move.leg)) or (move.leg.position, move.leg.offset)
 
 
-def _moves(view: LedgerView, account: int, *, with_reserved: bool) -> Iterator[_Move]:
+def _moves(view: LedgerView, account: int, since_ns: int, *, with_reserved: bool) -> Iterator[_Move]:
     """Yield the transfers to show. Incoming money that is only reserved is left out."""
     for transfer in islice(view.past.transfers(account), RECENT_WALK_MAX):
+        if transfer.timestamp_ns < since_ns:
+            return
         flags = int(transfer.record["flags"])
         if flags & _POST:
             yield _Move(transfer, view.store.transfer_at(int(transfer.outcome["original"])))
@@ -57,11 +67,13 @@ def _moves(view: LedgerView, account: int, *, with_reserved: bool) -> Iterator[_
             yield _Move(transfer, transfer)
 
 
-def _line(view: LedgerView, account: int, moves: list[_Move]) -> payments_pb2.RecentPayment:
+def _line(view: LedgerView, holder: int, account: int, moves: list[_Move]) -> payments_pb2.RecentPayment:
     """Build one line from a payment's legs. They come in reverse order, so the principal is the last."""
     principal, stored = moves[-1].transfer.record, view.past.payment_of(moves[-1].leg)
     waits = bool(int(principal["flags"]) & _PENDING)
-    line = payments_pb2.RecentPayment(timestamp_ns=moves[0].transfer.timestamp_ns, waits=waits)
+    line = payments_pb2.RecentPayment(
+        timestamp_ns=moves[0].transfer.timestamp_ns, waits=waits, is_from_savings=account != holder
+    )
     for transfer, leg in moves:
         sign = -1 if int(transfer.record["debit_account"]) == account else 1
         if stored is not None and int(leg.record["code"]) == TransferCode.COMMISSION:
@@ -71,9 +83,10 @@ def _line(view: LedgerView, account: int, moves: list[_Move]) -> payments_pb2.Re
     if stored is None:
         other = int(principal["credit_account" if int(principal["debit_account"]) == account else "debit_account"])
         line.other_name, line.other_number = view.parties.shown(other)
+        line.is_court_order = int(principal["code"]) == TransferCode.COURT_HOLD and not line.other_name
     else:
         line.kind = payments_pb2.PaymentKind.ValueType(int(stored.record["kind"]))
-        line.other_name, line.other_number = _other(view, account, stored)
+        line.other_name, line.other_number = _other(view, holder, stored)
     return line
 
 

@@ -123,8 +123,12 @@ class Repeats:
     def _same(self, order: Order, since_ns: int, known_until_ns: int = 0) -> Iterator[StoredPayment]:
         """Yield the earlier payments that this order duplicates, newest first."""
         first_ns = max(since_ns, known_until_ns + 1)
-        # The account's row holds the time of its last outgoing payment, except for refunds.
-        if self._store.columns.item(order.payer_account, LAST_OUT) < first_ns and order.terms.kind is not _REFUND:
+        # The account's row holds the time of its last outgoing payment, except for refunds and moves of savings.
+        if (
+            self._store.columns.item(order.payer_account, LAST_OUT) < first_ns
+            and order.terms.kind is not _REFUND
+            and not order.terms.moves_to_payer
+        ):
             return
         newest = self._index.newest(order.payer_account, order.payee_account, order.amount_minor, since_ns)
         if newest == 0:
@@ -150,8 +154,6 @@ class Repeats:
         kind, terms = int(stored.record["kind"]), order.terms
         if int(stored.record["amount_minor"]) != order.amount_minor or kind == PaymentKind.REVERSAL:
             return False
-        if terms.moves_to_payer:  # What matches a withdrawal's payer and payee is a deposit.
-            return False
         earlier = whole_reference(self._store, stored)
         reference = order.whole_reference or order.reference.decode(errors="replace")
         if terms.payee_key == "paybill":
@@ -167,7 +169,7 @@ class Repeats:
 
 def _is_between(transfer: StoredTransfer, order: Order) -> bool:
     sides = int(transfer.record["debit_account"]), int(transfer.record["credit_account"])
-    return sides == (order.payer_account, order.payee_account)
+    return (sides[::-1] if order.terms.moves_to_payer else sides) == (order.payer_account, order.payee_account)
 
 
 def _slot(payer: Any, payee: Any, amount_minor: Any) -> Any:

@@ -35,6 +35,7 @@ from node.service.limits import (
     STATEMENT_PAGE_MAX,
     TRANSFERS_IN_CALL_MAX,
 )
+from node.service.payments.holdings import other_wallets
 from node.service.payments.manual_debits import ManualReceipts
 from node.service.payments.usage import usage_of
 from node.service.rpc.actors import current_actor
@@ -199,15 +200,11 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
     async def _update(
         self, request: ledger_pb2.UpdateAccountsRequest, context: Any
     ) -> ledger_pb2.UpdateAccountsResponse:
-        commands = [
-            self._known_to_all(
-                self._key_ring.command(partial(changing, update, f"updates[{i}]")), update.account_number
-            )
-            for i, update in enumerate(request.updates)
-        ]
+        commands = [self._command(update, i) for i, update in enumerate(request.updates)]
         if not commands:
             return ledger_pb2.UpdateAccountsResponse()
         proposals: dict[int, str] = {}
+        new: list[ledger_pb2.AccountUpdate] = []  # These apply at once. Proposals record their maker themselves.
         role, person = role_of(context.auth_context()), person_of(context.auth_context())
         for i, update in enumerate(request.updates):
             needs_two = self._approval_rules.of_update(update)
@@ -216,27 +213,33 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 needs_two = needs_two or staff_rules.needs_second_approver(
                     self._store, self._approval_rules, role, update
                 )
-            if needs_two and self._store.remembered(update.request_id) is None:
-                proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
+            if self._store.remembered(update.request_id) is not None:
+                continue
+            others = [*freezes.for_other_wallets(self._store, update, other_wallets)]
+            further = [self._command(one, i) for one in others]
+            if needs_two:
+                proposals[i], commands[i] = self._proposals.proposing(person, [commands[i], *further])
+            else:
+                commands += further
+                new += [update, *others]
         # A proposal is checked when it is approved.
         freezes.check_legal_freezes(self._store, commands, self._admission.commands_on_their_way)
         beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
         beside += closing_records(self._store, commands)
-        at_once = (one for i, one in enumerate(request.updates) if i not in proposals)  # Proposals record their maker.
-        new = [one for one in at_once if self._store.remembered(one.request_id) is None]
         freeze = freezes.Freeze(role, actor.reason if (actor := current_actor()) is not None else "")
         beside += freezes.freeze_records(self._store, new, person, freeze)
         if role in STAFF:
             beside += staff_rules.author_records(self._store, new, person, self._time_ns())
         applied = await self._admission.submit(commands=[*commands, *beside])
-        results = _command_results(applied)[: len(commands)]
+        results = _command_results(applied)[: len(request.updates)]
         for i, proposal_id in proposals.items():
             results[i].account_number = request.updates[i].account_number
             self._proposals.fill_result(proposal_id, results[i])
         return ledger_pb2.UpdateAccountsResponse(results=results)
 
-    def _known_to_all(self, command: raft_pb2.Command, number: int) -> raft_pb2.Command:
-        store = self._store
+    def _command(self, update: ledger_pb2.AccountUpdate, at: int) -> raft_pb2.Command:
+        store, number = self._store, update.account_number
+        command = self._key_ring.command(partial(changing, update, f"updates[{at}]"))
         flags = int(store.columns[number, Column.FLAGS]) if 0 < number <= store.accounts_total else 0
         return for_older_nodes(command, store.rules, flags)
 

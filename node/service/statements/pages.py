@@ -36,6 +36,8 @@ def customer_page(
     names = Names(store, style, holder)
     lines = Lines(store, names, account, to_ns)
     page = ledger_pb2.GetCustomerStatementResponse(owner_number=names.of_account(holder).number, issuer=style.issuer)
+    if holder != account:
+        page.owner_name = names.of_account(holder).name
     history = store.history(account, page_start(store, account, before, to_ns))
     transfers = takewhile(lambda one: one.timestamp_ns >= request.from_time_ns, history)
     for _, of_payment in groupby(map(Moves(store).of, transfers), Move.line_key):

@@ -113,7 +113,7 @@ class TransferPipeline:
         self._policy = policy
         self._codes = np.array(policy.codes, dtype=np.int64)
         self._scored_codes = frozenset(policy.codes)
-        self._ends = ReservationOwnerCheck(store, admission.on_their_way)
+        self._ends = ReservationOwnerCheck(store, admission)
         self._archived = ArchivedIds(store, self._judge_and_create)
         self._in_flight = in_flight or InFlight()
         self._listed = listed

@@ -11,7 +11,7 @@ checked last, in the same iteration of the event loop that submits the post.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 import numpy as np
 import numpy.typing as npt
@@ -20,8 +20,10 @@ from node.ledger.history import Int64s
 from node.ledger.records import SCORING_DECISION_MASK, TRANSFER, Records, TransferFlag
 from node.ledger.rules import GIVEN_BACK
 from node.ledger.statuses import FraudDecision, PaymentStatus, Status, TransferCode
+from node.service.accounts.freezes import legally_frozen
+from node.service.rpc.admission import Admission
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.reservations import NOBODY
+from node.storage.books.reservations import COURT, NOBODY
 
 READ_AT_ONCE_MAX = 64  # more reservations are read in a thread, because each may be in a different entry
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
@@ -33,7 +35,7 @@ _IS_THE_PLATFORMS = np.isin(np.arange(1 << 16), list(_CODES))  # by code
 _CHECKED = _CODES.union(GIVEN_BACK)
 _IS_CHECKED = np.isin(np.arange(1 << 16), list(_CHECKED))
 _CLIENTS_CODES_MIN = 1_000
-_BY_REVIEW = (int(PaymentStatus.HELD_FOR_REVIEW), int(PaymentStatus.REVERSAL_IS_RESERVED))
+_BY_REVIEW = (int(PaymentStatus.HELD_FOR_REVIEW), int(PaymentStatus.REVERSAL_IS_RESERVED), COURT)
 _HOLDS = (int(FraudDecision.HOLD), int(FraudDecision.HOLD_UNSCORED))
 _RECORD, _CODE_AT = TRANSFER.itemsize, 88  # the flags are two bytes after the code
 _LOOKED_THROUGH_MAX = 8 * _RECORD  # bytes
@@ -60,14 +62,10 @@ def ends_reservations(transfers: Records) -> bool:
 
 
 class ReservationOwnerCheck:
-    """Checks that raw posts and voids do not end the platform's reservations.
+    """Refuses raw posts and voids of the platform's reservations, and raw posts during a legal freeze."""
 
-    `on_their_way` returns this node's payment legs and scored transfers that are not applied yet.
-    """
-
-    def __init__(self, store: LedgerStore, on_their_way: Callable[[], Iterable[tuple[Records, bool]]]) -> None:
-        self._store = store
-        self._on_their_way = on_their_way
+    def __init__(self, store: LedgerStore, admission: Admission) -> None:
+        self._store, self._admission = store, admission
 
     async def judge(self, transfers: Records) -> tuple[Statuses, Int64s]:
         """Return each transfer's refusal status, and the offsets of those whose reservation is not in the ledger.
@@ -82,7 +80,7 @@ class ReservationOwnerCheck:
             reserved_for = await asyncio.to_thread(self._store.reserved_for, references[known])
         else:
             reserved_for = self._store.reserved_for(references[known])
-        _refuse(refusals, ends[known], reserved_for)
+        self._refuse(transfers, refusals, ends[known], reserved_for)
         late = ends[~known]
         self.judge_late(transfers, late, refusals)
         return refusals, late
@@ -97,12 +95,27 @@ class ReservationOwnerCheck:
         named = _named(transfers[ends])
         references = self._store.references(named)
         known = references != 0
-        _refuse(refusals, ends[known], self._store.reserved_for(references[known]))
-        made = {pair for some, of_payments in self._on_their_way() for pair in _reserved_in(some, of_payments)}
+        self._refuse(transfers, refusals, ends[known], self._store.reserved_for(references[known]))
+        made = {
+            pair for some, of_payments in self._admission.on_their_way() for pair in _reserved_in(some, of_payments)
+        }
         made.update(_reserved_in(transfers, of_payments=False))
         for at, low, high in zip(ends.tolist(), *named.T.tolist(), strict=True):
             if (low, high) in made:
                 refusals[at] = Status.ONLY_REVIEW_SERVICE_MAY_END_IT
+
+    def _refuse(self, transfers: Records, refusals: Statuses, ends: Int64s, reservations: Int64s) -> None:
+        reserved_for, sides, store = reservations[:, 0], reservations[:, 1:], self._store
+        if frozen := legally_frozen(store, sides.ravel(), self._admission.commands_on_their_way()):
+            is_frozen = np.isin(sides, frozen)
+            for at in np.flatnonzero(is_frozen.any(axis=1) & (transfers["flags"][ends] & TransferFlag.POST > 0)):
+                if not store.pending_end(store.references(_named(transfers[ends[at : at + 1]])).item()):  # or a retry
+                    refusals[ends[at]] = (
+                        Status.DEBIT_ACCOUNT_FROZEN if is_frozen[at, 0] else Status.CREDIT_ACCOUNT_FROZEN
+                    )
+        by_review = np.isin(reserved_for, _BY_REVIEW)
+        refusals[ends[by_review]] = Status.ONLY_REVIEW_SERVICE_MAY_END_IT
+        refusals[ends[~by_review & (reserved_for != NOBODY)]] = Status.ONLY_PAYMENTS_SERVICE_MAY_END_IT
 
 
 def _named(ends: Records) -> Int64s:
@@ -117,9 +130,3 @@ def _reserved_in(transfers: Records, of_payments: bool) -> Iterable[tuple[int, i
     else:
         mine = transfers[np.isin(transfers["scoring"] & SCORING_DECISION_MASK, _HOLDS)]
     return zip(mine["id_lo"].astype(np.int64).tolist(), mine["id_hi"].astype(np.int64).tolist(), strict=True)
-
-
-def _refuse(refusals: Statuses, at: Int64s, reserved_for: Int64s) -> None:
-    by_review = np.isin(reserved_for, _BY_REVIEW)
-    refusals[at[by_review]] = Status.ONLY_REVIEW_SERVICE_MAY_END_IT
-    refusals[at[~by_review & (reserved_for != NOBODY)]] = Status.ONLY_PAYMENTS_SERVICE_MAY_END_IT

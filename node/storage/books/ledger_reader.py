@@ -42,7 +42,7 @@ from node.storage.books.memtable import Memtable, id_key
 from node.storage.books.payments_made import Batches, PaymentMade, payments_made
 from node.storage.books.personal_data import CONVERTERS, PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
-from node.storage.books.reservations import reserved_for_in
+from node.storage.books.reservations import COURT, NOBODY, reserved_for_in
 from node.storage.books.row_bound import RowBound
 from node.storage.books.row_sums import POSTED_FIELDS, RowScan
 from node.storage.books.verify import VerifyReport, verify_history
@@ -296,8 +296,8 @@ class LedgerReader:
         return self._stored(reference) if reference else None
 
     def reserved_for(self, references: Int64s) -> Int64s:
-        """Return the purpose of each transfer's reservation (see reservations.py). Each batch is opened once."""
-        found = np.zeros(len(references), dtype=np.int64)
+        """Return each reservation's purpose and accounts (see reservations.py). Each batch is opened once."""
+        found = np.zeros((len(references), 3), dtype=np.int64)
         positions = references >> OFFSET_BITS
         for position in np.unique(positions).tolist():
             mine = positions == position
@@ -307,6 +307,9 @@ class LedgerReader:
                 return reserved_for_in(opened, at)
 
             found[mine] = self._copied(reference_of(position, 0), take)
+        for at in np.flatnonzero(found[:, 0] == COURT).tolist():
+            if self.rules_at(positions.item(at)) < ruleset.ATOMIC_GROUPS:  # Any client could then use the code.
+                found[at, 0] = NOBODY
         return found
 
     def rules_at(self, position: int) -> int:

@@ -10,16 +10,17 @@ from node.ledger.statuses import PaymentStatus, TransferCode
 from node.storage.batch_codec import OpenBatch
 
 NOBODY = -1  # not reserved by the platform: a client's own reservation, or none
+COURT = -2
 _HELD_FOR_REVIEW = int(PaymentStatus.HELD_FOR_REVIEW)
 
 
 def reserved_for_in(opened: OpenBatch, offsets: Int64s) -> Int64s:
-    """Return, for each transfer, the `PaymentStatus` of the payment for which it reserves funds.
+    """Return a row for each transfer: the `PaymentStatus` of the payment for which it reserves, and its two accounts.
 
-    A raw transfer that the fraud check or a court holds gives HELD_FOR_REVIEW. Any other transfer gives NOBODY.
+    A raw transfer that the fraud check holds gives HELD_FOR_REVIEW, a court hold COURT, and any other NOBODY.
     """
     entry, found = opened.entry, np.full(len(offsets), NOBODY, dtype=np.int64)
-    found[entry.transfers["code"][offsets] == TransferCode.COURT_HOLD] = _HELD_FOR_REVIEW
+    found[entry.transfers["code"][offsets] == int(TransferCode.COURT_HOLD)] = COURT
     if entry.scored:
         found[opened.outcome_records()["flags"][offsets] & OutcomeFlag.HELD != 0] = _HELD_FOR_REVIEW
     payments = entry.payments[entry.payments["legs"] > 0]
@@ -29,4 +30,5 @@ def reserved_for_in(opened: OpenBatch, offsets: Int64s) -> Int64s:
         is_leg = (payment >= 0) & (offsets < legs["first_transfer"].astype(np.int64) + legs["legs"])
         is_leg &= entry.transfers["flags"][offsets] & TransferFlag.PENDING != 0
         found[is_leg] = legs["status"][is_leg]
-    return found
+    sides = (entry.transfers[side][offsets].astype(np.int64) for side in ("debit_account", "credit_account"))
+    return np.column_stack((found, *sides))

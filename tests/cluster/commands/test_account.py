@@ -39,3 +39,4 @@ def test_a_freed_number_is_registered_anew_without_the_old_holders_id(kibubu: Ca
     assert len(accounts) == 3
     assert "no ID on record" in kibubu("account", "registration", phone, fails=True)
     assert "id_used_before" in kibubu("account", "record-id", phone, *card, fails=True)
+    assert "approve" in kibubu("account", "change-number", phone, "0729888003")

@@ -93,6 +93,14 @@ def test_sim_swap_id_correction_and_closure(office, care, account):
     assert "The account is closed" in care.confirm()
 
 
+def test_new_phone_number_needs_a_second_approver(office, care, account):
+    assert "valid mobile number" in care.post(f"{account}/new-number", phone="07", phone_reason="Lost line")
+    assert "254799000077" in care.post(f"{account}/new-number", phone="0799000077", phone_reason="Lost line")
+    office.user("juma", "finance").approve(care.last.url.path)
+    assert "SIM swapped" in care.get("/search", q="0799000077")
+    assert care.last.url.path == account
+
+
 def test_every_pending_proposal_can_be_reached(office):
     for number in range(52):
         office.run(office.bank.move(100 + number))

@@ -69,6 +69,7 @@ SUMMARIES = {
     "allocation": "Move KES 0.01 from the suspense account to Customer",
     "incoming-payment": "Close the review of the incoming payment 2 from hub",
     "bank-account": "Till ",
+    "number-change": "Change the phone number of ",
     "court-hold": "Pay out the court hold HC 1: KES 500.00 of ",
     "legal-hold": "Release a legal hold on account #",
     "erasure": "Erase the personal data of account #",
@@ -194,6 +195,11 @@ class Bank(Desk):
         await self.call("UpdateAccounts", MAKER, updates=[closing])
         return account
 
+    async def _request_number_change(self) -> None:
+        await self.call(
+            "ProposeNumberChange", MAKER, request_id=self.new_id(), account_number=self.me.account, msisdn="0799000077"
+        )
+
     async def _request_court_hold(self) -> None:
         await self.call("ProposeCourtHoldEnd", MAKER, pays_out=True, **self.hold)
 
@@ -243,6 +249,7 @@ class Bank(Desk):
         return (
             available,
             bank_account,
+            self.store.profile(self.me.account).handles,
             self.store.document("fraud_rules", "all") or self.store.document("rates", "KES/UGX"),
             MOTTO.read(self.store, "all"),
             LEGAL_HOLD.read(self.store, str(self.me.account)),

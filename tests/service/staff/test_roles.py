@@ -34,7 +34,7 @@ RIGHTS = {
     "review": "LookupAccounts Follow ListHeldPayments GetHeldPayment ListLabels AnchorAuditLog ListAuditLogAnchors "
     "ListAccountHolders ListAccountOwners GetOutsidePayment SetLegalFreeze SetPartyBlock",
     "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain "
-    + "LookupIdNumber RecordId PlaceCourtHold ProposeCourtHoldEnd StopStandingOrder "
+    + "LookupIdNumber RecordId ProposeNumberChange PlaceCourtHold ProposeCourtHoldEnd StopStandingOrder "
     + OF_OUTGOING,
     "analyst": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment "
     "PutDocument GetFraudLists ChangeFraudList",

@@ -16,6 +16,7 @@ from node.ledger.layout import O_ORIGINAL
 from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, KINDS
+from node.service.accounts.sub_accounts import owner_of
 from node.service.limits import EXPORT_PAGE_BYTES_MAX
 from node.service.outputs.feed.notices import notices_in
 from node.service.outputs.feed.remaining_limit import add_remaining_limit
@@ -114,6 +115,9 @@ class SingleEvents:
             is_posted = int(opened.entry.transfers["flags"][end]) & TransferFlag.POST
             event.state = feed_pb2.PAYMENT_STATE_RELEASED if is_posted else feed_pb2.PAYMENT_STATE_CANCELLED
             self._add_balances(event, opened, end)
+            if is_posted and event.return_number:
+                legs = (one for one in stored.transfers if owner_of(self._store, int(one["debit_account"])))
+                event.from_savings_minor = sum(int(one["amount_minor"]) for one in legs)
             if event.payer_account not in stored.transfers["debit_account"]:  # The money came only from savings.
                 _, event.payer_available_minor = self._view.past.balances_at(event.payer_account, opened.batch.position)
         return _event(opened.batch, offset, payment=event)

@@ -159,6 +159,8 @@ def judge_by_legs(
             outcome.payer_available_minor = legs.debit_available_minor[part.stop - 1]
         elif terms.signer is not Signer.NOBODY:
             _add_signer_balance(outcome, legs, part, signer)
+            if terms.reference_is_payment and legs.transfers["code"][part.start] == TransferCode.REVERSAL_END:
+                outcome.ended_receipt = legs.past.ended_receipt(legs.transfers[part.start])
     outcome.status, outcome.status_name = status, STATUS_NAMES[status]
     if status is not _STATUS_OK:
         outcome.gsma_category, outcome.gsma_code = gsma_error(status)

@@ -15,10 +15,10 @@ from node.ledger.records import OFFSET_BITS
 from node.service.accounts.closings import close_time_ns, is_closed
 from node.service.accounts.customer_records import REGISTRATION
 from node.service.accounts.legal_holds import NOT_ERASABLE, erased_by
-from node.service.accounts.sub_accounts import sub_accounts_of
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.operations.personal_context import refused_registration_id
+from node.service.payments.holdings import all_accounts
 from node.service.products.customers.legal_holds import hold_keys, references_of
 from node.service.products.customers.persons import Person, holder_of, listed, phones_of, settings_of
 from node.service.rpc.errors import InvalidRequestError
@@ -80,7 +80,7 @@ def _check(store: LedgerStore, person: Person, now_ns: int) -> None:
 def _unsettled(store: LedgerStore, wallet: int) -> str:
     """Describe what keeps an open account from being closed. The ledger closes no account that has any of these."""
     held_minor = owed_minor = pending_minor = 0
-    for account in (wallet, *sub_accounts_of(store, wallet)):
+    for account in all_accounts(store, wallet):
         row = store.columns[account].tolist()
         balance_minor = row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED]
         if row[Column.KIND] == AccountKind.DEBT or balance_minor < 0:
@@ -101,7 +101,7 @@ def _end_ns(store: LedgerStore, wallet: int) -> int:
     """
     rules = store.document(ruleset.KIND, ruleset.KEY)
     closed_ns = close_time_ns(store, wallet) or (rules.timestamp_ns if rules is not None else store.last_timestamp_ns)
-    last = max(store.columns.item(one, Column.LAST_REFERENCE) for one in (wallet, *sub_accounts_of(store, wallet)))
+    last = max(store.columns.item(one, Column.LAST_REFERENCE) for one in all_accounts(store, wallet))
     used_ns = store.timestamp_at(last >> OFFSET_BITS) if last else store.columns.item(wallet, Column.CREATED_NS)
     return max(closed_ns, used_ns)
 

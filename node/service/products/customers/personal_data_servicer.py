@@ -19,12 +19,11 @@ from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT, TIER_MASK
 from node.service.accounts.closings import close_time_ns, is_closed
 from node.service.accounts.customer_records import CUSTOMER, EXPORT, Customer
-from node.service.accounts.sub_accounts import sub_accounts_of
 from node.service.approvals.maker_checker import State
 from node.service.approvals.proposals import ProposalPolicy, Proposals
 from node.service.operations.paging import EVER, appended
 from node.service.payments import saved_billers
-from node.service.payments.holdings import DECLARED, holdings_of
+from node.service.payments.holdings import DECLARED, all_accounts, holdings_of
 from node.service.product import NodeParts
 from node.service.products.customers.api_holders import NOTES
 from node.service.products.customers.back_office import registration_message
@@ -116,7 +115,7 @@ class PersonalDataServicer(personal_data_pb2_grpc.PersonalDataServiceServicer):
             create_time_ns=row[Column.CREATED_NS], close_time_ns=close_time_ns(store, account),
             pin_set_time_ns=row[Column.PIN_SET_NS], sim_swap_time_ns=(row[Column.TIER] >> SIM_SHIFT) * NS,
             balance_minor=row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED],
-            sub_accounts=sub_accounts_of(store, account), holdings=holdings_of(view, account),
+            sub_accounts=all_accounts(store, account)[1:], holdings=holdings_of(view, account),
         )  # fmt: skip
         versions = (version.value for version in appended(store, CUSTOMER, account, EVER))
         for customer in dict.fromkeys(one for one in versions if not one.is_erased):

@@ -1,4 +1,4 @@
-"""Finds all the accounts and registrations of one person, for an export or an erasure.
+"""Finds all the accounts and registrations of one person, for a freeze, an export or an erasure.
 
 Accounts belong to one person if they have the same ID and that is credible: the ID was verified for both, or both had
 the same phone number. Anybody can type another person's ID number when registering by phone.
@@ -17,6 +17,7 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.commands import FORMER, PHONE
 from node.service.accounts import customer_settings
+from node.service.accounts.closings import is_closed
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION, Customer, Identity, Registration
 from node.service.accounts.customer_settings import NOTHING_OFFERED, CustomerSettings
 from node.service.accounts.identity import ID_KINDS, read_id_number
@@ -69,6 +70,11 @@ def holder_of(store: LedgerStore, account: int) -> Person:
         accounts += same
     attempts = [one for phone in sorted(phones) for one in _attempts(store, currency, phone) if _is_of(one, customer)]
     return Person(currency, sorted(accounts), attempts, sorted(others))
+
+
+def other_open_wallets(store: LedgerStore, account: int) -> list[int]:
+    accounts = holder_of(store, account).accounts if CUSTOMER.version(store, account) else ()
+    return [one for one in accounts if one != account and not is_closed(store, one)]
 
 
 def phones_of(store: LedgerStore, account: int, keys: Sequence[str] = (PHONE, FORMER + PHONE)) -> list[str]:

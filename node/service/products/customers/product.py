@@ -15,6 +15,7 @@ from node.service.products.customers.decisions import DecisionLog
 from node.service.products.customers.erasing import ERASURE
 from node.service.products.customers.legal_holds import RELEASE
 from node.service.products.customers.personal_data_servicer import PersonalDataServicer
+from node.service.products.customers.persons import other_open_wallets
 from node.service.products.customers.registration_state import CustomerStates
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.rpc.roles import ALL_METHODS, CARE
@@ -39,7 +40,7 @@ def _describe_settings(present: DocumentChanges, put: raft_pb2.PutDocument) -> C
 
 
 PRODUCT = Product(
-    holdings=Holdings(none_because="the export begins with the registration"),
+    holdings=Holdings(wallets=other_open_wallets),
     settings=[Setting(customer_settings.KIND, customer_settings.check_document, _describe_settings)],
     services=[
         Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer),

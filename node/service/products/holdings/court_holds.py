@@ -16,6 +16,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import TRANSFER, TransferFlag, reference_of
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, derived_id, pack_chain
 from node.service import sources
@@ -45,9 +46,10 @@ def checked_reference(typed: str) -> str:
 def holds_of(view: LedgerView, holder: int) -> defaultdict[str, list[StoredTransfer]]:
     """Return the reservations of each hold, by its reference."""
     holds, store = defaultdict(list), view.store
-    for account in fund_accounts(view, holder):
+    for account in fund_accounts(store, holder):
         for leg in map(store.transfer_at, store.waiting_references((_CODE,), debit_account=account)):
-            holds[_reference_in(leg)].append(leg)
+            if store.rules_at(leg.position) >= ATOMIC_GROUPS:  # Before that, any client could use the code.
+                holds[_reference_in(leg)].append(leg)
     return holds
 
 

@@ -13,7 +13,7 @@ from node.service.approvals.proposals import Proposals
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.payments.holdings import holdings_of
 from node.service.product import NodeParts
-from node.service.products.holdings import court_holds
+from node.service.products.holdings import court_holds, number_changes
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
@@ -67,6 +67,16 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
             transfers = court_holds.ending(request_id, legs, pays_out=request.pays_out)
             proposal = await self._proposals.propose(court_holds.END, person_of(context.auth_context()), (), transfers)
             return pb.ProposeCourtHoldEndResponse(proposal_id=proposal.request_id)
+
+    async def ProposeNumberChange(
+        self, request: pb.ProposeNumberChangeRequest, context: Any
+    ) -> pb.ProposeNumberChangeResponse:
+        async with self._guard.call("ProposeNumberChange", context, leader_only=True):
+            id_from_bytes(request.request_id, "request_id")
+            wallet = await self._holder(request.account_number)
+            commands = number_changes.proposed_commands(self._view.store, request.request_id, wallet, request.msisdn)
+            proposal = await self._proposals.propose(number_changes.POLICY, person_of(context.auth_context()), commands)
+            return pb.ProposeNumberChangeResponse(proposal_id=proposal.request_id)
 
     async def _holder(self, account: int) -> int:
         await self._barrier()

@@ -33,6 +33,7 @@ class Reminder(JsonRecord, frozen=True, kw_only=True):
     day: int = 0  # which of the debt's reminders it is, in days after the due date
     owed_minor: int = 0
     fees_minor: int = 0
+    cannot_deposit: bool = False
 
 
 REMINDER = RecordType("overdraft-reminder", NUMBER_KEY, versioned_json(Reminder), is_finished=never)  # by wallet
@@ -94,6 +95,7 @@ def reminder_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Even
     reminder = REMINDER.decode(put.body)
     event = _event(view, pb.CHANGE_OVERDUE if reminder.day > 0 else pb.CHANGE_DUE, int(put.key), reminder.lender)
     event.owed_minor, event.fee_minor, event.due_time_ns = reminder.owed_minor, reminder.fees_minor, reminder.due_ns
+    event.cannot_deposit = reminder.cannot_deposit
     return feed_pb2.Event(overdraft=event)
 
 

@@ -6,8 +6,9 @@ import asyncio
 
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import CURRENCIES
-from node.ledger.columns import AccountKind
+from node.ledger.columns import AccountKind, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
+from node.service.accounts.blocks import SHUT
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.daily_run import DailyRun
 from node.service.payments.view import LedgerView
@@ -63,6 +64,6 @@ class Reminders:
         if (last.due_ns, last.day) != (own.due_ns, day):
             reminder = Reminder(
                 lender=debt.lender or own.lender, due_ns=own.due_ns, day=day, owed_minor=debt.owed_minor,
-                fees_minor=debt.fees_minor,
+                fees_minor=debt.fees_minor, cannot_deposit=bool(self._store.columns.item(wallet, Column.FLAGS) & SHUT),
             )  # fmt: skip
             transaction.put_if_changed(REMINDER, wallet, reminder)

@@ -11,10 +11,10 @@ from node.ledger.columns import Column
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, derived_id, pack_chain
-from node.service.accounts.sub_accounts import sub_accounts_of
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.daily_run import LAST_DAY
+from node.service.payments.holdings import funds_minor
 from node.service.products.overdraft.collecting import JOB
 from node.service.products.overdraft.customers import LIMIT, WRITE_OFF, CustomerOverdraft, Limit, WriteOff
 from node.service.products.overdraft.debts import owed_minor, read_debt
@@ -61,10 +61,7 @@ def awaits_lender(store: LedgerStore, wallet: int, lender: int) -> bool:
 def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     put = proposed.commands[0].put_document
     wallet, write_off = int(put.key), WRITE_OFF.decode(put.body)
-    has_minor = sum(
-        store.newest_move(one)[0] for one in {wallet, *sub_accounts_of(store, wallet)} - {write_off.debt_account}
-    )
-    amounts_minor = write_off.amount_minor, owed_minor(store, write_off.debt_account), has_minor
+    amounts_minor = write_off.amount_minor, owed_minor(store, write_off.debt_account), funds_minor(store, wallet)
     then, now, balance = (money_text(store.columns.item(wallet, Column.LEDGER), one) for one in amounts_minor)
     return Summary(
         f"Write off the overdraft of {account_text(store, wallet)}, {then} when proposed",

@@ -13,6 +13,7 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger import layout
 from node.ledger.records import asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.service.accounts.closings import is_closed
 from node.service.limits import RECEIVED_SHOWN_MIN, RECENT_WALK_MAX, RETURNABLE_SHOWN_MAX
 from node.service.payments.history import id_of, payment_id_of, receipt_text, reference_text
 from node.service.payments.holdings import fund_accounts
@@ -32,7 +33,7 @@ _OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)
 
 class PaymentReturns:
     def __init__(self, view: LedgerView) -> None:
-        self._view, self._store = view, view.store
+        self._store = view.store
         self._past = view.past
         self._parties = view.parties
         self._time_ns = view.time_ns
@@ -80,7 +81,7 @@ class PaymentReturns:
 
     def _paid(self, account: int, transfers: Iterable[StoredTransfer]) -> Iterator[StoredPayment]:
         """Yield pending reversals of savings, then the reversible payments and reversals, newest first."""
-        funds = fund_accounts(self._view, account)
+        funds = fund_accounts(self._store, account)
         _, *savings = funds
         of_savings = (one for each in savings for one in islice(self._past.transfers(each), _SAVINGS_WALK_MAX))
         for transfer in chain(*map(self._pending_reversals, savings), transfers, of_savings):
@@ -122,7 +123,10 @@ class PaymentReturns:
             return amount_minor if self._past.end(stored) == layout.ACTIVE else 0
         if self._time_ns() > stored.timestamp_ns + WINDOW_S * 1_000_000_000 or not self._past.moved(stored):
             return 0
-        left_minor = self._past.received(stored).amount_minor - self._past.reversals(id_of(stored))[1]
+        received, payer = self._past.received(stored), int(self._past.paid_by(stored).record["payer_account"])
+        if is_closed(self._store, payer) or is_closed(self._store, received.account):
+            return 0
+        left_minor = received.amount_minor - self._past.reversals(id_of(stored))[1]
         back = sent_back_in(self._past, stored, transfers) if left_minor > 0 else None
         return left_minor - (back.amount_minor if back is not None else 0)
 

@@ -109,7 +109,7 @@ def _balances(view: LedgerView, payment: StagedPayment, context: Context) -> Pay
     if terms is None:
         return PaymentStatus.TARIFF_MISSING
     largest_minor = terms.balance_max_of(context.payer[Column.TIER] & TIER_MASK)
-    _, *accounts = fund_accounts(view, order.payer_account)
+    _, *accounts = fund_accounts(view.store, order.payer_account)
     is_over = sum(balance_minor(view, one) for one in accounts) + order.amount_minor > largest_minor
     return PaymentStatus.PAYEE_BALANCE_LIMIT_EXCEEDED if is_over else OK
 

@@ -18,6 +18,7 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 from kibubu_client.country_clock import clock_of
 from node.ledger.statuses import PaymentStatus
 from node.service.payments.order import Order
+from node.service.payments.stored import StoredPayments
 from node.service.product import NodeParts
 from node.service.products.bulk.public import TimeSlicer
 from node.service.products.standing_orders import instalments, schedule
@@ -167,6 +168,8 @@ class OrderRun:
                 again.append(key)
             elif isinstance(result, ServiceError):
                 raise result
+            elif result.status == PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT:  # The payer's number has changed.
+                _count(run, StoredPayments(self._view).lookup(due[key].payment_id).outcome)
             else:
                 _count(run, result)
         return again

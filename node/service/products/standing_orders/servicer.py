@@ -55,7 +55,12 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
         async with self._guard.call("CreateStandingOrder", context, leader_only=True):
             request_id = id_from_bytes(request.request_id, "request_id")
             await self._barrier()
-            account = self._view.parties.customer(request.terms.currency, request.msisdn)
+            earlier = OrderStore(self._view).created_by(_id_by_phone(request))
+            account = (
+                earlier.account_number
+                if earlier
+                else self._view.parties.customer(request.terms.currency, request.msisdn)
+            )
             if not account:
                 return _response(PaymentStatus.PAYER_NOT_FOUND)
             credentials = instalments.credentials_of(self._view, account)
@@ -102,6 +107,7 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
         new.hides_name = hides_name
         book.approve(new, new.fee_max_minor, credentials)
         book.add(new, request_id)
+        book.remember(new, _id_by_phone(request))
         return _response(OK, book.shown(new))
 
     async def ChangeStandingOrder(self, request: pb.ChangeStandingOrderRequest, context: Any) -> Response:
@@ -217,6 +223,12 @@ def _drafted(book: OrderStore, account: int, terms: pb.Terms) -> pb.StoredOrder 
     if isinstance(new, PaymentStatus):
         return _response(new)
     return _too_many() if book.is_full(account, terms.currency) else new
+
+
+def _id_by_phone(request: pb.CreateStandingOrderRequest) -> bytes:
+    """Return the ID under which a retry finds its order after the customer's number has changed."""
+    phone = f"{request.terms.currency} {normalised(request.msisdn, request.terms.currency)}"
+    return derived_id(int.from_bytes(request.request_id), f"standing order of {phone}").to_bytes(16)
 
 
 def _is_same(earlier: pb.StoredOrder, request: pb.CreateStandingOrderRequest) -> bool:

@@ -145,6 +145,9 @@ async def customers(bank: Watched) -> None:
     hold = {"request_id": bank.new_id(), "account_number": bank.me.account, "reference": "HC 1"}
     await bank.write("PlaceCourtHold", "care/neema", amount_minor=1, **hold)
     await bank.write("ProposeCourtHoldEnd", "care/neema", **hold)
+    await bank.write(
+        "ProposeNumberChange", request_id=bank.new_id(), account_number=bank.me.account, msisdn="0799000077"
+    )
     await bank.write("ExportCustomer", person={"account_number": bank.me.account})
     bank.node.encrypt()
     await bank.call(

@@ -1,27 +1,43 @@
 """Freezes, reversals, court holds and caps cover a person's wallet, savings and lock together."""
 
+import re
+
 import pytest
 from kibubu.holdings.v1.holdings_pb2 import HOLDING_KIND_DEBT, HOLDING_KIND_FUNDS
 from kibubu.payments.v1.payments_pb2 import Payment
 from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
 
+from console.index import writer
+from kibubu_client.currencies import CURRENCIES
+from node.ledger import frozen_owners, ruleset
 from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
+from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
+from node.service.accounts.freezes import freeze_of
 from node.service.installed import PRODUCTS
-from node.service.payments.holdings import DECLARED, Holdings, fund_accounts
+from node.service.payments.holdings import DECLARED, FUNDS, Holdings, fund_accounts
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.payments.quotes import quote_of
+from node.service.products.customers.public import CustomerStates
 from node.service.products.holdings import court_holds
 from node.service.products.reversals.reversible_payments import PaymentReturns
 from node.service.products.savings.choices import NOTICE
 from node.service.products.savings.daily import daily_run
+from node.service.rpc.codec import pack_transfers
 from tests.service.one_node import PIN
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank
 from tests.service.products.overdraft.lending import DAY_S, Lending
 from tests.service.products.savings.bank import document, offer, put_terms
 from tests.service.street import AbortedError
+from tests.ussd_edge.sms.test_messages import STYLE, WORDS_OF
+from ussd_edge.ledger.account import _recent
+from ussd_edge.ledger.payments import _answer_of
+from ussd_edge.menu import account_texts
+from ussd_edge.menu.words import Words
+from ussd_edge.sms.formatting import SmsFormatters
+from ussd_edge.sms.messages import messages_of
 
 CARE = "care/neema"
 
@@ -43,7 +59,7 @@ class Saver:
                 "ManageSavings", request_id=self.bank.new_id(), action=f"SAVINGS_ACTION_{action}", **own, **more
             )
         assert [await self.move("SAVE", 30_000), await self.move("LOCK_SAVINGS", 50_000)] == ["ok", "ok"]
-        self.accounts = [*fund_accounts(lending.view, self.party.account)]
+        self.accounts = [*fund_accounts(lending.view.store, self.party.account)]
         return self
 
     def payment(self, kind, amount_minor, **more):
@@ -89,6 +105,26 @@ class Saver:
             self.bank.wait(DAY_S)
             await run.look()
 
+    def texts(self):
+        events = self.bank.feed.read(
+            1, 0, self.bank.store.applied_position, payments=True, transfers=False, notices=True
+        ).events
+        every = (sms for event in events for sms in messages_of(event, SmsFormatters(WORDS_OF, STYLE)))
+        return [sms.text for sms in every if sms.msisdn == self.party.phone]
+
+    def mini_statement(self, count):
+        lines = recent_payments(self.lending.view, self.party.account, count, with_reserved=True)
+        return "\n".join(
+            account_texts._line(Words(CURRENCIES["KES"], WORDS_OF["en"]), _recent(one))[6:] for one in lines
+        )
+
+    async def update(self, who=AMINA, **change):
+        update = {"request_id": self.bank.new_id(), "account_number": self.party.account} | change
+        return (await self.bank.call("UpdateAccounts", who, updates=[update])).results[0]
+
+    async def propose_number(self, msisdn):
+        return (await self.call("ProposeNumberChange", request_id=self.bank.new_id(), msisdn=msisdn)).proposal_id
+
     async def newest_line(self, account):
         return (await self.bank.call("GetCustomerStatement", CARE, account_number=account)).lines[0]
 
@@ -104,6 +140,8 @@ async def saver(tmp_path):
 def test_every_product_declares_its_holdings_and_every_sub_account_has_one_product():
     assert [name for name, product in PRODUCTS.items() if product.holdings == Holdings()] == []
     assert sorted(kind for one in DECLARED for kind in (*one.funds, *one.debts)) == sorted(SUB_ACCOUNT_KINDS)
+    # The ledger's freeze and the console's list of dormant money cannot import the declarations.
+    assert {*FUNDS} == {*frozen_owners._SAVINGS} == {*writer.SAVINGS}
 
 
 async def test_no_transfer_code_passes_a_legal_freeze_in_either_direction(saver):
@@ -169,6 +207,9 @@ async def test_receiver_agrees_to_a_reversal_from_savings_and_sees_the_wallets_b
     assert returns.numbered("KES", saver.party.phone, asked.number) == waiting.payment_id
     ended = bank.feed.read(outcome.position, 0, outcome.position, payments=True, transfers=False).events[-1].payment
     assert (ended.payer_available_minor, ended.payee_amount_minor) == (700, 100_000)
+    assert _answer_of(outcome, None).receipt == asked.receipt
+    assert re.match(f"{asked.receipt} Confirmed.* Ksh1,000.00 came from savings.* Ksh7.00", saver.texts()[-1])
+    assert re.fullmatch(r"(-500.00 .*, from savings\n){2}\+7.00 Kibubu", saver.mini_statement(3))
 
 
 async def test_legal_freeze_stops_the_approval_of_money_that_was_reserved_in_savings(saver):
@@ -198,6 +239,7 @@ async def test_court_hold_lasts_until_two_people_end_it(saver, pays_out):
     events = bank.feed.read(1, 0, bank.store.applied_position, payments=False, transfers=False, notices=True).events
     debits = [one.manual_debit for one in events if one.manual_debit.payer_account == saver.party.account]
     assert [(one.payment.amount_minor, one.payer_available_minor) for one in debits] == [(60_000, 0)] * pays_out
+    assert ("Ksh400.00 came from savings. Balance Ksh0.00." in saver.texts()[-1]) == pays_out
     with pytest.raises(AbortedError, match="already ended"):
         await bank.second(other)
     assert await saver.hold(60_000, request_id=request_id) == 0
@@ -231,6 +273,7 @@ async def test_phone_shows_a_borrowed_payment_held_savings_and_no_credit_during_
     assert [one.amount_minor for one in recent_payments(view, wallet, 2, with_reserved=True)] == [-70_000, 50_000]
     assert not quote_of(view, Payment(**saver.payment("WITHDRAW_SAVINGS", 30_000))).HasField("earlier")
     await saver.hold(40_000)
+    assert saver.mini_statement(1) == "-300.00 Court order, from savings (on hold)"
     savings = (await saver.call("GetSavings")).savings
     assert (savings.reserved_minor, savings.locked_reserved_minor) == (30_000, 10_000)
     saver.freeze()
@@ -276,3 +319,88 @@ async def test_every_exported_account_has_a_statement(saver):
     assert [one.kind for one in exported.holdings] == [HOLDING_KIND_FUNDS] * 3 + [HOLDING_KIND_DEBT]
     balances_minor = [(await saver.newest_line(one)).balance_minor for one in exported.sub_accounts]
     assert balances_minor == [one.amount_minor for one in exported.holdings[1:]]
+    page = await saver.bank.call("GetCustomerStatement", CARE, account_number=saver.accounts[1])
+    assert page.owner_name == exported.name != ""
+
+
+async def test_freeze_covers_the_persons_other_wallet_but_not_a_stranger_who_typed_the_id(saver):
+    bank, states = saver.bank, CustomerStates(saver.lending.view)
+    wallets = saver.party.account, bank.me.account, bank.friend.account
+    for wallet, seen_by in zip(wallets, ("amina", "amina", ""), strict=True):
+        one = Customer(
+            bank.new_id(), "", "A B", Identity("national_id", "12345678", "1990-12-31"), 1, 1, operator=seen_by
+        )
+        bank.town.commands([CUSTOMER.command(wallet, one), states.with_claim("KES", one, wallet)])
+
+    def frozen():
+        return [freeze_of(bank.store, one) is not None for one in wallets]
+
+    assert (await saver.call("ListHoldings")).holdings[-1].account_number == bank.me.account
+    await saver.update(change_flags={"add": AccountFlag.FROZEN})
+    proposed = await saver.update(CARE, change_flags={"remove": AccountFlag.FROZEN})
+    assert frozen() == [True, True, False]
+    await bank.second(proposed.proposal_id)
+    assert not any(frozen())
+    await bank.call("SetLegalFreeze", AMINA, account_number=bank.me.account, is_frozen=True)
+    for change in ("add", "remove"):
+        await saver.update(CARE, change_flags={change: AccountFlag.FROZEN})
+    assert frozen() == [False, True, False]
+
+
+async def raw_end(bank, pending_id, flag, end_id=None):
+    end = {"id": end_id or bank.new_id(), "pending_id": pending_id, "flags": flag, "code": 1_001}
+    return (await bank.call("CreateTransfers", AMINA, transfers=[end])).results[0].status_name
+
+
+async def test_raw_reservation_can_be_voided_but_not_posted_during_a_legal_freeze(saver):
+    bank = saver.bank
+    posted, post_id, *waiting = (bank.new_id() for _ in range(5))
+    for number, account in zip((posted, *waiting), (saver.party.account, *saver.accounts), strict=True):
+        await bank.debit(id=number, debit_account=account, flags=TransferFlag.PENDING)
+    await raw_end(bank, posted, TransferFlag.POST, post_id)
+    await saver.call("SetLegalFreeze", AMINA, is_frozen=True)
+    assert await raw_end(bank, posted, TransferFlag.POST, post_id) == "ok"
+    for flag, status in (TransferFlag.POST, "debit_account_frozen"), (TransferFlag.VOID, "ok"):
+        assert [await raw_end(bank, one, flag) for one in waiting] == [status] * 3
+
+
+async def test_reservation_of_an_earlier_release_with_code_48_is_no_court_hold(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(ruleset, "NEWEST", ruleset.SAFEGUARDS)
+        bank = Bank(tmp_path)
+    old = bank.transfer(code=48, flags=TransferFlag.PENDING)
+    await bank.leader.admission.submit(transfers=pack_transfers([old]))
+    bank.town.document(ruleset.KIND, ruleset.KEY, b"5")
+    assert not court_holds.holds_of(bank.leader.view, bank.me.account)
+    assert await raw_end(bank, old.id, TransferFlag.VOID) == "ok"
+    bank.close()
+
+
+async def test_new_number_keeps_the_holdings_and_counts_as_a_sim_swap(saver):
+    bank, before = saver.bank, await saver.listed()
+    for msisdn in ("", "x", "+256772000001", bank.me.phone, saver.party.phone):
+        with pytest.raises(AbortedError, match="msisdn: "):
+            await saver.propose_number(msisdn)
+    first, outdated = [await saver.propose_number(one) for one in ("0799 000 077", "0799000078")]
+    assert (await bank.second(first)).outcome == "ok"
+    with pytest.raises(AbortedError, match="changed meanwhile"):
+        await bank.second(outdated)
+    assert (await saver.listed(), await saver.move("SAVE", 1)) == (before, "payer_not_found")
+    assert (await bank.call("LookupAccounts", CARE, account_numbers=saver.accounts)).accounts[0].sim_swap_time_ns
+    await saver.reverse()
+    assert (await bank.call("ListReversals", CARE)).reversals[0].receiver.handle == "254799000077"
+
+
+async def test_repeated_withdrawal_is_a_duplicate_but_a_deposit_before_it_is_not(saver):
+    payments = (saver.payment("WITHDRAW_SAVINGS", 10_000, refuse_repeat=True) for _ in range(2))
+    await saver.move("SAVE", 10_000)
+    assert [(await saver.lending.make(one)).status_name for one in payments] == ["ok", "same_payment_was_just_made"]
+    assert quote_of(saver.lending.view, Payment(**saver.payment("WITHDRAW_SAVINGS", 10_000))).HasField("earlier")
+
+
+async def test_no_return_is_offered_to_a_closed_account(saver):
+    bank, returns = saver.bank, PaymentReturns(saver.lending.view)
+    assert returns.of_customer("KES", saver.party.phone, with_received=True)
+    await bank.debit(amount_minor=bank.town.available(bank.me.account))
+    await saver.update(account_number=bank.me.account, change_flags={"add": AccountFlag.CLOSED})
+    assert not returns.of_customer("KES", saver.party.phone, with_received=True)

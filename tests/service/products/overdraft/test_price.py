@@ -5,11 +5,15 @@ from kibubu.overdraft.v1 import overdraft_pb2 as pb
 
 from kibubu_client.country_clock import HOME
 from node.ledger import ruleset
+from node.ledger.columns import AccountFlag
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.products.overdraft import drawing
 from node.service.products.overdraft.reminders import Reminders
 from tests.service.one_node import PIN
 from tests.service.products.overdraft.lending import Lending
+from tests.ussd_edge.sms.test_messages import STYLE, WORDS_OF
+from ussd_edge.sms.formatting import SmsFormatters
+from ussd_edge.sms.messages import messages_of
 
 DEARER = (
     ("fee_minor = 600", "fee_minor = 900"), ("due_days = 30", "due_days = 2"),
@@ -92,3 +96,14 @@ async def test_no_reminder_is_written_while_an_older_node_could_omit_it(tmp_path
     today = HOME.day_number(world.view.time_ns())
     assert [await reminders_at(world, today, day, 10) for day in (29, 30)] == [[], []]
     world.bank.close()
+
+
+async def test_frozen_debtor_is_not_asked_to_deposit(world, me):
+    await world.pay(me, 70_000)
+    today = HOME.day_number(world.view.time_ns())
+    await reminders_at(world, today, 26, 10)
+    for day, asks in (27, True), (30, False):
+        await reminders_at(world, today, day, 10)
+        (sms,) = messages_of(world.events()[-1], SmsFormatters(WORDS_OF, STYLE))
+        assert ("Deposit money" in sms.text) == asks
+        world.bank.node.command(change_flags={"account_number": me.account, "add": AccountFlag.FROZEN})

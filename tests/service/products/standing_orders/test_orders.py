@@ -483,3 +483,19 @@ async def test_orders_reveal_no_more_names_than_quotes(customer: Customer, shop:
 
 async def test_orders_beyond_one_page_are_all_paid(shop: Shop) -> None:
     assert (await measure(shop, PAGE_ORDERS_MAX + 1, usual_s=0.05)).paid == PAGE_ORDERS_MAX + 1
+
+
+async def test_retries_after_a_change_of_number_get_the_first_results(customer: Customer, shop: Shop) -> None:
+    terms = customer.terms()
+    digest = (await customer.call("QuoteStandingOrder", msisdn=customer.phone, terms=terms)).order.quote_digest
+    await customer.create(request_id=b"1" * 16)
+    await customer.next_day()
+    for action, value in ("add_handle", "254799000077"), ("remove_handle", customer.phone):
+        command(shop, **{action: {"account_number": customer.account, "handle": {"key": "msisdn", "value": value}}})
+    retry = await customer.call(
+        "CreateStandingOrder", request_id=b"1" * 16, pin=PIN, msisdn=customer.phone, terms=terms, quote_digest=digest
+    )
+    assert retry.order.number == 101
+    command(shop, put_document=RUN.put("KES", pb.Run(day=customer.today - 1)).put_document)
+    await customer.run()
+    assert (RUN.read(shop.node.store, "KES").paid, shop.gained(shop.friend)) == (1, AMOUNT_MINOR)

@@ -34,7 +34,7 @@ class StandingOrders(Workload):
         if answer.status_name == "ok":
             self._orders.append((payer, payee, answer.order, self.journal.today))
         elif answer.status_name == "payer_not_found" and quoted.order.quote_digest:
-            # An earlier attempt may have created the order before the number was given up. No instalment is certain.
+            # An attempt from before the number was given up may still create the order. No instalment is certain.
             self._orders.append((payer, payee, quoted.order, inf))
 
     async def do_cancel(self, rng):

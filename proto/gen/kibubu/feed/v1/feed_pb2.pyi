@@ -933,6 +933,7 @@ class PaymentEvent(_message.Message):
     PAYER_CAN_SEND_TODAY_MINOR_FIELD_NUMBER: _builtins.int
     PAYEE_BUSINESS_NUMBER_FIELD_NUMBER: _builtins.int
     IS_REVERSED_FIELD_NUMBER: _builtins.int
+    FROM_SAVINGS_MINOR_FIELD_NUMBER: _builtins.int
     state: Global___PaymentState.ValueType
     payer_account: _builtins.int
     payee_account: _builtins.int
@@ -964,6 +965,8 @@ class PaymentEvent(_message.Message):
     """for a reversal, a refund or money from a partner: the payee's till, paybill or agent number, if it has one"""
     is_reversed: _builtins.bool
     """with CANCELLED: the partner took back a delivery that it had confirmed"""
+    from_savings_minor: _builtins.int
+    """the part of a released reversal or of a manual debit that the payer's savings gave"""
     @_builtins.property
     def payment(self) -> _payments_pb2.Payment: ...
     @_builtins.property
@@ -993,10 +996,11 @@ class PaymentEvent(_message.Message):
         payer_can_send_today_minor: _builtins.int | None = ...,
         payee_business_number: _builtins.str = ...,
         is_reversed: _builtins.bool = ...,
+        from_savings_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "outcome", b"outcome", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payment", b"payment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "decide_by_time_ns", b"decide_by_time_ns", "is_reversed", b"is_reversed", "outcome", b"outcome", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_available_minor", b"payee_available_minor", "payee_balance_minor", b"payee_balance_minor", "payee_business_number", b"payee_business_number", "payee_currency", b"payee_currency", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payer_language", b"payer_language", "payer_left_today_minor", b"payer_left_today_minor", "payer_name", b"payer_name", "payment", b"payment", "return_number", b"return_number", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "decide_by_time_ns", b"decide_by_time_ns", "from_savings_minor", b"from_savings_minor", "is_reversed", b"is_reversed", "outcome", b"outcome", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_available_minor", b"payee_available_minor", "payee_balance_minor", b"payee_balance_minor", "payee_business_number", b"payee_business_number", "payee_currency", b"payee_currency", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payer_language", b"payer_language", "payer_left_today_minor", b"payer_left_today_minor", "payer_name", b"payer_name", "payment", b"payment", "return_number", b"return_number", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_can_send_today_minor: _TypeAlias = _typing.Literal["payer_can_send_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_can_send_today_minor: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor"]  # noqa: Y015

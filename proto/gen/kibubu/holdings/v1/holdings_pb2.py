@@ -24,15 +24,15 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!kibubu/holdings/v1/holdings.proto\x12\x12kibubu.holdings.v1\"\xb1\x01\n\x07Holding\x12-\n\x04kind\x18\x01 \x01(\x0e\x32\x1f.kibubu.holdings.v1.HoldingKind\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x04 \x01(\x04\x12\x11\n\treference\x18\x05 \x01(\t\x12\x12\n\nother_name\x18\x06 \x01(\t\x12\x14\n\x0cpayment_kind\x18\x07 \x01(\r\"-\n\x13ListHoldingsRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"E\n\x14ListHoldingsResponse\x12-\n\x08holdings\x18\x01 \x03(\x0b\x32\x1b.kibubu.holdings.v1.Holding\"l\n\x15PlaceCourtHoldRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x11\n\treference\x18\x03 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\",\n\x16PlaceCourtHoldResponse\x12\x12\n\nheld_minor\x18\x01 \x01(\x03\"m\n\x1aProposeCourtHoldEndRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x11\n\treference\x18\x03 \x01(\t\x12\x10\n\x08pays_out\x18\x04 \x01(\x08\"2\n\x1bProposeCourtHoldEndResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t*\x91\x01\n\x0bHoldingKind\x12\x1c\n\x18HOLDING_KIND_UNSPECIFIED\x10\x00\x12\x16\n\x12HOLDING_KIND_FUNDS\x10\x01\x12\x15\n\x11HOLDING_KIND_DEBT\x10\x02\x12\x19\n\x15HOLDING_KIND_RESERVED\x10\x03\x12\x1a\n\x16HOLDING_KIND_SCHEDULED\x10\x04\x32\xd5\x02\n\x0fHoldingsService\x12\x61\n\x0cListHoldings\x12\'.kibubu.holdings.v1.ListHoldingsRequest\x1a(.kibubu.holdings.v1.ListHoldingsResponse\x12g\n\x0ePlaceCourtHold\x12).kibubu.holdings.v1.PlaceCourtHoldRequest\x1a*.kibubu.holdings.v1.PlaceCourtHoldResponse\x12v\n\x13ProposeCourtHoldEnd\x12..kibubu.holdings.v1.ProposeCourtHoldEndRequest\x1a/.kibubu.holdings.v1.ProposeCourtHoldEndResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!kibubu/holdings/v1/holdings.proto\x12\x12kibubu.holdings.v1\"\xb1\x01\n\x07Holding\x12-\n\x04kind\x18\x01 \x01(\x0e\x32\x1f.kibubu.holdings.v1.HoldingKind\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x04 \x01(\x04\x12\x11\n\treference\x18\x05 \x01(\t\x12\x12\n\nother_name\x18\x06 \x01(\t\x12\x14\n\x0cpayment_kind\x18\x07 \x01(\r\"-\n\x13ListHoldingsRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"E\n\x14ListHoldingsResponse\x12-\n\x08holdings\x18\x01 \x03(\x0b\x32\x1b.kibubu.holdings.v1.Holding\"l\n\x15PlaceCourtHoldRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x11\n\treference\x18\x03 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\",\n\x16PlaceCourtHoldResponse\x12\x12\n\nheld_minor\x18\x01 \x01(\x03\"m\n\x1aProposeCourtHoldEndRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x11\n\treference\x18\x03 \x01(\t\x12\x10\n\x08pays_out\x18\x04 \x01(\x08\"2\n\x1bProposeCourtHoldEndResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\"X\n\x1aProposeNumberChangeRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\"2\n\x1bProposeNumberChangeResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t*\xb0\x01\n\x0bHoldingKind\x12\x1c\n\x18HOLDING_KIND_UNSPECIFIED\x10\x00\x12\x16\n\x12HOLDING_KIND_FUNDS\x10\x01\x12\x15\n\x11HOLDING_KIND_DEBT\x10\x02\x12\x19\n\x15HOLDING_KIND_RESERVED\x10\x03\x12\x1a\n\x16HOLDING_KIND_SCHEDULED\x10\x04\x12\x1d\n\x19HOLDING_KIND_OTHER_WALLET\x10\x05\x32\xcd\x03\n\x0fHoldingsService\x12\x61\n\x0cListHoldings\x12\'.kibubu.holdings.v1.ListHoldingsRequest\x1a(.kibubu.holdings.v1.ListHoldingsResponse\x12g\n\x0ePlaceCourtHold\x12).kibubu.holdings.v1.PlaceCourtHoldRequest\x1a*.kibubu.holdings.v1.PlaceCourtHoldResponse\x12v\n\x13ProposeCourtHoldEnd\x12..kibubu.holdings.v1.ProposeCourtHoldEndRequest\x1a/.kibubu.holdings.v1.ProposeCourtHoldEndResponse\x12v\n\x13ProposeNumberChange\x12..kibubu.holdings.v1.ProposeNumberChangeRequest\x1a/.kibubu.holdings.v1.ProposeNumberChangeResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.holdings.v1.holdings_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_HOLDINGKIND']._serialized_start=675
-  _globals['_HOLDINGKIND']._serialized_end=820
+  _globals['_HOLDINGKIND']._serialized_start=817
+  _globals['_HOLDINGKIND']._serialized_end=993
   _globals['_HOLDING']._serialized_start=58
   _globals['_HOLDING']._serialized_end=235
   _globals['_LISTHOLDINGSREQUEST']._serialized_start=237
@@ -47,6 +47,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PROPOSECOURTHOLDENDREQUEST']._serialized_end=620
   _globals['_PROPOSECOURTHOLDENDRESPONSE']._serialized_start=622
   _globals['_PROPOSECOURTHOLDENDRESPONSE']._serialized_end=672
-  _globals['_HOLDINGSSERVICE']._serialized_start=823
-  _globals['_HOLDINGSSERVICE']._serialized_end=1164
+  _globals['_PROPOSENUMBERCHANGEREQUEST']._serialized_start=674
+  _globals['_PROPOSENUMBERCHANGEREQUEST']._serialized_end=762
+  _globals['_PROPOSENUMBERCHANGERESPONSE']._serialized_start=764
+  _globals['_PROPOSENUMBERCHANGERESPONSE']._serialized_end=814
+  _globals['_HOLDINGSSERVICE']._serialized_start=996
+  _globals['_HOLDINGSSERVICE']._serialized_end=1457
 # @@protoc_insertion_point(module_scope)

@@ -33,6 +33,8 @@ class _HoldingKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HoldingKi
     """a part of the funds that the holder cannot use"""
     HOLDING_KIND_SCHEDULED: _HoldingKind.ValueType  # 4
     """an order, a consent or a request that can lead to a payment"""
+    HOLDING_KIND_OTHER_WALLET: _HoldingKind.ValueType  # 5
+    """another wallet of the same person, with the sum of its funds"""
 
 class HoldingKind(_HoldingKind, metaclass=_HoldingKindEnumTypeWrapper):
     """What a holding means for its holder."""
@@ -45,6 +47,8 @@ HOLDING_KIND_RESERVED: HoldingKind.ValueType  # 3
 """a part of the funds that the holder cannot use"""
 HOLDING_KIND_SCHEDULED: HoldingKind.ValueType  # 4
 """an order, a consent or a request that can lead to a payment"""
+HOLDING_KIND_OTHER_WALLET: HoldingKind.ValueType  # 5
+"""another wallet of the same person, with the sum of its funds"""
 Global___HoldingKind: _TypeAlias = HoldingKind  # noqa: Y015
 
 @_typing.final
@@ -233,3 +237,50 @@ class ProposeCourtHoldEndResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProposeCourtHoldEndResponse: _TypeAlias = ProposeCourtHoldEndResponse  # noqa: Y015
+
+@_typing.final
+class ProposeNumberChangeRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    MSISDN_FIELD_NUMBER: _builtins.int
+    request_id: _builtins.bytes
+    """16 bytes"""
+    account_number: _builtins.int
+    """of a customer's wallet"""
+    msisdn: _builtins.str
+    """replaces all of the wallet's phone numbers"""
+    def __init__(
+        self,
+        *,
+        request_id: _builtins.bytes = ...,
+        account_number: _builtins.int = ...,
+        msisdn: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "msisdn", b"msisdn", "request_id", b"request_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeNumberChangeRequest: _TypeAlias = ProposeNumberChangeRequest  # noqa: Y015
+
+@_typing.final
+class ProposeNumberChangeResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROPOSAL_ID_FIELD_NUMBER: _builtins.int
+    proposal_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        proposal_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeNumberChangeResponse: _TypeAlias = ProposeNumberChangeResponse  # noqa: Y015

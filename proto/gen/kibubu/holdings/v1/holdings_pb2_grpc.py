@@ -51,6 +51,11 @@ class HoldingsServiceStub:
                 request_serializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeCourtHoldEndRequest.SerializeToString,
                 response_deserializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeCourtHoldEndResponse.FromString,
                 _registered_method=True)
+        self.ProposeNumberChange = channel.unary_unary(
+                '/kibubu.holdings.v1.HoldingsService/ProposeNumberChange',
+                request_serializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeRequest.SerializeToString,
+                response_deserializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeResponse.FromString,
+                _registered_method=True)
 
 
 class HoldingsServiceServicer:
@@ -79,6 +84,13 @@ class HoldingsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ProposeNumberChange(self, request, context):
+        """Proposes to move a customer's holdings to a new phone number. Another person must approve.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_HoldingsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -96,6 +108,11 @@ def add_HoldingsServiceServicer_to_server(servicer, server):
                     servicer.ProposeCourtHoldEnd,
                     request_deserializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeCourtHoldEndRequest.FromString,
                     response_serializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeCourtHoldEndResponse.SerializeToString,
+            ),
+            'ProposeNumberChange': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeNumberChange,
+                    request_deserializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeRequest.FromString,
+                    response_serializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -181,6 +198,33 @@ class HoldingsService:
             '/kibubu.holdings.v1.HoldingsService/ProposeCourtHoldEnd',
             kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeCourtHoldEndRequest.SerializeToString,
             kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeCourtHoldEndResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeNumberChange(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.holdings.v1.HoldingsService/ProposeNumberChange',
+            kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeRequest.SerializeToString,
+            kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -41,6 +41,8 @@ class HoldingsServiceStub:
     """Reserves as much of an amount as the holder has. A retry with the same request ID reserves nothing more."""
     ProposeCourtHoldEnd: _grpc.UnaryUnaryMultiCallable[_holdings_pb2.ProposeCourtHoldEndRequest, _holdings_pb2.ProposeCourtHoldEndResponse]
     """Proposes to release a hold or to pay it out. Another person must approve with ConfigService.DecideProposal."""
+    ProposeNumberChange: _grpc.UnaryUnaryMultiCallable[_holdings_pb2.ProposeNumberChangeRequest, _holdings_pb2.ProposeNumberChangeResponse]
+    """Proposes to move a customer's holdings to a new phone number. Another person must approve."""
 
 @_typing.type_check_only
 class HoldingsServiceAsyncStub(HoldingsServiceStub):
@@ -55,6 +57,8 @@ class HoldingsServiceAsyncStub(HoldingsServiceStub):
     """Reserves as much of an amount as the holder has. A retry with the same request ID reserves nothing more."""
     ProposeCourtHoldEnd: _aio.UnaryUnaryMultiCallable[_holdings_pb2.ProposeCourtHoldEndRequest, _holdings_pb2.ProposeCourtHoldEndResponse]  # type: ignore[assignment]
     """Proposes to release a hold or to pay it out. Another person must approve with ConfigService.DecideProposal."""
+    ProposeNumberChange: _aio.UnaryUnaryMultiCallable[_holdings_pb2.ProposeNumberChangeRequest, _holdings_pb2.ProposeNumberChangeResponse]  # type: ignore[assignment]
+    """Proposes to move a customer's holdings to a new phone number. Another person must approve."""
 
 class HoldingsServiceServicer(metaclass=_abc_1.ABCMeta):
     """Shows staff what an account's holder has in all products, and holds money for court orders.
@@ -84,5 +88,13 @@ class HoldingsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_holdings_pb2.ProposeCourtHoldEndResponse, _abc.Awaitable[_holdings_pb2.ProposeCourtHoldEndResponse]]:
         """Proposes to release a hold or to pay it out. Another person must approve with ConfigService.DecideProposal."""
+
+    @_abc_1.abstractmethod
+    def ProposeNumberChange(
+        self,
+        request: _holdings_pb2.ProposeNumberChangeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_holdings_pb2.ProposeNumberChangeResponse, _abc.Awaitable[_holdings_pb2.ProposeNumberChangeResponse]]:
+        """Proposes to move a customer's holdings to a new phone number. Another person must approve."""
 
 def add_HoldingsServiceServicer_to_server(servicer: HoldingsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -965,12 +965,15 @@ class GetCustomerStatementResponse(_message.Message):
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     OWNER_NUMBER_FIELD_NUMBER: _builtins.int
     ISSUER_FIELD_NUMBER: _builtins.int
+    OWNER_NAME_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """empty on the last page"""
     owner_number: _builtins.str
     """phone, agent's number, till or paybill"""
     issuer: _builtins.str
     """the operator's name, from the document "statements" """
+    owner_name: _builtins.str
+    """only for an account of savings or debt, which has its product's name"""
     @_builtins.property
     def lines(self) -> _containers.RepeatedCompositeFieldContainer[Global___StatementLine]:
         """newest first"""
@@ -982,10 +985,11 @@ class GetCustomerStatementResponse(_message.Message):
         next_page_token: _builtins.str = ...,
         owner_number: _builtins.str = ...,
         issuer: _builtins.str = ...,
+        owner_name: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["issuer", b"issuer", "lines", b"lines", "next_page_token", b"next_page_token", "owner_number", b"owner_number"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["issuer", b"issuer", "lines", b"lines", "next_page_token", b"next_page_token", "owner_name", b"owner_name", "owner_number", b"owner_number"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

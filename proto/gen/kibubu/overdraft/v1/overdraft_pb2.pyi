@@ -693,6 +693,7 @@ class OverdraftEvent(_message.Message):
     DUE_TIME_NS_FIELD_NUMBER: _builtins.int
     RECEIPT_FIELD_NUMBER: _builtins.int
     WALLET_AVAILABLE_MINOR_FIELD_NUMBER: _builtins.int
+    CANNOT_DEPOSIT_FIELD_NUMBER: _builtins.int
     change: Global___Change.ValueType
     account_number: _builtins.int
     msisdn: _builtins.str
@@ -711,6 +712,8 @@ class OverdraftEvent(_message.Message):
     """of the overdrawn payment, or of the repayment"""
     wallet_available_minor: _builtins.int
     """after a repayment"""
+    cannot_deposit: _builtins.bool
+    """in a reminder: the wallet cannot receive money"""
     def __init__(
         self,
         *,
@@ -726,10 +729,11 @@ class OverdraftEvent(_message.Message):
         due_time_ns: _builtins.int = ...,
         receipt: _builtins.str = ...,
         wallet_available_minor: _builtins.int = ...,
+        cannot_deposit: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "change", b"change", "currency", b"currency", "due_time_ns", b"due_time_ns", "fee_minor", b"fee_minor", "language", b"language", "lender_name", b"lender_name", "msisdn", b"msisdn", "owed_minor", b"owed_minor", "receipt", b"receipt", "wallet_available_minor", b"wallet_available_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "cannot_deposit", b"cannot_deposit", "change", b"change", "currency", b"currency", "due_time_ns", b"due_time_ns", "fee_minor", b"fee_minor", "language", b"language", "lender_name", b"lender_name", "msisdn", b"msisdn", "owed_minor", b"owed_minor", "receipt", b"receipt", "wallet_available_minor", b"wallet_available_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

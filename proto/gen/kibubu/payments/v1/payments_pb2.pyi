@@ -429,6 +429,7 @@ class Outcome(_message.Message):
     BALANCE_IS_WITHHELD_FIELD_NUMBER: _builtins.int
     INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
     BORROWED_MINOR_FIELD_NUMBER: _builtins.int
+    ENDED_RECEIPT_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -494,6 +495,8 @@ class Outcome(_message.Message):
     """the biller, bank or other provider of a payment through a partner"""
     borrowed_minor: _builtins.int
     """what the payer's overdraft paid; set only in the answer to MakePayment"""
+    ended_receipt: _builtins.str
+    """If this accepts a reversal or cancels a voucher: that payment's receipt, which the SMS and the statement show."""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment:
         """set with status same_payment_was_just_made"""
@@ -539,10 +542,11 @@ class Outcome(_message.Message):
         balance_is_withheld: _builtins.bool = ...,
         institution_name: _builtins.str = ...,
         borrowed_minor: _builtins.int = ...,
+        ended_receipt: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "ended_receipt", b"ended_receipt", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
@@ -1325,6 +1329,8 @@ class RecentPayment(_message.Message):
     OTHER_NUMBER_FIELD_NUMBER: _builtins.int
     WAITS_FIELD_NUMBER: _builtins.int
     COMMISSION_MINOR_FIELD_NUMBER: _builtins.int
+    IS_FROM_SAVINGS_FIELD_NUMBER: _builtins.int
+    IS_COURT_ORDER_FIELD_NUMBER: _builtins.int
     timestamp_ns: _builtins.int
     amount_minor: _builtins.int
     """positive = received; negative = paid, including the fee; excludes commission"""
@@ -1337,6 +1343,9 @@ class RecentPayment(_message.Message):
     """the money is still reserved"""
     commission_minor: _builtins.int
     """the commission that an agent earned; negative = reversed"""
+    is_from_savings: _builtins.bool
+    """a reversal or a court took this from savings, so the wallet's balance does not reflect it"""
+    is_court_order: _builtins.bool
     def __init__(
         self,
         *,
@@ -1347,10 +1356,12 @@ class RecentPayment(_message.Message):
         other_number: _builtins.str = ...,
         waits: _builtins.bool = ...,
         commission_minor: _builtins.int = ...,
+        is_from_savings: _builtins.bool = ...,
+        is_court_order: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "commission_minor", b"commission_minor", "kind", b"kind", "other_name", b"other_name", "other_number", b"other_number", "timestamp_ns", b"timestamp_ns", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "commission_minor", b"commission_minor", "is_court_order", b"is_court_order", "is_from_savings", b"is_from_savings", "kind", b"kind", "other_name", b"other_name", "other_number", b"other_number", "timestamp_ns", b"timestamp_ns", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
