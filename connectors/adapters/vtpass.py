@@ -30,7 +30,7 @@ from connectors.adapter import (
 )
 from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request, read_json
 from kibubu_client.currencies import CURRENCIES
-from kibubu_process.settings import FilePath, Text, one_of
+from kibubu_process.settings import FilePath, OptionalPath, Text, one_of
 
 _LAGOS = timezone(timedelta(hours=1))
 _OUTCOMES = {  # by the answer's code and the transaction's status
@@ -76,7 +76,7 @@ class VtpassTable(PartnerTable, frozen=True, kw_only=True, tag="vtpass"):
     phone: Annotated[Text, "Your own phone number, which is sent with each purchase instead of the customer's."]
     currency: Annotated[str, one_of(CURRENCIES), "The account's currency. Payments in any other are refunded."] = "NGN"
     public_key_file: Annotated[
-        FilePath | None, "The file with that account's public key. Without it, the balance is not read."
+        OptionalPath, "The file with that account's public key. Without it, the balance is not read."
     ] = None
 
     def load(self, key: str) -> MakeAdapter:

@@ -48,6 +48,8 @@ _FINAL_CODES = frozenset((
     "3302", "3303", "4001", "4100", "4101", "4102", "4103", "4200",
     "5001", "5100", "5101", "5102", "5103", "5104", "5105", "5106", "5200", "5400",
 ))  # fmt: skip
+# The beginnings of the codes about one payer, one payee or one provider. The switch itself works.
+_ABOUT_ONE_PARTY = ("1001", "32", "33", "4", "5")
 # After a status query, a partner could also use these for a transfer that it has not received yet.
 _NOT_FOUND_CODES = (Code.PARTY_NOT_FOUND, Code.QUOTE_NOT_FOUND)
 # In the HTTP answer to the transfer itself, these say that the request was not accepted.
@@ -231,7 +233,7 @@ def result_of(callback: Inbound, condition: str) -> Result:
     """Interpret a callback about a transfer. `condition` is empty if none was stored."""
     if error := callback.error:
         if error.error_code not in _FINAL_CODES:
-            return unknown(str(error))
+            return Result(pb.OUTCOME_UNKNOWN, str(error), is_fault=not error.error_code.startswith(_ABOUT_ONE_PARTY))
         return Result(pb.OUTCOME_FAILED, str(error), is_fault=error.error_code == Code.PAYER_FSP_LACKS_LIQUIDITY)
     if (result := callback.result(TransferResult)) is None:
         return unknown("the callback about the transfer is unreadable")
@@ -249,4 +251,6 @@ def _error_of(callback: Inbound, resource: str) -> NotSentError:
         return NotSentError(f"the callback about the {resource} is unreadable")
     if error.error_code in (Code.PARTY_NOT_FOUND, Code.ID_NOT_FOUND):
         return RefusedError(str(error), pb.LOOKUP_RESULT_NOT_FOUND)
-    return RefusedError(str(error)) if error.error_code in _FINAL_CODES else NotSentError(str(error))
+    if error.error_code in _FINAL_CODES:
+        return RefusedError(str(error))
+    return NotSentError(str(error), is_fault=not error.error_code.startswith(_ABOUT_ONE_PARTY))

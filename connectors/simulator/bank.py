@@ -16,6 +16,7 @@ from connectors.iso20022.documents import Document, MessageError, leaf, parse, s
 from connectors.iso20022.writing import Holder, Status, Writer, new_id, original_of
 from connectors.provider_http import Answer, ProviderError
 from connectors.simulator import network
+from connectors.simulator.codes import code_for
 from connectors.simulator.host import NOTICE, Provider
 from connectors.simulator.network import UNKNOWN_ENDING, Network, Order
 from kibubu_client.currencies import CURRENCIES
@@ -53,6 +54,8 @@ class Bank(Provider):
 
     async def _take(self, request: web.Request, document: Document) -> web.Response:
         ((original, _, incoming),) = reading.read_transfers(document)
+        if code := code_for(BANK, incoming.payee):
+            return _xml(_report(Status(original, "RJCT", code)))
 
         def answer(order: Order | None) -> web.Response:
             return _xml(_report(_status_of(order) if order else Status(original, "RJCT", "AM05")))

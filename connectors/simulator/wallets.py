@@ -20,10 +20,11 @@ from yarl import URL
 from connectors.fspiop import jws
 from connectors.fspiop.endpoints import routes_of
 from connectors.fspiop.link import Link, LinkSettings
-from connectors.fspiop.messages import Money
+from connectors.fspiop.messages import Error, ErrorInformation, Money, Quote, QuoteRequest
 from connectors.fspiop.payee import Payee
 from connectors.fspiop.payer import Payer
 from connectors.provider_http import ProviderError, ProviderHttp
+from connectors.simulator.codes import code_for
 from connectors.simulator.host import LISTED_MAX, Provider
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalise
@@ -96,6 +97,13 @@ class MemoryBooks:
         return pb.STATE_SETTLED if report.outcome == pb.OUTCOME_SETTLED else pb.STATE_SENDING
 
 
+class _RefusingPayee(Payee):
+    async def _quote(self, source: str, request: QuoteRequest) -> Quote | Error:
+        if code := code_for("wallets", request.payee.party_id_info.party_identifier):
+            return Error(ErrorInformation(code, "The number selects this code"))
+        return await super()._quote(source, request)
+
+
 class Wallets(Provider):
     def __init__(self, settings: LinkSettings, clock_ns: Callable[[], int] = time.time_ns) -> None:
         self.http, self.books = ProviderHttp(settings.url, timeout_s=TIMEOUT_S), MemoryBooks(clock_ns)
@@ -115,7 +123,7 @@ class Wallets(Provider):
             return web.route(routes[0].method, routes[0].path, route)
 
         each = [
-            routes_of(link, Payee(link, self.books, _converted if fsp_id == ABROAD else Money.of))
+            routes_of(link, _RefusingPayee(link, self.books, _converted if fsp_id == ABROAD else Money.of))
             for fsp_id, link in self.links.items()
         ]
         return [web.post(f"{_PREFIX}/send", self._send), *map(routed, *each)]

@@ -9,10 +9,11 @@ from tests.connectors.rig import PARTNER_OF, PAYMENT_OF, PREFIX_OF
 
 DUPLICATE = "A duplicate request was received within the last 5 minutes"
 LEAVE_IT_OPEN = {DUPLICATE, "CUSTOM_IDENTIFIER_ALREADY_USED", "001", "014", "015", "044", "083", "089", "099"}
+LEAVE_IT_OPEN |= {"AB05", "AB06", "AG09", "AM05", "DU01", "DU02", "DU03", "DU04", "DU05", "DUPL", "RF01"}
 AFFECT_EVERYBODY = {
     "Insufficient Credit", "Airtime is not enabled for this account", "TOKEN_EXPIRED", "INSUFFICIENT_BALANCE",
     "MAX_DAILY_TRANSACTION_AMOUNT_REACHED", "MAX_DAILY_TRANSACTION_COUNT_REACHED", "ACCOUNT_NOT_FOUND",
-    "INACTIVE_ACCOUNT", "018", "021", "022", "023", "024", "027", "083", "087",
+    "INACTIVE_ACCOUNT", "018", "021", "022", "023", "024", "027", "083", "087", "AM04",
 }  # fmt: skip
 
 
@@ -32,7 +33,7 @@ async def answered(rig, provider, code, payers):
     return report.outcome, not partner.capacity(10).sends_max
 
 
-@pytest.mark.parametrize("provider", ["africastalking", "reloadly", "vtpass"])
+@pytest.mark.parametrize("provider", PARTNER_OF)
 async def test_every_refusal_refunds_and_only_a_fault_opens_the_breaker(rig, provider, monkeypatch):
     monkeypatch.setattr("connectors.partner.FAULTS_TO_OPEN", 1)
     wrong = []
@@ -47,7 +48,7 @@ async def test_every_refusal_refunds_and_only_a_fault_opens_the_breaker(rig, pro
     assert wrong == []
 
 
-@pytest.mark.parametrize(("provider", "code"), [("reloadly", "NEW_CODE"), ("vtpass", "018")])
+@pytest.mark.parametrize(("provider", "code"), [("reloadly", "NEW_CODE"), ("vtpass", "018"), ("bank", "AM04")])
 async def test_one_payer_cannot_open_the_breaker_with_an_unknown_code_or_a_large_amount(
     rig, provider, code, monkeypatch
 ):

@@ -14,6 +14,7 @@ from connectors.fspiop.messages import ID_PATTERN, Error, ErrorInformation, Mess
 from connectors.fspiop.payer import RefusedError, receive_minor_of, transfer_id_of
 from connectors.provider_http import Answer, Request
 from connectors.simulator import wallets
+from connectors.simulator.codes import CODES
 from connectors.simulator.network import Reply
 from connectors.simulator.wallets import ABROAD, HOME, KIBUBU, SWITCH
 from tests.connectors.fspiop.rig import FIRST, SECOND, Scheme, is_result, is_transfer
@@ -62,6 +63,17 @@ async def test_a_number_that_cannot_be_paid_is_refused_before_the_pin(scheme: Sc
     await scheme.send(1, f"0733000{ending}")
     await scheme.work()
     assert (await scheme.state(1), scheme.transfers_sent()) == (pb.STATE_FAILED, [])
+
+
+async def test_every_error_of_a_quote_refunds_and_a_partys_error_is_no_fault(scheme: Scheme) -> None:
+    partner, faults = scheme.connector.partners["hub"], []
+    for number, code in enumerate(CODES["wallets"], 1):
+        wallet = {"code": HOME, "account": f"254733999{number:03d}"}
+        claim = pb.Claim(payment_id=raw(1), amount_minor=100, currency="KES", sender=wallets.SENDER, wallet=wallet)
+        result = await partner._send(claim, scheme.clock() + 60)
+        assert (result.outcome, code in result.detail, result.is_refusal) == (pb.OUTCOME_FAILED, True, True)
+        faults += [code] * result.is_fault
+    assert faults == ["1000", *(code for code in CODES["wallets"] if "2000" <= code < "3200")]
 
 
 @pytest.mark.parametrize(("rate", "state"), [(27, pb.STATE_FAILED), (28, pb.STATE_SETTLED), (29, pb.STATE_SETTLED)])
