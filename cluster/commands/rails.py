@@ -43,19 +43,35 @@ def show(payment: str) -> None:
 
 
 @rails.command()
-@_PAYMENT
+@click.argument("payment", nargs=-1, required=True)
 @click.argument("resolution", type=click.Choice(["delivered", "refund", "close"]))
 @click.option("--evidence", required=True, help="What the decision is based on, such as the partner's statement.")
+@click.option("--token", "tokens", multiple=True, help="A token for the payer. Repeat it in the order of entry.")
 @AS
-def resolve(payment: str, resolution: str, evidence: str, person: str) -> None:
-    """Propose how a payment in review ends.
+def resolve(payment: tuple[str, ...], resolution: str, evidence: str, tokens: tuple[str, ...], person: str) -> None:
+    """Propose how up to 200 payments in review end.
 
     `delivered` charges the payer, and `refund` releases the reserved money. `close` ends the review of a payment that
-    was corrected by hand. Nothing changes until another person approves the proposal."""
+    was corrected by hand. `delivered --token` also works for a settled payment. Nothing changes
+    until another person approves the proposal."""
     from cluster.operations import rails as operations
 
     with caller_as(person) as caller:
-        output.result(operations.propose(caller, payment, resolution, evidence))
+        output.result(operations.propose(caller, payment, resolution, evidence, tokens))
+
+
+@rails.command()
+@_PAYMENT
+@click.option("--evidence", required=True, help="What the decision is based on, such as the payer's call.")
+@AS
+def cancel(payment: str, evidence: str, person: str) -> None:
+    """Refund a payment that has not been sent.
+
+    This takes effect at once, without a second approver."""
+    from cluster.operations import rails as operations
+
+    with caller_as(person) as caller:
+        output.result(operations.cancel(caller, payment, evidence))
 
 
 @rails.command()

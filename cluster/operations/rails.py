@@ -49,9 +49,18 @@ def shown(caller: Caller, name: str) -> Report:
     return Report("\n".join(lines), payment=one, changes=found.changes)
 
 
-def propose(caller: Caller, name: str, resolution: str, evidence: str) -> Report:
+def cancel(caller: Caller, name: str, evidence: str) -> Report:
+    one = _get(caller, name).payment
+    ask_leader(caller, pb.CancelOutgoingPaymentRequest(payment_id=one.payment_id, reason=evidence))
+    return Report(f"Cancelled {one.receipt}. The payer has {_amount(one)} and any fee back.", receipt=one.receipt)
+
+
+def propose(caller: Caller, names: Iterable[str], resolution: str, evidence: str, tokens: Iterable[str]) -> Report:
+    first, *more = (_get(caller, name).payment.payment_id for name in names)
     request = pb.ProposeResolutionRequest(
-        payment_id=_get(caller, name).payment.payment_id,
+        payment_id=first,
+        more_payment_ids=more,
+        tokens=tokens,
         resolution=pb.Resolution.Value(f"RESOLUTION_{resolution.upper()}"),
         reason=evidence,
     )

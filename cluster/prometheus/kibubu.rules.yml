@@ -395,12 +395,26 @@ groups:
           summary: "The partner {{ $labels.partner }} has too many pending payments, so new ones are refused."
           runbook: "Check the provider and the review queue. If the provider is healthy, raise its `concurrency`. See docs/operate/connector.md"
       - alert: KibubuPartnerBalanceLow
-        expr: max by (partner, currency) (kibubu_partner_prepaid_minor < kibubu_partner_prepaid_low_minor)
+        expr: max by (partner, currency) (kibubu_partner_prepaid_minor < kibubu_partner_prepaid_low_minor) or min by (partner, currency) (kibubu_connector_balance_minor) < max by (partner, currency) (kibubu_partner_prepaid_low_minor)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The prepaid {{ $labels.currency }} balance with the partner {{ $labels.partner }} is low."
           runbook: "Pay the provider, and book the prepayment with `kibubu transfer`. See docs/operate/connector.md"
+      - alert: KibubuPartnerBalanceRunsOut
+        expr: max by (partner, currency) (predict_linear(kibubu_connector_balance_minor[1h], 6 * 3600)) <= 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.currency }} balance that the partner {{ $labels.partner }} reports runs out within six hours."
+          runbook: "Pay the provider, and book the prepayment with `kibubu transfer`. See docs/operate/connector.md"
+      - alert: KibubuPartnerBalanceUnknown
+        expr: min by (partner) (kibubu_connector_balance_unknown) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The balance with the partner {{ $labels.partner }} cannot be read, so it may run out unnoticed."
+          runbook: "Read the reason in the connector's log, and check the balance in the provider's portal. See docs/operate/connector.md"
       - alert: KibubuOutgoingPaymentsAreNotSent
         expr: max by (partner) (kibubu_outgoing_payments{state="reserved"}) > 0 unless on (partner) rate(kibubu_connector_results_total{action="send"}[3m]) > 0
         for: 1m

@@ -59,6 +59,18 @@ def test_pending_payments_are_listed_shown_resolved_and_reported(caller):
     ]  # fmt: skip
 
 
+def test_payments_are_cancelled_resolved_in_bulk_and_given_tokens(caller, monkeypatch):
+    monkeypatch.setattr(staff_servicer, "BATCH_MAX", 2)
+    hub, why = caller.hub, ("--evidence", "Line 7")
+    unsent, *sent = (caller.run(hub.leader.pay(n, **BILL, amount_minor=10_000 * n)).receipt for n in (1, 2, 3))
+    assert "has KES 100.00" in rails("cancel", unsent, *why)
+    assert len(caller.run(hub.claims())) == 2
+    caller.run(hub.wait(1_000))
+    approve(caller, "resolve", *sent, "delivered", *why)
+    approve(caller, "resolve", sent[0], "delivered", "--token", "12 34", "--token", "56", *why)
+    assert (hub.available("hub"), hub.events()[-1].token.tokens) == (50_000, ["12 34", "56"])
+
+
 def test_payment_in_suspense_is_listed_and_allocated(caller):
     caller.run(caller.hub.receive(payee="0712000009"))
     assert "Ada Obi" in rails("suspense", "--currency", "KES")

@@ -65,6 +65,35 @@ tests:
           - exp_labels: {severity: warning, partner: a, currency: KES}
             exp_annotations:
               summary: "The prepaid KES balance with the partner a is low."
+  - name: A reported balance is low, runs out or cannot be read
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_connector_balance_minor{partner="a",currency="KES"}', values: '710-1x20'}
+      - {series: 'kibubu_partner_prepaid_low_minor{partner="a",currency="KES",node="n1"}', values: '700x20'}
+      - {series: 'kibubu_connector_balance_minor{partner="b",currency="USD"}', values: '900-3x20'}
+      - {series: 'kibubu_connector_balance_unknown{partner="c"}', values: '0x2 1x17'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KibubuPartnerBalanceLow, exp_alerts: []}
+      - eval_time: 20m
+        alertname: KibubuPartnerBalanceLow
+        exp_alerts:
+          - exp_labels: {severity: warning, partner: a, currency: KES}
+            exp_annotations:
+              summary: "The prepaid KES balance with the partner a is low."
+      - {eval_time: 10m, alertname: KibubuPartnerBalanceRunsOut, exp_alerts: []}
+      - eval_time: 20m
+        alertname: KibubuPartnerBalanceRunsOut
+        exp_alerts:
+          - exp_labels: {severity: critical, partner: b, currency: USD}
+            exp_annotations:
+              summary: "The USD balance that the partner b reports runs out within six hours."
+      - {eval_time: 10m, alertname: KibubuPartnerBalanceUnknown, exp_alerts: []}
+      - eval_time: 20m
+        alertname: KibubuPartnerBalanceUnknown
+        exp_alerts:
+          - exp_labels: {severity: warning, partner: c}
+            exp_annotations:
+              summary: "The balance with the partner c cannot be read, so it may run out unnoticed."
   - name: KibubuOutgoingPaymentsNeedReview fires only after the change
     interval: 1m
     input_series:

@@ -6,7 +6,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from console.web.context import RequestContext
 from kibubu_client.country_clock import HOME
 from tests.service.products.rails.exchange import FUNDS_MINOR
-from tests.service.products.rails.hub import AMOUNT_MINOR, BANK
+from tests.service.products.rails.hub import AMOUNT_MINOR, BANK, BILL
 from tests.service.products.rails.hub_caller import hub_caller
 
 pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler
@@ -19,6 +19,7 @@ def caller(tmp_path, monkeypatch):
     (folder := tmp_path / "ledger").mkdir()
     with hub_caller(folder) as caller:
         monkeypatch.setattr(RequestContext, "caller", caller)
+        monkeypatch.setattr("console.web.menu_counts._of_staff", lambda *_: {})  # This leader has no such services.
         hub = caller.hub
         caller.run(hub.leader.pay(1, **BANK))
         caller.run(hub.claims())
@@ -46,6 +47,32 @@ def test_finance_resolves_a_payment_and_its_timeline_shows_each_step(served, inv
     story = amina.get(f"/stories/{1:032x}")
     for step in ("Sent to the partner", "Accepted by the partner", "Pending review", "Partner hub: Line 7"):
         assert step in story
+
+
+def test_finance_cancels_resolves_in_bulk_and_enters_tokens(served, invite, caller):
+    amina, hub = invite(served, "amina", "finance").begin().client, caller.hub
+    unsent, bill = f"/outgoing/{2:032x}", f"/outgoing/{3:032x}"
+    for number in (2, 3):
+        caller.run(hub.leader.pay(number, **BILL, amount_minor=10_000 * number))
+    assert "Pending payments: 3" in amina.get("/outgoing?all=1")
+    assert "Cancel and refund" in amina.get(unsent)
+    assert "was cancelled" in amina.post(f"{unsent}/cancel", reason="Wrong meter")
+    assert len([one for one in caller.run(hub.claims()) if one.action == pb.ACTION_SEND]) == 1
+    assert "may have received it" in amina.post(f"{bill}/cancel", reason="Wrong meter")
+    caller.run(hub.wait(1_000))
+    form, ticks = (
+        {"resolution": pb.RESOLUTION_DELIVERED, "reason": "Line 7"},
+        {f"payment:{n:032x}": "on" for n in (1, 3)},
+    )
+    assert "Select at least one" in amina.post("/outgoing", **form)
+    amina.get("/outgoing?select=1")
+    assert all(f'name="{name}" checked' in amina.last.text for name in ticks)
+    assert "2 outgoing payments" in amina.post("/outgoing", **form, **ticks)
+    approve(caller, amina)
+    assert "Prepaid tokens" in amina.get(bill)
+    assert "Token: 12 34" in amina.post(bill, tokens="12 34, 56", **form)
+    approve(caller, amina)
+    assert (caller.run(hub.in_review()), hub.events()[-1].token.tokens) == ([], ["12 34", "56"])
 
 
 def test_finance_allocates_money_in_suspense(served, invite, caller):
