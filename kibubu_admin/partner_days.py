@@ -7,18 +7,45 @@ from datetime import date
 from typing import Any
 
 from kibubu.rails.v1 import rails_pb2 as pb
+from kibubu.rails.v1.reconciliation_pb2 import (
+    ListPartnerEntriesRequest,
+    ListPartnerEntriesResponse,
+    PartnerEntry,
+    Period,
+)
 
-from kibubu_admin.calls import Caller, ask_leader
+from kibubu_admin.calls import Caller, ask_leader, method_for
 
 
-def all_pages(caller: Caller, request: Any) -> Iterator[Any]:
-    """Yield the payments of every page of a request that has a page token."""
+def all_pages(caller: Caller, request: Any, field: str = "payments") -> Iterator[Any]:
+    """Yield the items of every page of a request that has a page token."""
     while True:
         page = ask_leader(caller, request)
-        yield from page.payments
+        yield from getattr(page, field)
         if not page.next_page_token:
             return
         request.page_token = page.next_page_token
+
+
+def entry_pages(caller: Caller, period: Period) -> Iterator[ListPartnerEntriesResponse]:
+    """Yield what was booked on the partner's account, newest first."""
+    request = ListPartnerEntriesRequest(period=period)
+    while True:
+        yield (page := caller.report(method_for(request), request))
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+
+
+def entries_on(caller: Caller, partner: str, currency: str, day: date) -> list[PartnerEntry]:
+    pages = entry_pages(caller, Period(partner=partner, currency=currency, first_day=str(day), last_day=str(day)))
+    return [one for page in pages for one in page.entries][::-1]
+
+
+def entry_kind(entry: PartnerEntry) -> str:
+    if not entry.payment_id:
+        return "transfer"
+    return "reversed" if entry.amount_minor < 0 else "credited" if entry.is_incoming else "settled"
 
 
 def outgoing_on(caller: Caller, partner: str, currency: str, day: date) -> Iterator[pb.OutgoingPayment]:

@@ -15,6 +15,7 @@ import click
 from cluster import confirmation, output
 from cluster.environment import existing_layout
 from kibubu_admin import progress
+from kibubu_admin.command_name import command_name
 from kibubu_admin.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError
 
 _FOLDER = click.argument("folder", type=click.Path(path_type=Path))
@@ -115,6 +116,7 @@ def restore(folder: Path, erasures: tuple[Path, ...], *, yes: bool) -> None:
     if kept:
         click.echo(f"The previous data is kept in {', '.join(map(str, kept))}")
     click.echo(f"The nodes start only with the same keys as the backed-up cluster: {_keys_of(layout)}.", err=True)
+    click.echo(f"Jobs that move money stay paused until you run `{command_name()} rails recover`.", err=True)
 
 
 def _take_places(layout: Layout, ready: dict[str, Path]) -> list[Path]:

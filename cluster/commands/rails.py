@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 import click
 
 from cluster import output
+from cluster.commands import reconciliation
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from kibubu_admin.layout import OPERATOR
 from kibubu_client.country_clock import clock_of
@@ -14,7 +15,7 @@ from kibubu_client.country_clock import clock_of
 _PAYMENT = click.argument("payment")
 
 
-@click.group()
+@click.group(commands=reconciliation.COMMANDS)
 def rails() -> None:
     """Review payments through banks and other outside partners.
 
@@ -79,14 +80,20 @@ def cancel(payment: str, evidence: str, person: str) -> None:
 @click.option(
     "--day", type=click.DateTime(["%Y-%m-%d"]), help="The day in the currency's country. The default is yesterday."
 )
+@click.option("--current", is_flag=True, help="List the payments made on that day instead, in their current states.")
 @IN_CURRENCY
-def report(partner: str, day: datetime | None, currency: str) -> None:
-    """List a partner's payments of one day, for reconciliation."""
+def report(partner: str, day: datetime | None, currency: str, *, current: bool) -> None:
+    """List what was booked with a partner on one day.
+
+    The list of a past day never changes. JSON output has it as `entries`, beside the fields of --current."""
     from cluster.operations import rails as operations
 
     day = day or datetime.now(clock_of(currency).zone) - timedelta(days=1)
     with caller_as(OPERATOR) as caller:
-        output.wide_result(operations.report(caller, partner, currency, day.date()), pipe_width=200)
+        shown = (operations.report if current else operations.booked)(caller, partner, currency, day.date())
+        if output.is_json() and not current:
+            shown.fields |= operations.report(caller, partner, currency, day.date()).fields
+        output.wide_result(shown, pipe_width=200)
 
 
 @rails.command()

@@ -13,10 +13,18 @@ from rich.table import Table
 from rich.text import Text
 
 from cluster.operations.accounts import find_account
+from cluster.operations.reconciliation import approval_hint
 from cluster.output import Report
 from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.command_name import command_name
-from kibubu_admin.partner_days import all_pages, incoming_on, incoming_state, outgoing_on, outgoing_state
+from kibubu_admin.partner_days import (
+    all_pages,
+    entries_on,
+    entry_kind,
+    incoming_on,
+    incoming_state,
+    outgoing_on,
+    outgoing_state,
+)
 from kibubu_client.currencies import currency_of
 
 _ID = re.compile(r"[0-9a-fA-F]{32}")
@@ -69,8 +77,19 @@ def propose(caller: Caller, names: Iterable[str], resolution: str, evidence: str
 
 def _proposed(caller: Caller, request: object) -> Report:
     proposal_id = ask_leader(caller, request).proposal_id
-    approve = f"{command_name()} proposal approve {proposal_id} --as NAME"
-    return Report(f"Proposed. Another person must approve it with: {approve}", proposal_id=proposal_id)
+    return Report(approval_hint(proposal_id), proposal_id=proposal_id)
+
+
+def booked(caller: Caller, partner: str, currency: str, day: date) -> Report:
+    entries, money = entries_on(caller, partner, currency, day), currency_of(currency).text
+    table = Table("booked (UTC)", "kind", "receipt", "partner's reference", "recipient", "amount", "discount")
+    amounts = defaultdict[str, list[int]](list)
+    for one in entries:
+        amounts[kind := f"{'in' if one.is_incoming else 'out'}, {entry_kind(one)}"].append(one.amount_minor)
+        cells = _time(one.time_ns), kind, one.receipt, one.reference or one.payment_id, one.party
+        table.add_row(*map(Text, (*cells, money(one.amount_minor), money(one.discount_minor))))
+    totals = (Text(f"{kind}: {len(each)} for {money(sum(each))}") for kind, each in amounts.items())
+    return Report(Group(table, *totals), entries=entries)
 
 
 def report(caller: Caller, partner: str, currency: str, day: date) -> Report:

@@ -44,6 +44,14 @@ def _rows(ctx: RequestContext, partner: str, day: date) -> Iterator[list[Cell]]:
     def when(time_ns: int) -> str:
         return f"{currency.clock.local(time_ns):%Y-%m-%d %H:%M:%S}"
 
+    if ctx.text("current") != "yes":
+        for entry in partner_days.entries_on(ctx.caller, partner, currency.letters, day):
+            yield [
+                when(entry.time_ns), "in" if entry.is_incoming else "out", entry.receipt,
+                entry.reference or entry.payment_id, entry.party, partner_days.entry_kind(entry),
+                Amount(entry.amount_minor, currency), Amount(entry.discount_minor, currency),
+            ]  # fmt: skip
+        return
     for sent in partner_days.outgoing_on(ctx.caller, partner, currency.letters, day):
         yield [
             when(sent.create_time_ns), "out", sent.receipt, sent.provider_reference or sent.payment_id.hex(),

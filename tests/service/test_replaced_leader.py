@@ -18,6 +18,7 @@ UNKNOWN = {
     "MakePayment": {"payment": {"payment_id": raw(77)}, "answer": "1"},
     "ProposeResolution": {"payment_id": raw(77)},
     "ProposeAllocation": {},
+    "ProposeSettlement": {},
     "ProposeIncomingResolution": {},
     **dict.fromkeys(("BlockAccount", "CheckBalance", "SetLanguage"), OF_STRANGER),
     "SetRepeatRule": {"request_id": raw(77), "currency": "KES"},

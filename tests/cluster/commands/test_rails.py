@@ -11,10 +11,13 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from cluster.cli import main
 from kibubu_client.country_clock import HOME
 from node.service.products.rails import staff_servicer
+from node.service.products.rails.incoming import IncomingPayments
+from node.service.supervision import Jobs
 from tests.cluster.scripted import answer_commands
 from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import AMOUNT_MINOR, BANK, BILL
 from tests.service.products.rails.hub_caller import hub_caller
+from tests.service.test_restored_log import restored
 
 pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler
 
@@ -53,7 +56,10 @@ def test_pending_payments_are_listed_shown_resolved_and_reported(caller):
     assert (shown["state"], shown["resolutions"]) == ("needs_review", ["delivered", "refund"])
     approve(caller, "resolve", bank.receipt, "refund", "--evidence", "Line 7")
     approve(caller, "resolve", bill.receipt, "delivered", "--evidence", "Line 8")
-    assert rails("report", "hub", "--day", day, "--currency", "KES").splitlines()[-5:] == [
+    report = "report", "hub", "--day", day, "--currency", "KES"
+    assert rails(*report).splitlines()[-2:] == ["in, credited: 1 for KES 1.00", "out, settled: 1 for KES 500.00"]
+    assert [len(json.loads(rails(*report, "-o", "json"))[name]) for name in ("entries", "incoming")] == [2, 1]
+    assert rails(*report, "--current").splitlines()[-5:] == [
         "failed: 1 for KES 500.00", "settled: 1 for KES 500.00", "incoming_credited: 1 for KES 1.00",
         "Discounts: KES 7.00", "Owed to the partner now: KES 492.00",
     ]  # fmt: skip
@@ -69,6 +75,35 @@ def test_payments_are_cancelled_resolved_in_bulk_and_given_tokens(caller, monkey
     approve(caller, "resolve", *sent, "delivered", *why)
     approve(caller, "resolve", sent[0], "delivered", "--token", "12 34", "--token", "56", *why)
     assert (hub.available("hub"), hub.events()[-1].token.tokens) == (50_000, ["12 34", "56"])
+
+
+def test_statement_is_reconciled_and_its_difference_is_settled(caller, tmp_path):
+    file, day = tmp_path / "hub.csv", HOME.date_of(caller.hub.leader.now_ns)
+    file.write_text(f"date,reference,amount\n{day},[b]R1,ten\n")
+    assert "line 2" in rails("reconcile", "hub", str(file), "--currency", "KES", exit_code=1)
+    file.write_text(f"date,reference,Worth\n{day},[b]R1,10.00\n")
+    assert "[b]R1" in rails("reconcile", "hub", str(file), "--currency", "KES", "--column", "amount=Worth")
+    (found,) = json.loads(rails("differences", "--currency", "KES", "-o", "json"))["differences"]
+    approve(caller, "settle", found["difference_id"], "--by", "customer", "--account", "0712000002", "--evidence", "x")
+    assert caller.hub.available("otieno") == FUNDS_MINOR - 1_000
+    assert "No difference" in rails("differences", "--currency", "KES")
+
+
+def test_recovery_asks_for_statements_and_approvals_before_it_resumes(caller, tmp_path):
+    def recover(*options):
+        return json.loads(rails("recover", "--yes", "-o", "json", *options))
+
+    hub, file, day = caller.hub, tmp_path / "hub.csv", HOME.date_of(caller.hub.leader.now_ns)
+    file.write_text(f"date,reference,direction,amount,party\n{day},A,in,7.00,0712000002\n{day},B,out,9.00,\n")
+    restored(hub.node)
+    assert [one["partner"] for one in recover("--statement", "silent=none")["partners"]] == ["hub"]
+    step = recover("--statement", f"hub={file}", "--write-off")
+    assert "has only KES 0.00" in step["refusals"][0]
+    caller.run(hub.approve(*step["proposal_ids"]))
+    caller.run(hub.parts.shared(IncomingPayments).look())
+    assert (hub.available("otieno"), recover()["next_step"]) == (FUNDS_MINOR + 700, "settle")
+    job = hub.leader.view.cached(Jobs)["partner-payments"]
+    assert (job.is_paused(), recover("--leave-open")["next_step"], job.is_paused()) == (True, "", False)
 
 
 def test_payment_in_suspense_is_listed_and_allocated(caller):

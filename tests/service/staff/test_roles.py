@@ -24,6 +24,7 @@ OF_ALL_STAFF = (
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
 OF_OUTGOING = "CancelOutgoingPayment ListOutgoingPayments ListIncomingPayments GetBankAccount"
 OF_SECOND_PERSONS = (
+    "ListPartnerEntries RecordStatement ListDifferences ProposeSettlement ListReconciledDays "
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
     "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "
     f"{OF_OUTGOING} ProposeResolution GetPartnerReport ListPartners ListInstitutions "

@@ -51,6 +51,7 @@ PRODUCT = Product(
             "ListOverdrafts GetLoanBook": {"api", BUSINESS, FINANCE},
         }
     },
+    paused_by_restore={JOB: terms.TERMS.record.name},
     jobs={
         JOB: lambda parts, *_: Job(Collector(parts.view, parts.admission, parts.pipeline).look, POLL_S),
         reminders.JOB: lambda parts, *_: Job(reminders.Reminders(parts.view, parts.admission).look, daily_run.POLL_S),

@@ -5,6 +5,7 @@ Their IDs are derived from the payment's ID, so the ledger applies each of them 
 
 from __future__ import annotations
 
+import re
 from itertools import count
 
 from kibubu.feed.v1 import feed_pb2
@@ -108,6 +109,14 @@ def find_refund(view: LedgerView, payment: Outgoing) -> tuple[int, StoredTransfe
             break
         attempt += 1
     return attempt, leg
+
+
+def refunded_by(view: LedgerView, leg: StoredTransfer) -> Outgoing | None:
+    """Return the payment whose refund begins with this transfer."""
+    narrative = bytes(leg.record["narrative"])
+    payment = find(view, int(narrative, 16)) if re.fullmatch(b"[0-9a-f]{32}", narrative) else None
+    first = find_refund(view, payment)[1] if payment is not None else None
+    return payment if first is not None and (first.position, first.offset) == (leg.position, leg.offset) else None
 
 
 def _refund_group_id(payment: Outgoing) -> int:

@@ -27,8 +27,8 @@ from node.service.payments import named_parties
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.log_follower import LogFollower
 from node.service.product import NodeParts
-from node.service.products.rails import booking, references, states, tokens
-from node.service.products.rails.routes import routes_of
+from node.service.products.rails import booking, differences, references, settling, states, tokens
+from node.service.products.rails.routes import partner_account, routes_of
 from node.service.products.rails.schedule import OutgoingSchedule
 from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
 from node.service.records.transaction import Transaction, submit_each
@@ -67,7 +67,7 @@ class OutgoingEngine:
         )  # fmt: skip
         self._job = parts.view.cached(Jobs)[JOB]
         self._unread: list[_Pending] = []  # the payments that are set aside
-        self._retry_at = 0.0
+        self._retry_at, self._reconciled = 0.0, set[tuple[int, str, str]]()
         self._following = asyncio.Lock()
         self._term = 0  # the term for which the schedule was built
         self._has_read_follow_ups = False
@@ -199,13 +199,20 @@ class OutgoingEngine:
         precedes that intent in the log. A payment that is stopped in this way fails, and is refunded.
         """
         await self.catch_up()
-        senders = () if self._job.is_paused() else capacities
+        restore = self._store.generation.position
+        senders = (
+            ()
+            if self._job.is_paused()
+            else [one for one in capacities if not (restore and self._awaits_statement(one.partner))]
+        )
         taken = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
 
         intended: list[Standing] = []
 
         def intend(transaction: Transaction, payment: Outgoing) -> None:
             if not (standing := self._read(transaction, payment)).may_be_sent:
+                return
+            if restore and settling.stop_repeat(self._view, transaction, standing):
                 return
             if self._is_stopped(payment):
                 transaction.put(PROGRESS, payment.key, _stopped(standing.progress))
@@ -219,6 +226,7 @@ class OutgoingEngine:
                 transaction.put(PROGRESS, payment.key, _stopped(progress))
 
         written, _ = await self._write(_CONNECTOR, taken, intend)
+        written &= {one.payment.payment_id for one in intended}
         # A freeze that was on its way into the log has been applied by now.
         while late := [one for one in taken if one.payment_id in written and self._is_stopped(one)]:
             written -= {one.payment_id for one in late}
@@ -227,6 +235,17 @@ class OutgoingEngine:
         now_ns = self._view.time_ns()
         queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
         return [one for one in intended if one.payment.payment_id in written], queries
+
+    def _awaits_statement(self, partner: str) -> bool:
+        """Return whether a restore may have removed payments that this partner received."""
+        store, restore = self._store, self._store.generation.position
+        for currency in self.routes.currencies if restore else ():
+            plan = self.routes.in_force(currency, self._view.time_ns())
+            if plan is not None and partner in plan.partners and (restore, currency, partner) not in self._reconciled:
+                if any(differences.lost_days(store, currency, partner_account(store, currency, partner))):
+                    return True
+                self._reconciled.add((restore, currency, partner))
+        return False
 
     def _is_stopped(self, payment: Outgoing) -> bool:
         column = self._store.columns.item
@@ -360,9 +379,13 @@ class OutgoingEngine:
         def sent_by_ns(currency: str, partner: str) -> int:
             return now_ns - self.routes.partner(currency, partner, now_ns).review_after_s * 10**9
 
+        awaits_statement = cache(self._awaits_statement)
+
         def is_overdue(standing: Standing) -> bool:
             payment, progress = standing.payment, standing.progress
             if progress.state is OutgoingState.NEEDS_REVIEW or progress.is_final:
+                return False
+            if not standing.may_have_left and awaits_statement(payment.partner):  # It may repeat a lost payment.
                 return False
             return (progress.send_time_ns or payment.create_time_ns) <= sent_by_ns(payment.currency, payment.partner)
 
@@ -374,6 +397,8 @@ class OutgoingEngine:
             if is_overdue(standing := self._read(transaction, payment)):
                 flagged = replace(standing.progress, state=OutgoingState.NEEDS_REVIEW)
                 if standing.may_be_sent:  # No partner has seen it, so staff would have nothing to find out.
+                    if settling.stop_repeat(self._view, transaction, standing):
+                        return
                     flagged = replace(flagged, state=OutgoingState.FAILED, detail=_NOT_SENT)
                 transaction.put(PROGRESS, payment.key, flagged)
 

@@ -80,7 +80,7 @@ class IncomingPayments:
         try:
             new = self._facts_of(incoming)
             facts, is_repeat = await self._record(new)
-            if facts.content != new.content:
+            if facts.content[:2] != new.content[:2] if facts.is_from_statement else facts.content != new.content:
                 return pb.Received(result=pb.INCOMING_RESULT_DIFFERS, digest=bytes.fromhex(facts.digest))
             received = await self._finish(facts)
         except InvalidRequestError as error:

@@ -55,6 +55,7 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     identifiers: tuple[tuple[str, str], ...] = ()
     is_provisional: bool = False  # the scheme has not committed it
     is_awaited: bool = False  # a placeholder: only a take-back has arrived
+    is_from_statement: bool = False  # staff recorded it, so its amount is all that a repeat must match
     refusal: int = 0  # the PaymentStatus with which it was refused or cancelled before any attempt
 
     @property

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kibubu.rails.v1 import rails_pb2_grpc
+from kibubu.rails.v1 import rails_pb2_grpc, reconciliation_pb2_grpc
 
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KindTerms
@@ -21,6 +21,7 @@ from node.service.products.rails import (
     orders,
     review,
     routes,
+    settling,
     suspense,
     take_backs,
     tokens,
@@ -29,6 +30,7 @@ from node.service.products.rails.connector_servicer import ConnectorServicer
 from node.service.products.rails.destinations_servicer import DestinationsServicer
 from node.service.products.rails.engine import JOB, POLL_S, OutgoingEngine
 from node.service.products.rails.metrics import RailsMetrics
+from node.service.products.rails.reconciliation_servicer import ReconciliationServicer
 from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.products.rails.states import FOLLOW_UP, is_taken_back
 from node.service.rpc.roles import ALL_METHODS, APPROVERS, BUSINESS, CARE, CONNECTOR, STAFF
@@ -63,11 +65,18 @@ PRODUCT = Product(
         Notification(tokens.TOKENS.name, tokens.token_event),
         Notification(take_backs.RECOVERY.name, take_backs.recovery_event),
     ],
-    approval_policies=[review.RESOLUTION, suspense.ALLOCATION, incoming_review.RESOLUTION, bank_accounts.REGISTRATION],
+    approval_policies=[
+        review.RESOLUTION,
+        suspense.ALLOCATION,
+        settling.SETTLEMENT,
+        incoming_review.RESOLUTION,
+        bank_accounts.REGISTRATION,
+    ],
     services=[
         Service(rails_pb2_grpc.add_ConnectorServiceServicer_to_server, ConnectorServicer),
         Service(rails_pb2_grpc.add_DestinationsServiceServicer_to_server, DestinationsServicer),
         Service(rails_pb2_grpc.add_RailsServiceServicer_to_server, RailsServicer),
+        Service(reconciliation_pb2_grpc.add_ReconciliationServiceServicer_to_server, ReconciliationServicer),
     ],
     permissions={
         "kibubu.rails.v1.ConnectorService": {ALL_METHODS: {CONNECTOR}},
@@ -75,6 +84,10 @@ PRODUCT = Product(
             ALL_METHODS: {"operator", "edge"},
             "ListInstitutions": APPROVERS,
             "GetBankAccount": APPROVERS | {CARE, BUSINESS},
+        },
+        "kibubu.rails.v1.ReconciliationService": {
+            ALL_METHODS: {"operator"},
+            "ListPartnerEntries RecordStatement ListDifferences ProposeSettlement ListReconciledDays": APPROVERS,
         },
         "kibubu.rails.v1.RailsService": {
             ALL_METHODS: {"operator"},
@@ -89,5 +102,6 @@ PRODUCT = Product(
         JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).look, POLL_S),
         incoming.JOB: lambda parts, *_: Job(parts.shared(incoming.IncomingPayments).look, incoming.POLL_S),
     },
+    paused_by_restore={JOB: routes.RAILS.name},
     collectors=lambda parts: [RailsMetrics(parts)],
 )

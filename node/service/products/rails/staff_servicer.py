@@ -26,24 +26,31 @@ from node.service.records.long_reads import long_read
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
+from node.storage.books.ledger_store import LedgerStore
 
 _TIME_NS_MAX = (1 << 64) - 1
 
 
-def _page_token(token: str, form: str) -> str:
+def page_token(token: str, form: str) -> str:
     if token and not re.fullmatch(form, token, re.ASCII):
         raise InvalidRequestError("page_token: must be empty, or come from the previous page")
     return token
 
 
-def _day_ns(text: str, currency: str) -> tuple[int, int]:
+def partner_account(store: LedgerStore, currency: str, partner: str) -> int:
+    if not (account := routes.partner_account(store, currency, partner)):
+        raise InvalidRequestError("partner: has no account in this currency")
+    return account
+
+
+def day_ns(text: str, currency: str, field: str = "day") -> tuple[int, int]:
     """Return the start and the end of a day in the currency's country."""
     try:
         day = date.fromisoformat(text)
     except ValueError:
         day = date.min
     if not 2000 <= day.year < 2200:
-        raise InvalidRequestError("day: must be a date in the form YYYY-MM-DD")
+        raise InvalidRequestError(f"{field}: must be a date in the form YYYY-MM-DD")
     return clock_of(currency).start_ns(day), clock_of(currency).end_ns(day)
 
 
@@ -63,7 +70,7 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
             entries = (schedule.in_review if request.only_review else schedule.entries).values()
             pending = [one.standing for one in entries if one.standing.is_pending]
             pending = [one for one in pending if request.partner in ("", one.payment.partner)]
-            after = int(_page_token(request.page_token, "[0-9a-f]{16}") or "0", 16)
+            after = int(page_token(request.page_token, "[0-9a-f]{16}") or "0", 16)
             later = [one for one in pending if one.payment.reference > after]
             oldest = heapq.nsmallest(BATCH_MAX, later, key=lambda one: one.payment.reference)
             return pb.ListOutgoingPaymentsResponse(
@@ -117,10 +124,10 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
 
     async def GetPartnerReport(self, request: pb.GetPartnerReportRequest, context: Any) -> pb.GetPartnerReportResponse:
         async with self._guard.call("GetPartnerReport", context, leader_only=True):
-            start_ns, end_ns = _day_ns(request.day, request.currency)
-            token = _page_token(request.page_token, "[0-9]{8}/[0-9a-f]{16}")
+            start_ns, end_ns = day_ns(request.day, request.currency)
+            token = page_token(request.page_token, "[0-9]{8}/[0-9a-f]{16}")
             await self._barrier()
-            account = self._partner_account(request.currency, request.partner)
+            account = partner_account(self._store, request.currency, request.partner)
             after_key = f"{account}/{token}" if token else self._key_before(account, start_ns)
             return await long_read(
                 self._store, self._report_page, account, after_key, self._key_before(account, end_ns)
@@ -141,12 +148,12 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
         async with self._guard.call("ListIncomingPayments", context, leader_only=True):
             if request.currency not in CURRENCIES:
                 raise InvalidRequestError("currency: must be a known currency code")
-            start_ns, end_ns = _day_ns(request.day, request.currency) if request.day else (0, _TIME_NS_MAX)
-            token = _page_token(request.page_token, "[0-9a-f]{32}")
+            start_ns, end_ns = day_ns(request.day, request.currency) if request.day else (0, _TIME_NS_MAX)
+            token = page_token(request.page_token, "[0-9a-f]{32}")
             await self._barrier()
             if request.only_review:
                 return await asyncio.to_thread(incoming_review.listed, self._view, request.currency, token)
-            owner = self._partner_account(request.currency, request.partner) if request.day else request.currency
+            owner = partner_account(self._store, request.currency, request.partner) if request.day else request.currency
             after_key = f"{owner}/{token}" if token else index_start(owner, start_ns)
             return await asyncio.to_thread(suspense.listed, self._view, owner, after_key, index_start(owner, end_ns))
 
@@ -178,11 +185,6 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
             command = bank_accounts.registering(self._view, request, maker)
             proposal = await self._proposals.propose(bank_accounts.REGISTRATION, maker, [command])
             return pb.ProposeBankAccountResponse(proposal_id=proposal.request_id)
-
-    def _partner_account(self, currency: str, partner: str) -> int:
-        if not (account := routes.partner_account(self._store, currency, partner)):
-            raise InvalidRequestError("partner: has no account in this currency")
-        return account
 
     def _key_before(self, account: int, time_ns: int) -> str:
         """Return a key that follows those of the partner's earlier payments, and precedes those of all later ones."""

@@ -45,6 +45,7 @@ PRODUCT = Product(
             "GetSavings": {AUDITOR, COMPLIANCE},
         }
     },
+    paused_by_restore={daily.JOB: terms.SAVINGS.name},
     jobs={daily.JOB: lambda parts, *_: Job(daily.daily_run(parts.view, parts.admission).look, POLL_S)},
     transfer_texts={
         TransferCode.INTEREST: ("Interest paid", "Interest"),

@@ -27,7 +27,12 @@ from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, methods_of_persons
 from tests.service.products.customers.counter import ID_NUMBER, OTHER_PHONE, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
 from tests.service.products.overdraft.lending import Lending
-from tests.service.products.rails.exchange import closing_a_review, payment_in_suspense, purchase_in_review
+from tests.service.products.rails.exchange import (
+    closing_a_review,
+    payment_in_suspense,
+    purchase_in_review,
+    unknown_line,
+)
 from tests.service.products.savings.bank import offer
 from tests.service.products.standing_orders import customer as standing
 from tests.service.products.treasury.test_interest import KEY, body_of, packed
@@ -242,6 +247,8 @@ async def outgoing_payments(bank: Watched) -> None:
     incoming_id = await payment_in_suspense(bank, bank.business.parts)
     await bank.write("ProposeAllocation", "finance/juma", incoming_id=incoming_id, reason="x")
     await bank.write("ProposeIncomingResolution", "finance/juma", **await closing_a_review(bank.business.parts))
+    for method, fields in zip(("RecordStatement", "ProposeSettlement"), unknown_line(bank), strict=True):
+        await bank.write(method, "finance/juma", **fields)
     await bank.write("ProposeBankAccount", "finance/juma", account_number=bank.shop.account)
 
 

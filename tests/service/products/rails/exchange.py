@@ -8,6 +8,7 @@ from typing import Any
 from kibubu.config.v1 import config_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
+from kibubu.rails.v1 import reconciliation_pb2
 
 from node.ledger.columns import AccountKind
 from node.service.business_wiring import BusinessApi
@@ -17,10 +18,12 @@ from node.service.product import NodeParts
 from node.service.products.rails import orders, routes
 from node.service.products.rails.connector_servicer import ConnectorServicer
 from node.service.products.rails.destinations_servicer import DestinationsServicer
+from node.service.products.rails.differences import key_of_reference
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.incoming import IncomingPayments
 from node.service.products.rails.incoming_states import incoming_id
 from node.service.products.rails.product import PRODUCT
+from node.service.products.rails.reconciliation_servicer import ReconciliationServicer
 from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -73,6 +76,17 @@ async def closing_a_review(parts: NodeParts) -> dict[str, Any]:
     return {"incoming_id": f"{incoming_id('hub', '2'):032x}", "resolution": pb.INCOMING_RESOLUTION_CLOSE, "reason": "x"}
 
 
+def unknown_line(street: Street) -> tuple[dict, dict]:
+    """Returns the requests that record a difference with the partner "hub", and that close it."""
+    day, store = "2026-11-01", street.town.node.store
+    key = key_of_reference(routes.partner_account(store, "KES", "hub"), "R", is_incoming=False)
+    statement = {
+        "period": {"partner": "hub", "currency": "KES", "first_day": day, "last_day": day}, "read_time_ns": 1,
+        "mismatches": [{"reference": "R", "days": [{"day": day, "theirs_minor": 1}]}], "source": "hub.csv",
+    }  # fmt: skip
+    return statement, {"settlements": [{"difference_id": key, "by": "SETTLED_BY_NOBODY"}], "reason": "Their mistake"}
+
+
 class Exchange:
     def __init__(self, node: OneNode, **settings: Any) -> None:
         self.node, self._settings = node, settings
@@ -103,6 +117,7 @@ class Exchange:
         self._servicers = [
             (pb, ConnectorServicer(self.parts)),
             (pb, RailsServicer(self.parts)),
+            (reconciliation_pb2, ReconciliationServicer(self.parts)),
             (pb, DestinationsServicer(self.parts)),
             (config_pb2, ConfigServicer(store, *around, tariffs, view.time_ns, FraudRules(), APPROVAL_POLICIES)),
         ]

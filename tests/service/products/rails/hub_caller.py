@@ -9,10 +9,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from kibubu.admin.v1 import admin_pb2
 from kibubu.ledger.v1 import ledger_pb2
 
 from kibubu_client.errors import InvalidRequestError
 from node.service.payments.stored import StoredPayments
+from node.service.supervision import Jobs
 from tests.cluster.scripted import ScriptedCaller
 from tests.service.one_node import OneNode
 from tests.service.products.rails.hub import Hub
@@ -36,12 +38,20 @@ class HubCaller(ScriptedCaller):
             numbers = [view.parties.account(one.ledger, one.key, one.value) for one in request.handles]
             accounts = [{"account_number": one, "name": view.parties.name_of(one)} for one in numbers]
             return ledger_pb2.LookupAccountsResponse(accounts=accounts)
+        if name == "ListJobs":
+            return admin_pb2.ListJobsResponse(jobs=view.cached(Jobs).described())
+        if name == "PutDocument":
+            return self.run(
+                self.hub.call(name, "operator/amina", **{one.name: value for one, value in request.ListFields()})
+            )
         if name == "LookupPayment":
             return StoredPayments(view).lookup(int.from_bytes(request.payment_id, "big"))
         try:
             return self.run(self.hub.call(name, **{field.name: value for field, value in request.ListFields()}))
         except AbortedError as error:
             raise InvalidRequestError(str(error)) from error
+
+    report = leader
 
 
 @contextmanager

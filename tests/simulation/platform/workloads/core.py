@@ -6,9 +6,9 @@ import asyncio
 
 from node.ledger.columns import AccountFlag
 from node.ledger.ruleset import ATOMIC_GROUPS
-from node.service.supervision import PAUSABLE
+from node.service.supervision import PAUSABLE, PAUSED_BY_RESTORE
 from tests.simulation.platform.journal import POSTED, RESERVED, VOIDED
-from tests.simulation.platform.town import Workload
+from tests.simulation.platform.town import MAKER, Workload
 from tests.simulation.requests import PIN, WRONG_PIN
 
 
@@ -48,6 +48,25 @@ class Payments(Workload):
 
 
 class Operators(Workload):
+    _restores = 0
+
+    async def serve(self):
+        while True:
+            await asyncio.sleep(0.3)
+            await self.finish()
+
+    async def finish(self):
+        """Resume after each restore. These restores lose nothing, so the partners' statements have no mismatch."""
+        town = self.town
+        if self._restores != (restores := len(self.journal.documents["generation", "generation"])):
+            if int(self.journal.documents["rules", "rules"][-1][1]) >= ATOMIC_GROUPS:
+                await asyncio.gather(*(town.put("job", "paused = false", job) for job in sorted(PAUSED_BY_RESTORE)))
+            for one in (await town.ask("ListReconciledDays", MAKER)).partners:
+                for day in one.lost_days:
+                    period = {"partner": one.partner, "currency": one.currency, "first_day": day, "last_day": day}
+                    await town.attempt("RecordStatement", MAKER, period=period, read_time_ns=1, source="empty")
+            self._restores = restores
+
     async def do_freeze(self, rng):
         customer = rng.choice(self.town.customers)
         for change in ("add", "remove"):

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 from itertools import count
 from math import inf
 
-from node.ledger.ruleset import ATOMIC_GROUPS
 from tests.simulation.calls import CallError
 from tests.simulation.platform.town import DATED, Workload
 from tests.simulation.requests import PIN
@@ -16,7 +14,7 @@ class StandingOrders(Workload):
     async def set_up(self):
         await self.town.put("standing_orders", DATED + "pay_hour = 0")
         self._amounts = count(20_001)  # An instalment is recognised by its amount.
-        self._orders, self._cancelled_at, self._restores = [], {}, 0
+        self._orders, self._cancelled_at = [], {}
 
     async def do_create(self, rng):
         town, first_day, (payer, payee) = self.town, self.journal.today + 3, rng.sample(self.town.customers, 2)
@@ -49,18 +47,6 @@ class StandingOrders(Workload):
                 self._cancelled_at.setdefault(order.terms.amount_minor, self.journal.position)
             elif own["msisdn"] in self.town.given_up:  # An earlier attempt may have cancelled the order.
                 self._cancelled_at.setdefault(order.terms.amount_minor, inf)
-
-    async def serve(self):
-        while True:
-            await asyncio.sleep(0.3)
-            await self.finish()
-
-    async def finish(self):
-        """An operator resumes the job after each restore."""
-        if self._restores != (restores := len(self.journal.documents["generation", "generation"])):
-            if int(self.journal.documents["rules", "rules"][-1][1]) >= ATOMIC_GROUPS:
-                await self.town.put("job", "paused = false", "standing-orders")
-            self._restores = restores
 
     async def check(self):
         town, today, asked = self.town, self.journal.today, {one.number for one in self.town.orders}
