@@ -3,6 +3,7 @@
 A gateway that sends only the newest input, without a token, sends the same bytes for both. An input that equals the one
 before it is therefore always read as a repeated request. A customer who means it puts a 0 in front, and the screen
 shows that: after the key `1`, the next screen lists its own first line under `01`.
+An earlier value or wrong PIN is treated in the same way, because a copy may arrive after a later input.
 
 A customer who types from memory misses the 0 and is then a screen ahead. The session pauses before such inputs can
 become another payment.
@@ -11,9 +12,11 @@ become another payment.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from itertools import takewhile
 
 from ussd_edge.menu import fields, paying, texts
-from ussd_edge.menu.marks import stoppable_s
+from ussd_edge.menu.marks import Input, stoppable_s
 from ussd_edge.menu.paging import NEXT, Screen
 from ussd_edge.menu.state import BACK, GO_ON, HOME
 from ussd_edge.menu.words import Words
@@ -43,12 +46,24 @@ def is_again(typed: str, last: LastInput, sealer: Sealer, context: Context) -> b
     return typed == _again(_plain(typed)) and sealer.digest(*context, _plain(typed)) == last.digest
 
 
+def was_entered(typed: str, inputs: Sequence[Input]) -> bool:
+    """Return whether this is among the inputs since the last Back or Home, after which a customer retypes values."""
+    return typed in inputs and typed in takewhile(lambda one: one not in (BACK, HOME), reversed(inputs))
+
+
+def is_late_copy(typed: str, screen: Screen, words: Words) -> bool:
+    """Return whether an input that was entered before must be ignored, because this screen would take it as a value."""
+    field = screen.expected
+    is_value = field is fields.AMOUNT or len(typed) >= _PIN_CHARACTERS_MIN
+    return is_value and field.accepts(typed, words.currency) and not may_be_key(typed, screen)
+
+
 def doubt_after_skip(typed: str, screen: Screen, words: Words) -> Doubt:
     """Return the doubt after `typed` was ignored at this screen. There is none if it could not have led further."""
     if typed == BACK or screen.expected is fields.LANGUAGE:  # both lead out of the journey
         return Doubt.ASTRAY
     is_value = not screen.expected.is_secret and screen.expected.accepts(typed, words.currency)
-    return Doubt.SKIPPED if is_value or (typed not in (NEXT, HOME) and _may_be_key(typed, screen)) else Doubt.NONE
+    return Doubt.SKIPPED if is_value or (typed not in (NEXT, HOME) and may_be_key(typed, screen)) else Doubt.NONE
 
 
 def doubt_after_input(doubt: int, typed: str, screen: Screen, words: Words) -> Doubt:
@@ -64,13 +79,13 @@ def doubt_after_input(doubt: int, typed: str, screen: Screen, words: Words) -> D
         return Doubt.PAUSED
     if field.accepts(typed, words.currency):
         return Doubt.NONE if field.is_secret else Doubt.SKIPPED
-    return Doubt.SKIPPED if _may_be_key(typed, screen) else Doubt.PAUSED
+    return Doubt.SKIPPED if may_be_key(typed, screen) else Doubt.PAUSED
 
 
-def pause(screen: Screen, words: Words) -> LastInput:
+def pause(screen: Screen, words: Words, wrong_pins: Sequence[str]) -> LastInput:
     """Replace the screen's text by the request to read it, and return a record that matches no input."""
     screen.text = f"{words(texts.COUNTED_ONCE)}\n{GO_ON} {words(texts.CONTINUE)}"
-    return LastInput("", takes_zero=False, doubt=Doubt.PAUSED)
+    return LastInput("", takes_zero=False, doubt=Doubt.PAUSED, wrong_pins=wrong_pins)
 
 
 def offer_again(screen: Screen, typed: str, words: Words, septets_max: int, *, explains: bool) -> bool:
@@ -107,7 +122,7 @@ def digest_of(typed: str, screen: Screen, sealer: Sealer, context: Context) -> s
     return _ANY_PIN if is_pin else sealer.digest(*context, typed)
 
 
-def _may_be_key(typed: str, screen: Screen) -> bool:
+def may_be_key(typed: str, screen: Screen) -> bool:
     """Return whether the screen lists this key, or has more pages that may."""
     return bool(_KEY.fullmatch(typed) and re.search(rf"(?m)^({typed}|{NEXT}):? ", screen.text))
 

@@ -14,7 +14,7 @@ import hmac
 import os
 import re
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import IntEnum
 from pathlib import Path
 from typing import Any
@@ -90,6 +90,7 @@ class LastInput(Struct, frozen=True, gc=False):
     digest: str
     takes_zero: bool  # the same input with a 0 in front stands for that input
     doubt: int = Doubt.NONE
+    wrong_pins: Sequence[str] = ()  # the digests of the session's wrong PINs
 
 
 class StoredSession(Struct, frozen=True, gc=False):
@@ -181,7 +182,7 @@ def _plain(kept: StoredSession) -> dict[str, Any]:
     if kept.origin.after_ns or kept.origin.doubted_ms:
         plain["a"] = [kept.origin.after_ns, kept.origin.doubted_ms]
     if kept.last is not None:
-        plain["l"] = [kept.last.digest, kept.last.takes_zero, kept.last.doubt]
+        plain["l"] = [kept.last.digest, kept.last.takes_zero, kept.last.doubt, kept.last.wrong_pins]
     if kept.decided_inputs:
         plain["n"] = [kept.decided_inputs, kept.decided_ns]
     if kept.ended:

@@ -12,9 +12,12 @@ import hashlib
 
 from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.limits import CLOCKS_APART_MS_MAX, DAY_S, SHOWN_SCREEN_S_MAX
-from ussd_edge.menu.orders import Order
+from ussd_edge.gateways import safaricom
+from ussd_edge.limits import CLOCKS_APART_MS_MAX, DAY_S, RETRY_MS_MAX, SHOWN_SCREEN_S_MAX
+from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.sessions import EVER_MS, Origin
+
+_IN_CASH = (Kind.CASH_OUT, Kind.CASH_IN, Kind.REDEEM_VOUCHER)
 
 
 def step_id(gateway: str, session_id: str, msisdn: str, step: int, what: str) -> bytes:
@@ -72,6 +75,14 @@ class StepIds:
     def may_be_of_another_session(self, outcome: payments_pb2.Outcome) -> bool:
         """Unlike `is_of_another_session`, this trusts the clocks, so it must never lead to a payment."""
         return 0 < outcome.timestamp_ns < max(self._origin.begun_ms, self._origin.doubted_ms) * 1_000_000
+
+    def may_be_of_unseen_dial(self, outcome: payments_pb2.Outcome, order: Order) -> bool:
+        """Return whether a paid result must be withheld, because Safaricom's new dial can look exactly like a retry.
+
+        Only a prompt retry gets the result, and none does if the result tells somebody to hand over cash.
+        """
+        is_late = outcome.timestamp_ns // 1_000_000 < self._now_ms - RETRY_MS_MAX
+        return self._gateway == safaricom.NAME and bool(outcome.receipt) and (is_late or order.kind in _IN_CASH)
 
     def is_recent(self, outcome: payments_pb2.Outcome) -> bool:
         return outcome.timestamp_ns >= (self._origin.begun_ms - CLOCKS_APART_MS_MAX) * 1_000_000

@@ -44,7 +44,7 @@ from ussd_edge.limits import (
 )
 from ussd_edge.menu import fields, resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
-from ussd_edge.menu.marks import Input, Mark, stoppable_s, text_of
+from ussd_edge.menu.marks import Input, Mark, WrongPin, stoppable_s, text_of
 from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, run_menu
 from ussd_edge.menu.state import GO_ON, Phone
@@ -204,9 +204,28 @@ class Steps:
             return SessionPosition(
                 kept.origin, kept.inputs, kept.offered, is_repeated=True
             )  # the gateway's retry of that input
-        typed = await self._new_input(step.inputs[0], kept, call, live)
+        if not await self._is_late_copy(step.inputs[0].strip(), kept, call, live):
+            typed = await self._new_input(step.inputs[0], kept, call, live)
+        elif kept.ended:
+            return None  # The session must not return to the screen before its payment.
+        else:
+            typed, call.is_repeat_slow = None, True
         call.kept, call.is_input_ignored = kept, typed is None
         return SessionPosition(kept.origin, kept.inputs if typed is None else (*kept.inputs, typed), kept.offered)
+
+    async def _is_late_copy(self, sent: str, kept: StoredSession, call: _Call, live: _Live) -> bool:
+        """Return whether a request must be read as a copy of one from before the session's last input."""
+        if (last := kept.last) is None or not (last.wrong_pins or sent in kept.inputs):
+            return False
+        digest = self._records.sealer.digest(*call.context, sent)
+        if digest == last.digest and not kept.ended:
+            return False
+        if digest not in last.wrong_pins and not repeated_inputs.was_entered(sent, kept.inputs):
+            return False
+        shown = await self._converse(SessionPosition(kept.origin, kept.inputs), live, call)
+        if kept.ended:
+            return shown.expected.is_secret and not repeated_inputs.may_be_key(sent, shown)
+        return repeated_inputs.is_late_copy(sent, shown, call.words)
 
     async def _new_input(self, sent: str, kept: StoredSession, call: _Call, live: _Live) -> str | None:
         """Return the input that the customer means, or None if the request is a repeat or the session is paused."""
@@ -414,15 +433,18 @@ class Steps:
         if screen.ends or not step.inputs:
             return call.kept.last if call.kept else None
         typed, words, doubt = step.inputs[0].strip(), self._words_of.get(screen.language, call.words), call.doubt
+        wrong_pins = call.kept.last.wrong_pins if call.kept and call.kept.last else ()
         if doubt == Doubt.PAUSED:
-            return repeated_inputs.pause(screen, words)
+            return repeated_inputs.pause(screen, words, wrong_pins)
         if call.is_repeat_slow and place.offered is None:
             doubt = max(doubt, repeated_inputs.doubt_after_skip(typed, screen, words))
         takes_zero = repeated_inputs.offer_again(
             screen, typed, words, gateway.screen_septets_max, explains=place.is_repeated or call.is_repeat_slow
         )
         digest = repeated_inputs.digest_of(typed, screen, self._records.sealer, call.context)
-        return LastInput(digest, takes_zero, doubt)
+        if screen.path and type(screen.path[-1]) is WrongPin and not (call.is_input_ignored or place.is_repeated):
+            wrong_pins = (*wrong_pins, digest)
+        return LastInput(digest, takes_zero, doubt, wrong_pins)
 
 
 def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None, decided_ns: int) -> Origin:

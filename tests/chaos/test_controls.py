@@ -1,9 +1,12 @@
-"""Crosses every control of a person with every product that keeps something for a person, on three real nodes.
+"""Crosses every control of a person with every product, on three real nodes.
 
 Each pair has a customer of its own, who has received a mistaken payment and has then used the product.
 """
 
 import asyncio
+import hashlib
+import struct
+from datetime import date, timedelta
 from itertools import count
 
 import pytest
@@ -29,18 +32,20 @@ MISTAKE_MINOR, PART_MINOR = 100_000, 10_000
 LEFT = {
     "savings": ["savings", "locked_savings"], "overdraft": ["overdraft"], "standing_orders": ["standing_order"],
     "mandates": ["consent"], "pay_requests": ["request_to_pay"], "business_payments": ["request_to_pay"],
-    "qr": ["request_to_pay"], "bills": [], "rails": ["payment"], "vouchers": ["payment"], "reversals": ["payment"],
-    "fraud_review": ["payment"], "holdings": ["court_hold"],
+    "qr": ["request_to_pay"], "bills": [], "rails": [], "vouchers": ["payment"], "reversals": ["payment"],
+    "fraud_review": ["payment"], "holdings": ["court_hold"], "airtime": ["payment"], "customers": ["wallet"],
+    "bulk": [], "compliance": [], "remittances": [], "treasury": [],
 }  # fmt: skip
 CONTROLS = ("freeze", "reversal", "closing", "new_number", "export", "erasure", "restore")
-_SERIALS = count(254_725_000_001)
+_SERIALS, _DAYS = count(254_725_000_001), count()
 
 
 class Customer:
     """`use_PRODUCT` may set `go_on`, which tries to make the product take the customer's money."""
 
     def __init__(self, town, product):
-        self.town, self.product, self.go_on = town, product, None
+        self.town, self.product, self.go_on, self.other = town, product, None, None
+        self.is_frozen = product == "compliance"
 
     async def begin(self):
         town = self.town
@@ -133,7 +138,95 @@ class Customer:
         await submit(self.town, present_bill=bill | {"reference": (reference := new_reference(self.town))})
         self.go_on = lambda: self.pay("pay_bill", self.town.paybill.number, reference=reference)
 
+    async def receives(self, credit):
+        """Use a product that only pays in. It must pay in nothing more after the freeze."""
+
+        async def check(expected_minor):
+            before_minor = self.town.journal.available_minor(self.account)
+            await credit()
+            assert self.town.journal.available_minor(self.account) - before_minor == expected_minor
+
+        await check(PART_MINOR)
+        self.go_on = lambda: check(0)
+
+    async def use_bulk(self):
+        async def pay_salary():
+            town, own = self.town, {"batch_id": self.town.new_id().hex()}
+            rows = [
+                {"row": 1, "payee": self.party.number, "amount_minor": PART_MINOR, "reference": str(next(_SERIALS))}
+            ]
+            batch = (
+                await town.ask(
+                    "SubmitBatch", MAKER, payer=f"paybill:{town.paybill.number}", currency="KES", rows=rows, **own
+                )
+            ).batch
+            await town.attempt("DecideBatch", CHECKER, approve=True, digest=batch.digest, **own)
+            await town.attempt("PayRows", MAKER, first_row=1, count=1, **own)
+
+        await self.receives(pay_salary)
+
+    async def use_treasury(self):
+        async def share_interest():
+            day, shares = date(2020, 1, 1) + timedelta(next(_DAYS)), struct.pack("<Qq", self.account, PART_MINOR)
+            document = f"last_day = {day}\nearned_minor = {PART_MINOR}\nholders_percent = 100\nholders = 1\n"
+            document += f'pages = [["{hashlib.sha256(shares).hexdigest()[:16]}", {PART_MINOR}]]'
+            town, key = self.town, f"KES/{day}"
+            put = await town.ask(
+                "PutDocument", MAKER, request_id=town.new_id(), kind="interest", key=key, body=document.encode()
+            )
+            if put.proposal_id:
+                await town.approve(put.proposal_id)
+            await town.ask("PayInterest", MAKER, key=key, shares=shares)
+
+        await self.receives(share_interest)
+
+    async def use_remittances(self):
+        async def send():
+            order = self.town.order(
+                "remittance", self.party, Party(0, "256772000001"), PART_MINOR, payee_currency="UGX"
+            )
+            order.payment.quote = (await self.town.ask("QuotePayment", payment=order.payment)).quote
+            return order
+
+        first, quoted = await send(), await send()
+        await self.town.pay(first)
+        assert first.is_accepted
+        self.go_on = lambda: self.town.pay(quoted)
+
+    async def use_compliance(self):
+        await self.town.ask("SetLegalFreeze", MAKER, account_number=self.account, is_frozen=True)
+
+    async def use_customers(self):
+        """The customer once registered another wallet by phone, and then took its number along."""
+        town, number = self.town, str(next(_SERIALS))
+        own, identity = self.own | {"msisdn": number}, {"id_number": number[4:], "birth_date": "1990-12-31"}
+        permit = (
+            await town.ask("Register", request_id=town.new_id(), name="Zawadi Ali", identity=identity, **own)
+        ).permit
+        await town.ask("SetPin", request_id=town.new_id(), permit=permit, new_pin=PIN, **own)
+        self.other = Party((await town.ask("GetRegistration", MAKER, **own)).account_number, number)
+        for party, change in (self.other, "remove_handle"), (self.party, "add_handle"):
+            assert await town.update(party, **{change: {"key": "msisdn", "value": number}})
+        await town.ask("RecordId", MAKER, request_id=town.new_id(), account_number=self.account, identity=identity)
+
+        async def freeze_both():
+            await town.update(self.party, change_flags={"add": AccountFlag.FROZEN})
+            assert await self.debit(self.other.account, 1) == "debit_account_frozen"
+
+        self.go_on = freeze_both
+
     async def use_rails(self):
+        async def credit():
+            incoming = {"partner": "bank", "reference": self.town.new_id().hex(), "payee": self.party.number}
+            await self.town.ask(
+                "ReceivePayments",
+                "connector/connector",
+                payments=[incoming | {"amount_minor": PART_MINOR, "currency": "KES"}],
+            )
+
+        await self.receives(credit)
+
+    async def use_airtime(self):
         order = await self.pay("buy_airtime", self.party.number)
 
         async def claim():
@@ -195,11 +288,13 @@ class Customer:
         )
         await town.ask("ProposeReversal", MAKER, payment_id=number, **self.mistake)
         await town.attempt("DecideReversal", CHECKER, payment_id=number, verdict="VERDICT_RELEASE")
-        assert town.journal.available_minor(self.payer.account) - had_minor == free_minor
+        assert town.journal.available_minor(self.payer.account) - had_minor == (
+            0 if self.is_frozen else min(free_minor, MISTAKE_MINOR)
+        )
 
     async def closing(self):
         await self.debit(self.account, self.town.journal.available_minor(self.account))
-        has_money = any(
+        has_money = self.is_frozen or any(
             one.kind in (HOLDING_KIND_FUNDS, HOLDING_KIND_DEBT, HOLDING_KIND_RESERVED) for one in self.before[1:]
         )
         assert await self.town.update(self.party, change_flags={"add": AccountFlag.CLOSED}) != has_money
@@ -208,14 +303,18 @@ class Customer:
 
     async def new_number(self):
         town, old, self.party.number = self.town, self.party.number, str(next(_SERIALS))
-        assert await town.update(self.party, add_handle={"key": "msisdn", "value": self.party.number})
-        assert await town.update(self.party, remove_handle={"key": "msisdn", "value": old})
+        change = {"request_id": town.new_id(), "account_number": self.account, "msisdn": self.party.number}
+        proposed = await town.attempt("ProposeNumberChange", MAKER, **change)
+        assert bool(proposed and await town.approve(proposed.proposal_id) == "ok") != self.is_frozen
+        if self.is_frozen:
+            return
         stranger = await town.open("msisdn", old, AccountKind.CUSTOMER)
         assert len((await town.ask("ListHoldings", MAKER, account_number=stranger.account)).holdings) == 1
         assert await self.holdings() == self.before
 
     async def export(self):
-        (account,) = self._exported()
+        account, *others = self._exported()
+        assert len(others) == bool(self.other)
         assert [one["name"] for one in account["holdings"]] == [one.name for one in self.before]
         assert all(one["statement"] for one in (account, *account["sub_accounts"]))
         assert (account["name"], len(account["bills"])) == (self.party.number, self.product == "bills")
@@ -226,12 +325,13 @@ class Customer:
         ]
 
     async def erasure(self):
-        is_closed = await self.closing()
+        is_closed = await self.closing() and not self.other
         proposed = await self.town.attempt("ProposeErasure", MAKER, person={"account_number": self.account})
         assert bool(proposed and await self.town.approve(proposed.proposal_id) == "ok") == is_closed
         assert (self._exported()[0]["name"] != self.party.number) == is_closed
 
     async def restore(self):
+        assert not self.is_frozen or await self.debit(self.account, 1) == "debit_account_frozen"
         assert await self.holdings() == self.before
 
 
@@ -280,8 +380,8 @@ class Crossing(real_cluster.RealPeople):
         assert [name for name, one in self._customers["freeze"].items() if one.paid() != one.paid_before] == []
 
 
-def test_every_product_that_keeps_something_is_crossed():
-    assert {name for name, one in PRODUCTS.items() if not one.holdings.none_because} <= LEFT.keys() <= PRODUCTS.keys()
+def test_every_product_is_crossed():
+    assert LEFT.keys() == PRODUCTS.keys()
 
 
 @pytest.mark.long

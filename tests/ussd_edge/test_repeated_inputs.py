@@ -8,7 +8,7 @@ from node.ledger.columns import Column
 from tests.service.one_node import PIN
 from tests.ussd_edge.edge import SharedStore, running_edge
 from tests.ussd_edge.streets import FARE
-from tests.ussd_edge.wires import WIRES, Arkesel, Nalo, replay
+from tests.ussd_edge.wires import WIRES, Arkesel, Nalo, Safaricom, replay
 from ussd_edge.app import GatewaySettings
 from ussd_edge.menu import texts
 from ussd_edge.septets import length
@@ -75,6 +75,9 @@ async def test_every_request_sent_three_times_has_the_effect_of_one(wire, street
                 for seconds in (2, 16):
                     streets.pass_s(seconds)
                     again = await replay(phone, edge, phone.sent[-1])
+                    if wire is Safaricom and seconds > 15 and shown.text.startswith(("Paid", "Sent")):
+                        assert again.text == texts.LOST  # It may be a new dial.
+                        continue
                     assert again.text.removeprefix(HINT).split("\n0 Back")[0] == shown.text.split("\n0 Back")[0], inputs
                 assert streets.balance("wanjiku") == balance
                 assert streets.town.node.store.columns[streets.town.people["wanjiku"], Column.PIN_TRIES] <= 1
@@ -113,3 +116,18 @@ async def test_a_gateway_that_never_repeats_takes_the_same_key_twice(streets):
         phone = Arkesel()
         assert "\n1 Otieno" in (await phone.journey(edge, "1")).exact
         assert "Enter amount" in (await replay(phone, edge, phone.sent[-1])).text
+
+
+async def test_copies_that_arrive_after_a_later_input_are_neither_values_nor_pins(streets):
+    async with streets.edge(SharedStore()) as edge:
+        phone, sent = Arkesel(), []
+        await phone.dial(edge)
+        for text in ("2", "123456", "1500", "1357", "1358", PIN):
+            shown = await keys(streets, edge, phone, text)
+            sent.append(phone.sent[-1])
+            for call in sent:
+                if (await replay(phone, edge, call)).text == PAUSE:
+                    await keys(streets, edge, phone, "99")
+        assert shown.text.startswith("Paid KES 1,500.00")
+        await replay(phone, edge, sent[2])
+        assert (await Arkesel(session="next").dial(edge)).text.startswith("Last payment")

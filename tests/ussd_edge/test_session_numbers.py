@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from collections.abc import Callable
+from itertools import accumulate
 from pathlib import Path
 
 import pytest
@@ -50,9 +51,10 @@ def test_equal_orders_hours_apart_are_two_and_a_retry_is_none(
                 phone = wire(session="4711")
                 first = await streets.buy(phone, edge)
                 assert first.startswith("Paid KES 50.00")
-                for seconds in retries:
+                for seconds, age_s in zip(retries, accumulate(retries), strict=True):
                     streets.pass_s(seconds)
-                    assert (await replay(phone, edge, phone.sent[-1])).text == first
+                    again = (await replay(phone, edge, phone.sent[-1])).text
+                    assert again == first or (wire is Safaricom and age_s > 14.9 and again == texts.LOST)
                 assert streets.fares == number
                 streets.pass_s(hours * 3_600)
         streets.town.check()
@@ -252,3 +254,14 @@ async def test_a_retry_pays_nothing_whatever_the_edges_clock_says(streets, skew_
                 await replay(phone, edge, call)
             assert streets.fares == number
             streets.pass_s(20)
+
+
+@pytest.mark.parametrize(("order", "gap_s"), [(FARE, 16), (("7", "20001", "400"), 2)])
+async def test_a_dial_that_looks_like_a_retry_shows_no_earlier_receipt(streets, order, gap_s):
+    code, before = "*".join((*order, PIN)), streets.balance("wanjiku")
+    async with streets.edge() as edge, streets.edge() as without_record:
+        await Safaricom().dial(edge, code)
+        after = streets.balance("wanjiku")
+        streets.pass_s(gap_s)
+        assert [(await Safaricom().dial(one, code)).text for one in (edge, without_record)] == [texts.LOST] * 2
+    assert before > after == streets.balance("wanjiku")

@@ -193,7 +193,7 @@ class PaymentAnswers:
                 return Answer(SESSION_LOST)
             outcome = await self._outcome(request)
         self._holder.decided_ns = max(self._holder.decided_ns, outcome.timestamp_ns)
-        if outcome.duplicate and isinstance(ask, AskPay) and ask.is_newest and await self._is_doubtful(outcome):
+        if outcome.duplicate and isinstance(ask, AskPay) and ask.is_newest and await self._is_doubtful(outcome, order):
             return Answer(SESSION_LOST)
         if outcome.stop_until_ns and outcome.duplicate:
             # a retry returns the first outcome, not the current state
@@ -202,9 +202,9 @@ class PaymentAnswers:
             return Answer("quote_has_expired")  # the registered account has changed since it was shown
         return _answer_of(outcome, shown_quote)
 
-    async def _is_doubtful(self, outcome: payments_pb2.Outcome) -> bool:
+    async def _is_doubtful(self, outcome: payments_pb2.Outcome, order: Order) -> bool:
         """Return whether a result that the ledger already had may belong to another session with this number."""
-        if self._ids.may_be_of_another_session(outcome):
+        if self._ids.may_be_of_another_session(outcome) or self._ids.may_be_of_unseen_dial(outcome, order):
             return True
         # The refusal may be an earlier session's, while this one has paid under an ID that was lost with its record.
         if self._ids.is_start_known or not outcome.status or outcome.stop_until_ns:
