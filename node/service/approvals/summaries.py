@@ -21,6 +21,7 @@ from node.ledger.statuses import TransferCode
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.freezes import freeze_of
 from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
+from node.service.approvals.reservations import present_handles
 from node.service.records.codecs import ID_KEY, plain_json
 from node.service.records.record_type import RecordType, always
 from node.storage.books.ledger_store import LedgerStore
@@ -72,7 +73,7 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     if proposed.transfers:
         transfers = np.frombuffer(proposed.transfers, TRANSFER)
         return _of_float(store, transfers) or _of_transfers(store, transfers)
-    command = proposed.commands[0]  # Only an ID correction has a second command, which sets the name that it shows.
+    command = proposed.commands[0]  # Further ones set a corrected ID's name, or unfreeze the other wallets.
     kind = command.WhichOneof("action") or ""
     action: Any = getattr(command, kind)
     if kind == "put_document":
@@ -194,7 +195,7 @@ def _party(store: LedgerStore, number: int) -> str:
     profile = store.profile(number) if number else None
     if profile is None:
         return f"#{number}"
-    known = sorted((key == "msisdn", key, value) for key, value in profile.handles if key != "system")
+    known = sorted((key == "msisdn", key, value) for key, value in present_handles(profile) if key != "system")
     handle = next((value if is_phone else f"{key} {value}" for is_phone, key, value in known), f"#{number}")
     return f"{profile.name} ({handle})"
 
@@ -260,7 +261,7 @@ def payment_text(store: LedgerStore, ledger: int, amount_minor: int, payer: int,
 
 def account_text(store: LedgerStore, number: int) -> str:
     profile = store.profile(number) if number else None
-    handle = next((f" {key}:{value}" for key, value in profile.handles), "") if profile is not None else ""
+    handle = next((f" {key}:{value}" for key, value in present_handles(profile)), "")
     return f"{profile.name if profile is not None else 'account'}{handle} (#{number})"
 
 
