@@ -41,7 +41,7 @@ _STATUS_AND_FLAGS = 0xFFFF_FFFF  # These bits of an outcome are zero unless the 
 class ManualDebit(NamedTuple):
     transfer: StoredTransfer
     receipt: str  # Empty for another code, or if the entry has no receipt number left.
-    earlier_parts: tuple[StoredTransfer, ...] = ()  # of a court hold's payout, of which `transfer` is the last part
+    earlier_parts: tuple[StoredTransfer, ...] = ()  # from the same person's other accounts
 
 
 def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
@@ -135,7 +135,7 @@ def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
     available_minor = int(stored.outcome["debit_available_minor"])
     if saved_minor:
         _, available_minor = view.past.balances_at(from_owner, stored.position)
-    if record["code"] == TransferCode.COURT_HOLD:
+    if debit.earlier_parts or record["code"] == TransferCode.COURT_HOLD:
         payer = from_owner
     payment = payments_pb2.Payment(
         payment_id=(int(record["id_hi"]) << 64 | int(record["id_lo"])).to_bytes(16, "big"),
