@@ -62,9 +62,9 @@ class _EmbeddedRecords(Records):
         self._kept, self._kept_max = embedded.objects, embedded.sessions_max
 
     async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None:
-        if context not in self._kept:
+        if (kept := self._kept.get(context)) is None:
             return None
-        at_ms, seconds, value = self._kept[context]
+        at_ms, seconds, value = kept
         age_s = (self.clock_ms() - at_ms) / 1_000
         return value if age_s <= seconds and age_s <= age_s_max else None
 

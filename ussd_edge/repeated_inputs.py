@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 
 from ussd_edge.menu import fields, paying, texts
-from ussd_edge.menu.marks import Input, stoppable_s
+from ussd_edge.menu.marks import Input, InputResult, stoppable_s
 from ussd_edge.menu.paging import NEXT, Screen
 from ussd_edge.menu.state import BACK, GO_ON, HOME
 from ussd_edge.menu.words import Words
@@ -47,8 +47,11 @@ def is_again(typed: str, last: LastInput, sealer: Sealer, context: Context) -> b
 
 
 def was_entered(typed: str, inputs: Sequence[Input]) -> bool:
-    """Return whether this is among the inputs since the last Back or Home, after which a customer retypes values."""
-    return typed in inputs and typed in takewhile(lambda one: one not in (BACK, HOME), reversed(inputs))
+    """Return whether this was entered since the last Back, Home or refusal, after which a customer retypes values."""
+    since = takewhile(
+        lambda one: not one.text if isinstance(one, InputResult) else one not in (BACK, HOME), inputs[::-1]
+    )
+    return typed in since
 
 
 def is_late_copy(typed: str, screen: Screen, words: Words) -> bool:

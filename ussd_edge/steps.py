@@ -55,6 +55,8 @@ from ussd_edge.sessions import EVER_MS, Doubt, DroppedSession, LastInput, Origin
 from ussd_edge.store import StoreDownError
 from ussd_edge.store_loss import StoreLossDetector
 
+_PATH = Phase.PATH  # Reading an enum's member is slow.
+
 
 class _Live(Struct, gc=False):
     """This edge's cache of one live session."""
@@ -126,7 +128,7 @@ class Steps:
 
     async def _taken(self, gateway: Gateway, step: Step, call: _Call) -> tuple[Screen, str]:
         live = self._live.pop(call.context, None)  # so two concurrent steps of a session never share it
-        is_whole = step.phase is Phase.PATH
+        is_whole = step.phase is _PATH
         is_dial = not step.inputs if is_whole else step.tail is not None
         if live is None or is_dial or live.until_ms < self._clock_ms():
             live = await self._read_phone(gateway, step)

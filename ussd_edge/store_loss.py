@@ -6,6 +6,7 @@ shows each phone what it sent shortly before.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 
 from kibubu_process.rates import RateLimit
@@ -21,6 +22,7 @@ class StoreLossDetector:
         self._store, self._clock_ms = store, clock_ms
         self._rate = RateLimit(STORE_LOSS_RECAPS_PER_S_MAX, 1.0, keys_max=1)  # protects the ledger after a crash
         self._started_ms = 0 if store.is_remote else clock_ms()  # an embedded store is as old as its edge
+        self._refreshed_s = 0.0
 
     async def lost_ms(self, paid_ns: Sequence[int] | None = None) -> int:
         """Return when the store started, or 0 if the leader need not be asked what this phone sent before that.
@@ -44,6 +46,8 @@ class StoreLossDetector:
     async def _since_ms(self, now_ms: int) -> int:
         stored = await self._store.get(_SINCE)
         since_ms, self._started_ms = int(stored or self._started_ms or now_ms), 0
-        if not stored or not self._store.is_remote:  # refreshed, or a full store would evict it first
+        # A full embedded store would evict the time first, so it is written again once a second.
+        if not stored or (not self._store.is_remote and time.monotonic() > self._refreshed_s + 1):
+            self._refreshed_s = time.monotonic()
             await self._store.put(_SINCE, str(since_ms), _SINCE_S_MAX)
         return since_ms if now_ms - since_ms < RESUME_S_MAX * 1_000 else 0

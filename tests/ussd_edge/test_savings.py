@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from itertools import count
+from types import SimpleNamespace
 
 from kibubu_client.country_clock import HOME
+from kibubu_client.currencies import CURRENCIES
 from node.service.outputs.feed.events import FeedReader
 from node.service.products.savings.daily import daily_run
 from tests.service.one_node import PIN
 from tests.service.products.savings.bank import offer
 from tests.ussd_edge.sms.events import STYLE, WORDS_OF
 from tests.ussd_edge.wires import Arkesel
+from ussd_edge.catalogues import load_words
+from ussd_edge.menu.savings import _balances
 from ussd_edge.sms.formatting import SmsFormatters
 from ussd_edge.sms.messages import messages_of
 
@@ -73,3 +77,9 @@ async def test_customer_saves_locks_and_withdraws(streets):
         "locked. Locked in all: Ksh700.00", "no longer earn", "released early", "Ksh700.00 is now in your savings",
     )  # fmt: skip
     assert [(part, text) for part, text in zip(expected, texts, strict=True) if part not in text] == []
+
+
+def test_a_hold_does_not_hide_that_interest_was_declined():
+    held = SimpleNamespace(is_open=True, balance_minor=0, release_time_ns=0, reserved_minor=100, declines_interest=True)
+    lines = _balances(load_words(CURRENCIES["KES"])["en"], held)
+    assert lines[1:] == ["Another 1.00 is on hold.", "You have declined interest."]

@@ -17,6 +17,7 @@ NAME = "africastalking"
 _UNIQUE = re.compile(r"ATUid_[0-9a-f]{32}", re.ASCII)
 _PLAIN_TEXT = re.compile(rb"&text=((?:[0-9]|%2A)*+)(?![^&])")  # only digits and stars
 _CACHED_BYTES_MAX = 512
+_PATH, _END = Phase.PATH, Phase.END  # Reading an enum's member is slow.
 _ENDINGS = {"success": "success", "incomplete": "incomplete", "failed": "failed"}
 
 
@@ -31,7 +32,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     else:
         session_id, msisdn, code, _ = _read_once(call.body.replace(typed[0], b"&text=", 1), call.currency)
         text = typed[1].replace(b"%2A", b"*").decode()
-    return Step(Phase.PATH, session_id, msisdn, split_path(text), () if code == service_code else None)
+    return Step(_PATH, session_id, msisdn, split_path(text), () if code == service_code else None)
 
 
 def _read(body: bytes, currency: str) -> tuple[str, str, str, str]:
@@ -52,7 +53,7 @@ def _event(call: HttpCall) -> Step:
 
 
 def render(step: Step, showing: OutgoingScreen) -> Reply:
-    if step.phase is Phase.END:
+    if step.phase is _END:
         return Reply(b"")
     return Reply((b"END " if showing.ends else b"CON ") + showing.text.encode())
 
