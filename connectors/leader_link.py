@@ -119,11 +119,6 @@ class LeaderLink:
         customer: pb.FindCustomerResponse = await self._read("FindCustomer", request)
         return customer
 
-    def note_discrepancy(self, description: str) -> None:
-        """Log and count a difference between the partner's books and the ledger that only staff can correct."""
-        _log.error("%s: discrepancy: %s", self._partner, description)
-        self._on_discrepancy()
-
     async def _read(self, method: str, request: Any) -> Any:
         async with self._reads:
             return await self._call_leader(method, request)

@@ -14,13 +14,14 @@ from typing import Annotated, TypeVar
 
 from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
+from kibubu.staff.v1 import staff_pb2
 from msgspec import Meta
 from yarl import URL
 
 from connectors.adapter import Adapter, ListeningTable, MakeAdapter, Result, unknown
 from connectors.iso20022 import reading
 from connectors.iso20022.documents import DOCUMENT_BYTES_MAX, Document, MessageError, parse, text_at
-from connectors.iso20022.notifications import Deposit, read_deposits
+from connectors.iso20022.notifications import Deposit, hold, read_deposits
 from connectors.iso20022.writing import Holder, Original, Status, Writer, is_agent_id, new_id, original_of
 from connectors.leader_link import LeaderLink
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
@@ -279,16 +280,12 @@ class Iso20022(Adapter):
         async def book(deposit: Deposit) -> None:
             incoming, other = deposit
             if other and (await self._leader.get_received(other)).result in _BOOKED:
-                self._leader.note_discrepancy(
-                    f"the deposit {incoming.reference!r} is skipped, because the transfer {other!r} is already booked"
-                )
-            else:
-                await self._keep(incoming)
+                hold(incoming, staff_pb2.DOUBT_POSSIBLE_DUPLICATE)
+            await self._keep(incoming)
 
-        deposits, problems = read_deposits(document, self._table.trust_accounts)
-        for problem in problems:
-            self._leader.note_discrepancy(f"a trust account entry must be booked by hand: {problem}")
+        deposits, debits = read_deposits(document, self._table.trust_accounts)
         await _all(map(book, deposits))
+        await _all(map(self._leader.amend, debits))
         return b""
 
     async def _keep(self, incoming: pb.Incoming) -> None:

@@ -1,4 +1,4 @@
-"""Reads the deposits on the trust accounts from a camt.054 notification.
+"""Reads the deposits and debits on the trust accounts from a camt.054 notification.
 
 A deposit is identified by the bank's own reference, AcctSvcrRef, which the statement repeats. A reference that the
 depositor chooses would not do: two deposits with the same one would issue e-money only once.
@@ -6,17 +6,24 @@ depositor chooses would not do: two deposits with the same one would issue e-mon
 
 from __future__ import annotations
 
+import hashlib
+import re
+import time
 from collections.abc import Collection
+from datetime import date
 from typing import NamedTuple
 from xml.etree.ElementTree import Element
 
 from kibubu.rails.v1 import rails_pb2 as pb
+from kibubu.staff.v1 import staff_pb2
 
 from connectors.iso20022.documents import Document, MessageError, money_at, text_at
 from connectors.iso20022.reading import ABSENT, ENTRIES_MAX
-from kibubu_client.bank_references import normalise, references_of_parts
+from kibubu_client.bank_references import kind_of_line, normalise, references_of_parts, terms_of_entry
+from kibubu_client.currencies import CURRENCIES
 
 _TEXT_LENGTH_MAX, _REFERENCE_LENGTH_MAX = 140, 35
+_ZERO = re.compile(r"0+(\.0*)?")
 
 
 class Deposit(NamedTuple):
@@ -24,27 +31,64 @@ class Deposit(NamedTuple):
     transaction_id: str  # The same money may have been booked under it, if it came in a pacs.008.
 
 
-def read_deposits(document: Document, trust_accounts: Collection[str]) -> tuple[list[Deposit], list[str]]:
-    """Return the booked credits, and a description of each entry that staff must book by hand. Raises MessageError."""
-    accounts, deposits, problems = {*map(normalise, trust_accounts)} - {""}, list[Deposit](), list[str]()
+def read_deposits(document: Document, trust_accounts: Collection[str]) -> tuple[list[Deposit], list[pb.Amendment]]:
+    """Return the booked credits and the booked debits. Raises MessageError."""
+    accounts, deposits, debits = {*map(normalise, trust_accounts)} - {""}, list[Deposit](), list[pb.Amendment]()
     for notification in document.message.findall("Ntfctn"):
-        if normalise(text_at(notification, "Acct/Id/IBAN", "Acct/Id/Othr/Id")[:_TEXT_LENGTH_MAX]) not in accounts:
-            continue
-        for entry in notification.findall("Ntry"):
-            if text_at(entry, "Sts/Cd", "Sts") != "BOOK":
+        account = text_at(notification, "Acct/Id/IBAN", "Acct/Id/Othr/Id")[:_TEXT_LENGTH_MAX]
+        for number, entry in enumerate(notification.findall("Ntry") if normalise(account) in accounts else (), 1):
+            if text_at(entry, "Sts/Cd", "Sts") != "BOOK" or _ZERO.fullmatch(text_at(entry, "Amt")):
                 continue
-            reference = _reference(entry, "AcctSvcrRef")
-            if text_at(entry, "RvslInd") in ("true", "1"):
-                problems.append(f"the entry {reference!r} reverses an earlier one")
-            elif text_at(entry, "CdtDbtInd") == "CRDT":
-                found = _deposits(entry, reference)
-                if all(one.incoming.reference and one.incoming.amount_minor for one in found):
-                    deposits += found
-                else:
-                    problems.append(f"the credit {reference!r} lacks a usable AcctSvcrRef or amount")
-            if len(deposits) + len(problems) > ENTRIES_MAX:
-                raise MessageError(f"a notification has at most {ENTRIES_MAX} credits")
-    return deposits, problems
+            try:
+                found = _lines(entry, account, f"{text_at(notification, 'Id')} {number}")
+            except ValueError as error:
+                raise MessageError(f"Ntry {number}, {error}") from None
+            if text_at(entry, "CdtDbtInd") == "CRDT":
+                deposits += found
+            else:
+                debits += (_debit(one.incoming) for one in found)
+            if len(deposits) + len(debits) > ENTRIES_MAX:
+                raise MessageError(f"a notification has at most {ENTRIES_MAX} payments")
+    return deposits, debits
+
+
+def hold(incoming: pb.Incoming, doubt: staff_pb2.Doubt.ValueType) -> None:
+    """Leave a credit to staff. Release 0.3.0 ignores the doubt, so the text must no longer name an account."""
+    incoming.bank_line.doubt, incoming.payee = doubt, f"({incoming.payee})"
+
+
+def _lines(entry: Element, account: str, place: str) -> list[Deposit]:
+    """Return an entry's payments, each with what makes it provisional. Raises ValueError."""
+    amount_minor, currency = money_at(entry, "Amt")
+    if not amount_minor or text_at(entry, "CdtDbtInd") not in ("CRDT", "DBIT"):
+        raise ValueError("Amt and CdtDbtInd: must be an amount in a known currency, and CRDT or DBIT")
+    booked = text_at(entry, "BookgDt/Dt", "BookgDt/DtTm")[:10]
+    try:
+        day = date.fromisoformat(booked) if booked else CURRENCIES[currency].clock.date_of(time.time_ns())
+    except ValueError:
+        raise ValueError("BookgDt: must be a day such as 2027-01-31") from None
+    kind, value_day = terms_of_entry(entry, day)
+    kind = kind or kind_of_line(text_at(entry, "AddtlNtryInf"), *(one.text or "" for one in entry.iter("AddtlTxInf")))
+    found = _deposits(entry, _reference(entry, "AcctSvcrRef"))
+    line = staff_pb2.BankLine(
+        bank_account=account, day=booked, value_day=str(value_day or ""), batch_minor=amount_minor * (len(found) > 1),
+        doubt=f"DOUBT_{kind.upper()}" if kind else None,
+    )  # fmt: skip
+    for part, (incoming, _) in enumerate(found):
+        incoming.bank_line.CopyFrom(line)
+        if not incoming.reference:
+            digest = hashlib.sha256(f"{place} {part}".encode() + incoming.SerializeToString(deterministic=True))
+            incoming.reference = f"NOREF{digest.hexdigest()[:16].upper()}"
+            hold(incoming, staff_pb2.DOUBT_NO_BANK_REFERENCE)
+    return found
+
+
+def _debit(line: pb.Incoming) -> pb.Amendment:
+    return pb.Amendment(
+        reference=line.reference, is_trust_deposit=True, amount_minor=line.amount_minor, currency=line.currency,
+        amendment_id=f"{line.reference} {line.bank_line.day}".strip(), bank_line=line.bank_line,
+        detail=f"debit on the trust account {line.bank_line.bank_account}",
+    )  # fmt: skip
 
 
 def _deposits(entry: Element, reference: str) -> list[Deposit]:
@@ -59,9 +103,9 @@ def _deposits(entry: Element, reference: str) -> list[Deposit]:
         text = _payee_text(detail) or text_at(entry, "AddtlNtryInf")
         return [_deposit(detail, reference, amount_minor, currency, text if is_whole else "")]
     amounts = [*map(_money_of, details)]
-    are_credits = all(text_at(one, "CdtDbtInd") in ("", "CRDT") for one in details)
+    are_alike = all(text_at(one, "CdtDbtInd") in ("", text_at(entry, "CdtDbtInd")) for one in details)
     are_usable = all(minor and letters == currency for minor, letters in amounts)
-    if not (are_credits and are_usable and sum(minor for minor, _ in amounts) == amount_minor):
+    if not (are_alike and are_usable and sum(minor for minor, _ in amounts) == amount_minor):
         return [_deposit(Element("none"), reference, amount_minor, currency, "")]
     references = references_of_parts(reference, [_reference(one, "Refs/AcctSvcrRef") for one in details])
     return [

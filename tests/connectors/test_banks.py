@@ -150,7 +150,7 @@ async def test_money_that_has_arrived_in_another_message_issues_no_float(rig: Ri
     await rig.post_as_bank(notification(entry("B1", "30", detail("10", "123456"), detail("20", "123456"))))
     await rig.post_as_bank(bank.transfer(raw(7), OTIENO, 500, "KES"))
     await rig.post_as_bank(notification(entry("D1", "5", detail("5", "123456", f"<TxId>{raw(7).hex()}</TxId>"))))
-    assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (0, 3_000)
+    assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (0, 3_500)
 
 
 async def test_a_batch_whose_payments_are_booked_is_not_booked_again_as_a_whole(rig: Rig) -> None:
@@ -159,16 +159,13 @@ async def test_a_batch_whose_payments_are_booked_is_not_booked_again_as_a_whole(
     assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (3_000, 0)
 
 
-async def test_each_credit_that_is_not_booked_counts_as_a_discrepancy(rig: Rig) -> None:
-    def count() -> float | None:
-        return rig.registry.get_sample_value("kibubu_connector_discrepancies_total", {"partner": BANK})
-
+async def test_a_reversal_is_taken_back_and_doubtful_credits_wait_in_suspense(rig: Rig) -> None:
+    await rig.post_as_bank(notification(entry("D1", "5", detail("5", "123456"))))
+    reversal = entry("D1", "5").replace("<Sts>", "<RvslInd>true</RvslInd><Sts>").replace("CRDT", "DBIT")
+    doubtful = entry("", "7", detail("7", "123456")), entry("D1", "6", detail("6", "123456"))
     for _ in range(2):
-        await rig.post_as_bank(notification(entry("D1", "5", detail("5", "123456"))))
-    assert count() == 0
-    reversal = entry("D1", "5").replace("<Sts>", "<RvslInd>true</RvslInd><Sts>")
-    await rig.post_as_bank(notification(reversal, entry("", "5"), entry("D1", "6", detail("6", "123456"))))
-    assert (count(), rig.balance_minor("till")) == (3, 500)
+        assert (await rig.post_as_bank(notification(reversal, *doubtful))).status == 204
+    assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (0, 1_300)
 
 
 async def post_status(rig: Rig, original: Original, code: str, reason: str = "") -> int:

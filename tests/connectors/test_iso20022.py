@@ -96,9 +96,6 @@ class AgreeableLeader:
     async def request_query(self, query: pb.QueryRequest) -> bool:
         return True
 
-    def note_discrepancy(self, description: str) -> None:
-        assert description
-
     async def find_customer(self, msisdn: str) -> pb.FindCustomerResponse:
         return pb.FindCustomerResponse(status_name="ok" if msisdn.isdigit() else "payee_not_found", name="A & B")
 
@@ -225,7 +222,7 @@ _ONE = entry("E", "30", detail("30", "a"))
 
 
 @pytest.mark.parametrize(
-    ("text", "deposits", "problems"),
+    ("text", "deposits", "debits"),
     [
         (entry("E", "30", *_TWO), [("P1", 1_000, "a"), ("P2", 2_000, "b")], 0),
         (entry("E", "20", _TWO[0], _TWO[0]), [("E/part 1", 1_000, "a"), ("E/part 2", 1_000, "a")], 0),
@@ -234,16 +231,21 @@ _ONE = entry("E", "30", detail("30", "a"))
         (entry("E", "30", "<Btch><NbOfTxs>2</NbOfTxs></Btch>", detail("30", "a")), [("E", 3_000, "")], 0),
         (_ONE.replace("<Cd>BOOK</Cd>", "BOOK"), [("E", 3_000, "a")], 0),
         (_ONE.replace("BOOK", "PDNG"), [], 0),
-        (_ONE.replace("CRDT", "DBIT"), [], 0),
-        (_ONE.replace("<Sts>", "<RvslInd>true</RvslInd><Sts>"), [], 1),
-        (entry("NONREF", "30"), [], 1),
-        (entry("E", "30.001"), [], 1),
+        (_ONE.replace("CRDT", "DBIT"), [], 1),
+        (entry("E", "0.00"), [], 0),
     ],
 )
-def test_only_booked_credits_with_a_bank_reference_are_deposits(text: str, deposits: list, problems: int) -> None:
-    found, problems_found = read_deposits(parse(notification(text)), ["0100-200-300"])
+def test_only_booked_credits_are_deposits(text: str, deposits: list, debits: int) -> None:
+    found, debits_found = read_deposits(parse(notification(text)), ["0100-200-300"])
     assert [(one.reference, one.amount_minor, one.payee) for one, *_ in found] == deposits
-    assert len(problems_found) == problems
+    assert len(debits_found) == debits
+
+
+@pytest.mark.parametrize("field", ["Amt", "BookgDt", "ValDt"])
+def test_an_unreadable_entry_is_named(field: str) -> None:
+    bad = _ONE.replace("<Ntry>", f"<Ntry><{field}><Dt>soon</Dt></{field}>")
+    with pytest.raises(MessageError, match=f"Ntry 2, {field}"):
+        read_deposits(parse(notification(_ONE, bad)), [TRUST_ACCOUNT])
 
 
 @pytest.mark.parametrize(

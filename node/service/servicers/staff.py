@@ -29,7 +29,7 @@ from node.service.outputs.audit import console_anchors
 from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.notices import TEXT_COPY
 from node.service.products.treasury import interest
-from node.service.products.treasury.public import LINES, BankReferences, Line, day_in, line_of
+from node.service.products.treasury.public import LINES, BankReferences, FloatLine, day_in, line_of
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import AuthContext, person_of, role_of
 from node.service.rpc.codec import id_from_bytes, pack_transfers, status_name
@@ -89,7 +89,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
                 status = Status(int((await self._pipeline.create(packed))["status"][0]))
             return pb.MoveFloatResponse(status_name=status_name(status), proposal_id=proposal_id)
 
-    def _line_of(self, request: pb.MoveFloatRequest, ledger: int) -> Line:
+    def _line_of(self, request: pb.MoveFloatRequest, ledger: int) -> FloatLine:
         given, now_ns = request.bank_line, self._time_ns()
         if (
             day_in("value_day", given.value_day) > BY_NUMBER[ledger].clock.day_number(now_ns)
@@ -99,7 +99,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         line = line_of(given, ledger, request.amount_minor, request.reference, now_ns)
         return replace(line, account=request.account_number)
 
-    async def _record_doubts(self, request: pb.MoveFloatRequest, transfer_id: int, line: Line) -> None:
+    async def _record_doubts(self, request: pb.MoveFloatRequest, transfer_id: int, line: FloatLine) -> None:
         """Enter the line in the register, and store any reason why a second person must check it."""
         rivals = await self._references.rivals(transfer_id, line)
         uses = Counter(normalise(one.reference) for one in rivals.values())  # A reference explains only one of them.

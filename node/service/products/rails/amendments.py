@@ -64,7 +64,7 @@ def place_of(store: LedgerStore, new: Facts) -> tuple[int, Facts | None]:
     own = [one for one in stored if not one.is_awaited and not _has_other_sender(one, new)]
     found = [one for one in own if one.content == new.content] or own
     found = found or matching([one for one in stored if one.is_awaited], new)
-    return (found[0].slot, found[0]) if found else (_free_slot(stored), None)
+    return (found[0].slot, found[0]) if found else (free_slot(stored), None)
 
 
 def _has_other_sender(earlier: Facts, new: Facts) -> bool:
@@ -74,7 +74,7 @@ def _has_other_sender(earlier: Facts, new: Facts) -> bool:
     return bool(senders) and not any(senders)
 
 
-def _free_slot(stored: list[Facts]) -> int:
+def free_slot(stored: list[Facts]) -> int:
     if len(stored) >= SLOTS_MAX:
         raise InvalidRequestError(f"reference: at most {SLOTS_MAX} payments may share one")
     return len(stored)
@@ -86,7 +86,7 @@ def record(view: LedgerView, transaction: Transaction, named: Facts, amendment: 
     if amendment.is_commit and all(one.is_awaited for one in found):
         return None
     currency = named.currency or next((one.currency for one in stored if one.currency), "")
-    facts = found[0] if found else replace(named, slot=_free_slot(stored), currency=currency, is_awaited=True)
+    facts = found[0] if found else replace(named, slot=free_slot(stored), currency=currency, is_awaited=True)
     facts = before = transaction.read(INCOMING, facts.incoming_id) or facts
     facts = replace(facts, currency=facts.currency or currency)
     review = earlier = transaction.read(REVIEW, facts.incoming_id) or Review(currency=facts.currency)

@@ -79,6 +79,7 @@ class IncomingPayments:
         """Record and credit one payment, or return the result of its first report."""
         try:
             new = self._facts_of(incoming)
+            new = self._deposits.with_line(new, incoming.bank_line) if new.is_trust_deposit else new
             facts, is_repeat = await self._record(new)
             if facts.content[:2] != new.content[:2] if facts.is_from_statement else facts.content != new.content:
                 return pb.Received(result=pb.INCOMING_RESULT_DIFFERS, digest=bytes.fromhex(facts.digest))
@@ -101,6 +102,10 @@ class IncomingPayments:
         """Commit a payment or take it back, and return the payment's result."""
         try:
             named = self._named_in(amendment)
+            if amendment.is_trust_deposit and amendment.HasField("bank_line"):
+                if (subject := await self._deposits.subject_of(named, amendment)) is None:
+                    return pb.Received()
+                named = replace(named, reference=subject.reference, identifiers=subject.identifiers)
             for _ in range(STEPS_MAX):
                 transaction = Transaction(self._store, named.time_ns, _AUTHOR)
                 facts = amendments.record(self._view, transaction, named, amendment)
@@ -191,7 +196,7 @@ class IncomingPayments:
     async def _record(self, new: Facts) -> tuple[Facts, bool]:
         """Return the facts that came first, and whether an earlier call wrote them."""
         for attempt in range(STEPS_MAX):
-            slot, earlier = amendments.place_of(self._store, new)
+            slot, earlier = self._deposits.place_of(new) if new.deposit else amendments.place_of(self._store, new)
             if earlier is not None and not earlier.is_awaited:
                 return earlier, not attempt
             if slot and self._store.rules < ATOMIC_GROUPS:

@@ -12,6 +12,7 @@ import hashlib
 from typing import NamedTuple
 
 from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec import Struct
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountKind
@@ -22,6 +23,7 @@ from node.service.payments.history import id_of
 from node.service.payments.outside import OutsideParty
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
+from node.service.products.treasury.public import FloatLine
 from node.service.records.codecs import ID_KEY, TEXT, TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, always
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -31,6 +33,17 @@ ATTEMPTS_MAX = 128  # The low byte of an ID numbers the attempts: first to the p
 _ATTEMPT_MASK = 2 * ATTEMPTS_MAX - 1
 CANCELLED = int(PaymentStatus.REQUEST_WAS_DECLINED)
 _OF_PARTNER = (PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY, PaymentStatus.PAYER_FROZEN)
+
+
+class Deposit(Struct, frozen=True):
+    line: FloatLine
+    value_day: int = 0
+    hold: str = ""  # why the line itself needs staff
+    is_doubtful: bool = False  # other float may be for the same line
+
+    @property
+    def reasons(self) -> str:
+        return ", ".join(sorted({self.hold, "possible_duplicate" * self.is_doubtful} - {""}))
 
 
 class Facts(JsonRecord, frozen=True, kw_only=True):
@@ -51,6 +64,7 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
     expire_time_ns: int = 0  # the sender's deadline, after which it must not be credited; 0 means no deadline
     issued_by: str = ""  # the hexadecimal ID of another transfer that had already used this bank reference
     is_held: bool = False  # its sender was blocked, or it was already taken back, so it goes only to suspense
+    deposit: Deposit | None = None
     slot: int = 0  # see amendments.py
     identifiers: tuple[tuple[str, str], ...] = ()
     is_provisional: bool = False  # the scheme has not committed it
@@ -205,6 +219,9 @@ def _of_deposit(view: LedgerView, facts: Facts, received: pb.Received) -> Incomi
                 received.result, received.detail = pb.INCOMING_RESULT_DIFFERS, f"{received.detail}, for another amount"
         elif view.parties.kind_of(account) == AccountKind.SUSPENSE:
             received.result = pb.INCOMING_RESULT_IN_SUSPENSE
-            _add_refusal(received, PaymentStatus.PAYEE_NOT_FOUND)
+            if facts.deposit is not None and facts.deposit.reasons:
+                received.status_name = facts.deposit.reasons
+            else:
+                _add_refusal(received, PaymentStatus.PAYEE_NOT_FOUND)
         return IncomingState(received, account)
     return IncomingState(received)

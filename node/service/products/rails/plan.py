@@ -16,6 +16,7 @@ from node.service.settings.dated import Dated, DatedSetting
 NAME = re.compile(r"[a-z][a-z0-9-]{0,19}", re.ASCII)  # of a partner or an institution
 INSTITUTION_TABLES = ("billers", "wallets", "banks")
 BACKLOG_MAX_DEFAULT = 10_000  # payments that are reserved for one partner
+DEPOSIT_MAX_MINOR_DEFAULT = 10**8
 _PREFIX = re.compile(r"[1-9][0-9]{0,14}", re.ASCII)
 _NUBAN_CODE = re.compile(r"([0-9]{3}|[0-9]{5,6})?", re.ASCII)
 _Minor = Annotated[int, Meta(ge=0, le=10**15)]
@@ -39,6 +40,7 @@ class Partner(_Limited, frozen=True, kw_only=True):
     balance_low_minor: _Minor = 0
     receives: bool = False  # may credit customers from its account
     trust_deposits: bool = False  # may report credits on the trust account
+    deposit_max_minor: _Minor | None = None  # the largest deposit that becomes float without staff
 
 
 class Institution(_Limited, frozen=True, kw_only=True):

@@ -40,10 +40,11 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
     if store.rules < SAFEGUARDS:  # With the simulated provider, an older leader would end these reservations.
         raise ValueError("kind: some node still runs an older release, which has no connectors; upgrade it first")
     for name, partner in plan.partners.items():
-        if partner.backlog_max is not None and store.rules < ATOMIC_GROUPS:
-            raise ValueError(
-                f"partners.{name}.backlog_max: a node still runs an older release; upgrade all nodes first"
-            )
+        for field in ("backlog_max", "deposit_max_minor"):
+            if getattr(partner, field) is not None and store.rules < ATOMIC_GROUPS:
+                raise ValueError(
+                    f"partners.{name}.{field}: a node still runs an older release; upgrade all nodes first"
+                )
         _check_accounts(store, plan, name)
     before = Routes(store).in_force(plan.currency, plan.effective_ns) or Plan(
         currency=plan.currency, effective=plan.effective

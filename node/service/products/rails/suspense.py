@@ -12,6 +12,7 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from kibubu_client.bank_references import narrative_of
+from kibubu_client.country_clock import date_of_day
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import TRANSFER
@@ -25,7 +26,7 @@ from node.service.products.rails import routes
 from node.service.products.rails.incoming_states import ATTEMPTS_MAX, INCOMING, INDEX, Facts, allocation_of, standing_of
 from node.service.products.rails.kinds import BUSINESS_KINDS
 from node.service.products.rails.review import checked_reason
-from node.service.products.rails.take_backs import REVIEW, source_of
+from node.service.products.rails.take_backs import REVIEW, open_reviews, source_of
 from node.service.records.codecs import ID_KEY, TEXT
 from node.service.records.record_type import RecordType
 from node.service.rpc.audit_records import MANUAL_CODE
@@ -90,6 +91,7 @@ def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: st
         raise InvalidRequestError("account_number: must belong to a customer, an agent, a business or a partner")
     # PRINCIPAL counts against a customer's maximum balance, and ISSUE shows finance that e-money was redeemed.
     codes = {int(AccountKind.CUSTOMER): TransferCode.PRINCIPAL, int(AccountKind.ISSUANCE): TransferCode.ISSUE}
+    _check_final(store, facts, account, view.time_ns())
     transfer_id, _, left_minor = allocation_of(store, facts, suspense)
     narrative, code = narrative_of(facts.reference).encode(), codes.get(kind, MANUAL_CODE)
     leg = Leg(suspense, account, left_minor, code, ledger, transfer_id=transfer_id, narrative=narrative)
@@ -103,8 +105,24 @@ def _check_sender(store: LedgerStore, facts: Facts) -> None:
         raise InvalidRequestError("incoming_id: this payment cannot leave the suspense account at present")
 
 
+def _check_final(store: LedgerStore, facts: Facts, account: int, now_ns: int) -> None:
+    """A deposit is not paid out before its value date, nor while a debit may be its return."""
+    if not facts.is_trust_deposit or account == source_of(store, facts):
+        return
+    if facts.deposit is not None and facts.deposit.value_day > CURRENCIES[facts.currency].clock.day_number(now_ns):
+        raise InvalidRequestError(f"incoming_id: the deposit's value date is {date_of_day(facts.deposit.value_day)}")
+    for number, review in open_reviews(store):
+        debit = INCOMING.read_or_empty(store, number)
+        is_equal = (review.currency, review.shortfall_minor(debit)) == (facts.currency, facts.amount_minor)
+        if debit.is_trust_deposit and debit.is_awaited and is_equal:
+            raise InvalidRequestError(
+                f"incoming_id: the bank may have returned this deposit; first settle the review of {debit.reference}"
+            )
+
+
 def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
-    _check_sender(store, INCOMING.read_or_empty(store, int(proposed.commands[0].put_document.key, 16)))
+    _check_sender(store, facts := INCOMING.read_or_empty(store, int(proposed.commands[0].put_document.key, 16)))
+    _check_final(store, facts, int(np.frombuffer(proposed.transfers, TRANSFER)[0]["credit_account"]), now_ns)
 
 
 def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
@@ -114,6 +132,8 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     what = f"Move {amount} from the suspense account to {account_text(store, int(transfer['credit_account']))}"
     sender = " ".join(filter(None, (facts.payer_name, facts.payer_account))) or "an unnamed sender"
     now = f'Received through {facts.partner} from {sender}, with the reference {facts.reference}, for "{facts.payee}".'
+    if facts.deposit is not None and facts.deposit.reasons:
+        now += f" Held because: {facts.deposit.reasons.replace('_', ' ')}."
     return Summary(what, now, f"{what}.\nEvidence: {EVIDENCE.decode(put.body)}")
 
 

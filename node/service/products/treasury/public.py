@@ -2,16 +2,17 @@
 
 from node.service.products.treasury.interest import check_interest_approval
 from node.service.products.treasury.references import PENDING, USED, BankReferences, Conflict
-from node.service.products.treasury.register import ISO, LINES, Line, day_in, line_of
+from node.service.products.treasury.register import DEBIT, ISO, LINES, FloatLine, day_in, line_of
 
 __all__ = [
+    "DEBIT",
     "ISO",
     "LINES",
     "PENDING",
     "USED",
     "BankReferences",
     "Conflict",
-    "Line",
+    "FloatLine",
     "check_interest_approval",
     "day_in",
     "line_of",

@@ -28,7 +28,7 @@ from node.ledger.statuses import Status, TransferCode
 from node.service.approvals.proposals import ids_used_up, pending_transfers
 from node.service.approvals.staff_rules import kind_of
 from node.service.products.treasury import register
-from node.service.products.treasury.register import LINES, Line
+from node.service.products.treasury.register import LINES, FloatLine
 from node.service.records.codecs import DECIMAL, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction
@@ -98,7 +98,7 @@ class BankReferences:
             raise NotAppliedError("the bank reference could not be recorded; nothing was applied, so try again")
         return None if holder == transfer_id else Conflict(PENDING, holder)
 
-    async def rivals(self, transfer_id: int, line: Line) -> dict[int, Line]:
+    async def rivals(self, transfer_id: int, line: FloatLine) -> dict[int, FloatLine]:
         """Enter a line in the register after `claim`, and return the other float that may be for it, by transfer ID."""
         if LINES.read(self._store, transfer_id) != line:
             transaction = Transaction(self._store, self._time_ns(), LINES.author)
@@ -108,14 +108,21 @@ class BankReferences:
         found = await asyncio.to_thread(lambda: [*self._unregistered(line), *register.near(self._store, line)])
         return {number: other for number, other in found if number != transfer_id and line.may_repeat(other)}
 
-    def _unregistered(self, line: Line) -> Iterator[tuple[int, Line]]:
+    async def has_moved(self, line: FloatLine) -> bool:
+        """Return whether float has certainly been issued or redeemed for this line."""
+        await self._catch_up(line.ledger)
+        key = _key(line.ledger, line.reference, line.amount_minor > 0)
+        holder = _HOLDER.read_or_empty(self._store, key) if key and self._is_used(key) else 0
+        return line.repeats(LINES.read_or_empty(self._store, holder))
+
+    def _unregistered(self, line: FloatLine) -> Iterator[tuple[int, FloatLine]]:
         """Yield the pending float that an earlier release or a raw transfer proposed."""
         for _, transfers in pending_transfers(self._store, self._time_ns()):
             for _, one in self._keyed(transfers[transfers["ledger"] == line.ledger]):
                 if not LINES.version(self._store, _id_of(one)):
                     yield _id_of(one), self._line_in(one)
 
-    def _line_in(self, transfer: Records) -> Line:
+    def _line_in(self, transfer: Records) -> FloatLine:
         stored = self._store.lookup_transfer(_id_of(transfer))
         time_ns = self._time_ns() if stored is None else stored.timestamp_ns
         line = register.line_in(transfer, time_ns, is_deposit=self._is_issuance(transfer["debit_account"]))
@@ -147,6 +154,8 @@ class BankReferences:
         is_deposit = self._is_issuance(transfer["debit_account"])
         if transfer["code"] != TransferCode.ISSUE or not (is_deposit or self._is_issuance(transfer["credit_account"])):
             return ""
+        if kind_of(self._store, int(transfer["debit_account"])) == AccountKind.SUSPENSE:
+            return ""  # Deposits in suspense may share a reference, and each leaves it only once.
         return _key(int(transfer["ledger"]), _narrative(transfer), is_deposit)
 
     def _pending(self, key: str, transfer_id: int) -> Conflict | None:

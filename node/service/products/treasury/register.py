@@ -25,12 +25,13 @@ from node.storage.books.ledger_store import LedgerStore
 
 # Where a line's reference is from: ISO 20022's AcctSvcrRef, another statement, a person, or an earlier release.
 ISO, STATEMENT, TYPED, UNKNOWN = "iso", "statement", "typed", ""
+DEBIT = "debit"  # a notified reversal, which has no transfer under its own ID
 NEAR_DAYS = 7  # One format may give a line's booking date, and another its value date.
 _ACCOUNT_LENGTH_MAX = 64
 _NUMBER = re.compile(r"[0-9]+")
 
 
-class Line(JsonRecord, frozen=True, kw_only=True):
+class FloatLine(JsonRecord, frozen=True, kw_only=True):
     ledger: int = 0
     amount_minor: int = 0  # negative for a withdrawal
     reference: str = ""  # as in the transfer's narrative
@@ -48,13 +49,13 @@ class Line(JsonRecord, frozen=True, kw_only=True):
     def amounts_minor(self) -> set[int]:
         return {self.amount_minor, self.batch_minor} - {0}
 
-    def is_booked_with(self, earlier: Line) -> bool:
+    def is_booked_with(self, earlier: FloatLine) -> bool:
         """Return whether the days and the bank accounts agree, as far as they are known."""
         if self.bank_account and earlier.bank_account and not is_same_account(self.bank_account, earlier.bank_account):
             return False
         return not self.is_dated or (self.day == earlier.day if earlier.is_dated else self.day <= earlier.day)
 
-    def repeats(self, earlier: Line) -> bool:
+    def repeats(self, earlier: FloatLine) -> bool:
         """Return whether this is the line that has used its reference. 12/3 and 1/23 only have one normal form."""
         return (
             self.amount_minor == earlier.amount_minor
@@ -63,15 +64,17 @@ class Line(JsonRecord, frozen=True, kw_only=True):
             and _NUMBER.findall(self.reference) == _NUMBER.findall(earlier.reference)
         )
 
-    def may_repeat(self, other: Line) -> bool:
+    def may_repeat(self, other: FloatLine) -> bool:
         """Return whether a line with another reference may be this one. An account's name proves no difference."""
-        if self.source == other.source and self.source in (ISO, TYPED):
+        if self.source == other.source and self.source in (ISO, TYPED, DEBIT):
             return False
         is_near = self.day - NEAR_DAYS <= other.day and (not other.is_dated or other.day <= self.day + NEAR_DAYS)
         return is_near and (self.amount_minor in other.amounts_minor or other.amount_minor == self.batch_minor)
 
 
-LINES = RecordType("bank-line", ID_KEY, versioned_json(Line), is_finished=always)  # by the ID of the float's transfer
+LINES = RecordType(
+    "bank-line", ID_KEY, versioned_json(FloatLine), is_finished=always
+)  # by the ID of the float's transfer
 _INDEX = RecordType("bank-line-index", TEXT_KEY, DECIMAL, is_finished=always)  # those IDs by amount and day
 
 
@@ -86,10 +89,10 @@ def day_in(field: str, text: str) -> int:
     return number
 
 
-def line_of(given: staff_pb2.BankLine, ledger: int, amount_minor: int, reference: str, now_ns: int) -> Line:
+def line_of(given: staff_pb2.BankLine, ledger: int, amount_minor: int, reference: str, now_ns: int) -> FloatLine:
     """Return a line as a caller describes it. Raises InvalidRequestError."""
     day = day_in("day", given.day)
-    return Line(
+    return FloatLine(
         ledger=ledger, amount_minor=amount_minor, reference=narrative_of(reference), is_dated=bool(day),
         source=ISO if given.has_iso_reference else STATEMENT if day else TYPED, batch_minor=given.batch_minor,
         day=day or BY_NUMBER[ledger].clock.day_number(now_ns),
@@ -97,10 +100,10 @@ def line_of(given: staff_pb2.BankLine, ledger: int, amount_minor: int, reference
     )  # fmt: skip
 
 
-def line_in(transfer: Records, time_ns: int, *, is_deposit: bool) -> Line:
+def line_in(transfer: Records, time_ns: int, *, is_deposit: bool) -> FloatLine:
     """Return what a transfer shows of its line, for float that was requested without the register."""
     ledger = int(transfer["ledger"])
-    return Line(
+    return FloatLine(
         ledger=ledger, amount_minor=int(transfer["amount_minor"]) * (1 if is_deposit else -1),
         reference=bytes(transfer["narrative"]).rstrip(b"\0").decode(errors="replace"),
         day=BY_NUMBER[ledger].clock.day_number(time_ns),
@@ -108,19 +111,19 @@ def line_in(transfer: Records, time_ns: int, *, is_deposit: bool) -> Line:
     )  # fmt: skip
 
 
-def _prefix(line: Line, amount_minor: int, is_iso: bool) -> str:
+def _prefix(line: FloatLine, amount_minor: int, is_iso: bool) -> str:
     """ISO lines lie apart, so that a notification does not read all the other notifications of its amount."""
     return f"{line.ledger}/{amount_minor:x}/{is_iso:d}/"
 
 
-def enter(transaction: Transaction, transfer_id: int, line: Line) -> None:
+def enter(transaction: Transaction, transfer_id: int, line: FloatLine) -> None:
     transaction.overwrite(LINES, transfer_id, line)
     for amount_minor in sorted(line.amounts_minor):
         key = f"{_prefix(line, amount_minor, line.source == ISO)}{line.day:04x}{transfer_id:032x}"
         transaction.overwrite(_INDEX, key, transfer_id)
 
 
-def near(store: LedgerStore, line: Line) -> Iterator[tuple[int, Line]]:
+def near(store: LedgerStore, line: FloatLine) -> Iterator[tuple[int, FloatLine]]:
     """Yield the lines that could be rivals of this one, each with its transfer's ID, unless that was refused."""
     for amount_minor in sorted(line.amounts_minor):
         for is_iso in (False,) if line.source == ISO else (False, True):

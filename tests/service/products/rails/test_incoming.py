@@ -285,7 +285,7 @@ async def test_deposit_for_a_frozen_or_ambiguous_account_goes_to_suspense(hub: H
         assert (await hub.receive(payee=text, reference=text, is_trust_deposit=True)).result == IN_SUSPENSE
 
 
-@pytest.mark.parametrize(("amount_minor", "result"), [(AMOUNT_MINOR, CREDITED), (1, DIFFERS)])
+@pytest.mark.parametrize(("amount_minor", "result"), [(AMOUNT_MINOR, CREDITED), (1, IN_SUSPENSE)])
 async def test_deposit_that_finance_has_issued_is_not_issued_again(hub: Hub, amount_minor, result):
     leg = Leg(hub.accounts["issuance"], hub.accounts["agent"], amount_minor, TransferCode.ISSUE, 404, narrative=b"FT/1")
     await hub.leader.admission.submit(transfers=pack_chain(77, [leg]))

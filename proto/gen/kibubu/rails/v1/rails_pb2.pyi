@@ -10,6 +10,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from kibubu.business.v1 import common_pb2 as _common_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
+from kibubu.staff.v1 import staff_pb2 as _staff_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -1473,6 +1474,7 @@ class Incoming(_message.Message):
     DIGEST_FIELD_NUMBER: _builtins.int
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     BATCH_REFERENCE_FIELD_NUMBER: _builtins.int
+    BANK_LINE_FIELD_NUMBER: _builtins.int
     IS_PROVISIONAL_FIELD_NUMBER: _builtins.int
     IDENTIFIERS_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
@@ -1507,6 +1509,10 @@ class Incoming(_message.Message):
     is_provisional: _builtins.bool
     """The scheme has yet to commit the payment, so check it but credit nothing. This is ignored while a node runs 0.3.0."""
     @_builtins.property
+    def bank_line(self) -> _staff_pb2.BankLine:
+        """of a trust deposit"""
+
+    @_builtins.property
     def identifiers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Up to 8 other identifiers of 40 characters, which a later message must not contradict. Names that begin with
         `sender` identify whoever assigned the reference. `message` may change when the payment is sent again.
@@ -1527,12 +1533,13 @@ class Incoming(_message.Message):
         digest: _builtins.bytes = ...,
         expire_time_ns: _builtins.int = ...,
         batch_reference: _builtins.str = ...,
+        bank_line: _staff_pb2.BankLine | None = ...,
         is_provisional: _builtins.bool = ...,
         identifiers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bank_line", b"bank_line"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "batch_reference", b"batch_reference", "currency", b"currency", "digest", b"digest", "expire_time_ns", b"expire_time_ns", "identifiers", b"identifiers", "is_provisional", b"is_provisional", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "bank_line", b"bank_line", "batch_reference", b"batch_reference", "currency", b"currency", "digest", b"digest", "expire_time_ns", b"expire_time_ns", "identifiers", b"identifiers", "is_provisional", b"is_provisional", "is_trust_deposit", b"is_trust_deposit", "may_refuse", b"may_refuse", "partner", b"partner", "payee", b"payee", "payer_account", b"payer_account", "payer_name", b"payer_name", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1556,6 +1563,7 @@ class Received(_message.Message):
     status: _builtins.int
     """PaymentStatus: why the payee was not credited"""
     status_name: _builtins.str
+    """without a status: the reasons for which a trust deposit is held in suspense"""
     receipt: _builtins.str
     receive_time_ns: _builtins.int
     is_repeat: _builtins.bool
@@ -1663,6 +1671,7 @@ class Amendment(_message.Message):
     CURRENCY_FIELD_NUMBER: _builtins.int
     AMENDMENT_ID_FIELD_NUMBER: _builtins.int
     DETAIL_FIELD_NUMBER: _builtins.int
+    BANK_LINE_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     reference: _builtins.str
     """this and the next two are the payment's, as in Incoming"""
@@ -1678,6 +1687,12 @@ class Amendment(_message.Message):
     """the partner's code or message, for staff; cut to 200 printable characters"""
     @_builtins.property
     def identifiers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def bank_line(self) -> _staff_pb2.BankLine:
+        """A debit on the trust account. With DOUBT_REVERSAL, it takes back the one deposit that has its reference and amount.
+        Any other debit goes to review, unless staff have redeemed e-money for it.
+        """
+
     def __init__(
         self,
         *,
@@ -1690,10 +1705,11 @@ class Amendment(_message.Message):
         currency: _builtins.str = ...,
         amendment_id: _builtins.str = ...,
         detail: _builtins.str = ...,
+        bank_line: _staff_pb2.BankLine | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bank_line", b"bank_line"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amendment_id", b"amendment_id", "amount_minor", b"amount_minor", "currency", b"currency", "detail", b"detail", "identifiers", b"identifiers", "is_commit", b"is_commit", "is_trust_deposit", b"is_trust_deposit", "partner", b"partner", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amendment_id", b"amendment_id", "amount_minor", b"amount_minor", "bank_line", b"bank_line", "currency", b"currency", "detail", b"detail", "identifiers", b"identifiers", "is_commit", b"is_commit", "is_trust_deposit", b"is_trust_deposit", "partner", b"partner", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
