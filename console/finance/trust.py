@@ -21,6 +21,7 @@ from console.finance.bank.matching import Item
 from console.finance.bank.merging import BankAccount
 from console.finance.bank.scope import Scope
 from console.finance.bank.statement import Statement
+from console.finance.cover import Queues, cover_of
 from console.finance.match_pages import APPROVERS, filter_in_query, number_in_path
 from console.languages import N_
 from console.limits import PAGE_ROWS, SHEET_ROWS_MAX
@@ -73,10 +74,14 @@ def trust_page(ctx: RequestContext) -> Response:
         matches.open_lines(wanted, skip=skipped, count=PAGE_ROWS + 1), lambda _: skipped + PAGE_ROWS, "bank_after"
     )
     position = latest_position(scope)
+    rows, cover = balance_rows(ctx, position.day, position.day), None
+    if position.balances:
+        of_today = rows if position.day == ctx.today else balance_rows(ctx, ctx.today, ctx.today)
+        cover = cover_of(position, of_today, matches, all_entries, Queues(ctx.ask, scope.letters))
     written_off_minor, to_review = matches.totals()
     return ctx.page(
         "finance/trust.html", currencies=currencies_in_use(ctx), accounts=bank_accounts(ctx), position=position,
-        owed=obligation_of(balance_rows(ctx, position.day, position.day)), lines=lines,
+        owed=obligation_of(rows), cover=cover, lines=lines,
         lines_count=matches.open_lines_total(wanted)[0], entries=paging.by_offset(ctx, entries, "ledger_after"),
         entries_count=len(entries), suggestions=matching.suggestions(lines.rows, all_entries),
         is_filtered=wanted != EVERYTHING, written_off_minor=written_off_minor, to_review=to_review,

@@ -186,6 +186,7 @@ def test_a_deposit_becomes_float_once_and_the_trust_account_is_reconciled(desk, 
     desk.press('[value="approve"]')
     assert "write-off, KES -35.00" in operations.get("/trail")
     assert "Written off so far: KES -35.00" in finance.get("/trust")
+    assert "Unmatched bank lines 60 KES -60.00" in finance.get("/trust")  # They explain a part of the difference.
 
     desk.log_in("finance")
     desk.go("/trust/matches")
