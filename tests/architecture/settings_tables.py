@@ -31,7 +31,7 @@ DECLARED: dict[str, type[Table]] = {
     "fraud": FraudFile,
     "console": ConsoleFile,
 }
-_EXAMPLE_AND_TABLE = re.compile(r"(```toml\n# ([\w.]+)\n[^`]*```\n)(?:\n(?:\|.*\n)+)?")
+_EXAMPLE_AND_TABLE = re.compile(r"(```toml\n# ([\w.]+)\n(?s:.*?)```\n)(?:\n(?:\|.*\n)+)?")
 
 
 class Row(NamedTuple):
