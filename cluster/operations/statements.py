@@ -105,7 +105,7 @@ def for_customer(caller: Caller, wanted: StatementOptions, console: Console) -> 
     return statement.totals.lines
 
 
-def _table_of_legs(title: str, lines: Iterable[books.Line], currency: Currency) -> Table:
+def _table_of_legs(title: str, lines: Iterable[books.BookLine], currency: Currency) -> Table:
     table = Table(title=Text(title, style="table.title"))
     for column in ("time", "receipt", "kind", "in or out", "other", "balance", "note"):
         table.add_column(

@@ -22,7 +22,7 @@ _PENDING, _POST, _VOID = 2, 4, 8
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class BookLine:
     """One transfer on an account's statement.
 
     `amount_minor` is negative for a debit, and 0 if only reserved or released.
@@ -63,7 +63,7 @@ class TrialRow:
 
 def statement(
     caller: Caller, account: int, clock: Clock, from_ns: int = 0, to_ns: int = 0, rows_max: int | None = None
-) -> Iterator[Line]:
+) -> Iterator[BookLine]:
     """Yield the account's statement lines, newest first."""
     token, count = "", 0
     while rows_max is None or count < rows_max:
@@ -91,13 +91,13 @@ def _other(stored: ledger_pb2.StoredTransfer, account: int) -> int:
 
 def _line(
     stored: ledger_pb2.StoredTransfer, account: int, other: ledger_pb2.Account, receipt: str, kind: int, clock: Clock
-) -> Line:
+) -> BookLine:
     entry, result = stored.transfer, stored.result
     out = entry.debit_account == account
     notes = {_PENDING: "reserved", _POST: "posted", _VOID: "released"}
     texts = [text for flag, text in notes.items() if entry.flags & flag]
     moved = not entry.flags & (_PENDING | _VOID)
-    return Line(
+    return BookLine(
         position=result.position,
         offset=result.offset,
         time=clock.local(result.timestamp_ns),
@@ -127,7 +127,7 @@ def balance_at(caller: Caller, account: int, time_ns: int) -> int:
             return answer.balance_minor
 
 
-def ends_of(caller: Caller, account: int, lines: Sequence[Line], from_ns: int) -> tuple[int, int]:
+def ends_of(caller: Caller, account: int, lines: Sequence[BookLine], from_ns: int) -> tuple[int, int]:
     """Return a statement's opening and closing balance.
 
     Both are derived from its lines (newest first), because a separate balance query could include later payments.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from kibubu_admin.atomic_file import atomic_path
 from kibubu_admin.money import plain
-from kibubu_admin.reports.books import Line
+from kibubu_admin.reports.books import BookLine
 from kibubu_client.currencies import Currency
 
 PDF_LINES_MAX = 5_000
@@ -22,7 +22,7 @@ class TooLongError(Exception):
     """The statement has too many lines for a PDF."""
 
 
-def write_csv(path: Path, lines: Iterable[Line], currency: Currency) -> int:
+def write_csv(path: Path, lines: Iterable[BookLine], currency: Currency) -> int:
     """Stream the lines into a CSV file and return their number. Amounts are plain decimals, and times are local."""
     count = 0
     with atomic_path(path) as partial, partial.open("w", encoding="utf-8", newline="") as file:

@@ -12,7 +12,7 @@ from fpdf.enums import TableCellFillMode
 from fpdf.fonts import FontFace
 
 from kibubu_admin.atomic_file import atomic_path
-from kibubu_admin.reports.books import Line
+from kibubu_admin.reports.books import BookLine
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
 from kibubu_client.currencies import Currency
 
@@ -44,7 +44,7 @@ def add_fonts(pdf: FPDF) -> None:
     pdf.add_font(FONT, style="B", fname=_FONTS / "DejaVuSans-Bold.ttf")
 
 
-def write_pdf(path: Path, heading: Heading, lines: Sequence[Line]) -> None:
+def write_pdf(path: Path, heading: Heading, lines: Sequence[BookLine]) -> None:
     if len(lines) > PDF_LINES_MAX:
         raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
     text_of = heading.currency.plain

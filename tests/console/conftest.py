@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 from psycopg.conninfo import conninfo_to_dict
 
 from console.access import factors
+from console.access.roster import Roster
 from console.app import application
 from console.config import load_config
 from console.database.engine import Postgres
@@ -193,6 +194,17 @@ def invite(authority_folder, no_ledger, monkeypatch):
     """`invite(served, name, role)`. Their passwords are stretched at the least cost."""
     monkeypatch.setattr(factors, "RFC_9106_LOW_MEMORY", CHEAPEST)
     return lambda served, *who, **how: Invited(served, authority_folder, *who, **how)
+
+
+@pytest.fixture
+def hub_ledger(tmp_path, monkeypatch):
+    """A leader with partners, which each user's pages and jobs call under that user's name."""
+    from tests.service.products.rails.hub_caller import hub_caller
+
+    (tmp_path / "node").mkdir()
+    with hub_caller(tmp_path / "node") as caller:
+        monkeypatch.setattr(Roster, "caller_of", lambda _, one, key: caller.as_user(f"{one.person.role}/{one.name}"))
+        yield caller
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from pypdf import PdfReader
 
-from kibubu_admin.reports.books import Line
+from kibubu_admin.reports.books import BookLine
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError, write_csv
 from kibubu_admin.reports.statement_pdf import Heading, write_pdf
 from kibubu_client.currencies import CURRENCIES
@@ -20,17 +20,17 @@ KES = CURRENCIES["KES"]
 HEADING = Heading("Ọláyínká Ngũgĩ", "254712000001", KES, "from 01/11/2026 to 24/11/2026", 1_000_000, -123_456)
 
 
-def lines(count: int) -> list[Line]:
+def lines(count: int) -> list[BookLine]:
     time = datetime(2026, 11, 24, 17, 3, 5, tzinfo=UTC)
     return [
-        Line(number, 0, time, f"{number:032x}", -number * 101, 1_000_000 - number, 7, "Mama Mboga", 2, "posted")
+        BookLine(number, 0, time, f"{number:032x}", -number * 101, 1_000_000 - number, 7, "Mama Mboga", 2, "posted")
         for number in range(1, count + 1)
     ]
 
 
 def test_a_csv_has_plain_decimals_and_no_formulas(tmp_path: Path) -> None:
     path = tmp_path / "statement.csv"
-    odd = Line(9, 1, lines(1)[0].time, "ff", 123_456_789, -5, 8, '=HYPERLINK("x")', 2, 'a, "b"\nc')
+    odd = BookLine(9, 1, lines(1)[0].time, "ff", 123_456_789, -5, 8, '=HYPERLINK("x")', 2, 'a, "b"\nc')
     assert write_csv(path, iter([*lines(2), odd]), KES) == 3
     with path.open(encoding="utf-8", newline="") as file:
         rows = list(csv.DictReader(file))
@@ -49,7 +49,7 @@ def test_what_breaks_off_leaves_the_file_of_before(tmp_path: Path, error: type[B
     path.chmod(0o640)
     link.symlink_to(path)
 
-    def broken() -> Iterator[Line]:
+    def broken() -> Iterator[BookLine]:
         yield from lines(500)
         raise error
 

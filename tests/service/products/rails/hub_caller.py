@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,13 +27,23 @@ class HubCaller(ScriptedCaller):
         async def start() -> Hub:
             return Hub(node)
 
-        self._loop = loop
+        self._loop, self._who = loop, "finance/amina"
         self.hub = self.run(start())
 
     def run(self, work: Any) -> Any:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result(60)
 
-    def leader(self, method: object, request: Any) -> Any:
+    def as_user(self, who: str) -> HubCaller:
+        other = copy.copy(self)
+        other._who = who
+        return other
+
+    def follow_files(self) -> None:
+        """There are no certificate files."""
+
+    close = follow_files
+
+    def leader(self, method: object, request: Any, deadline_s: float = 0) -> Any:
         name, view = type(request).__name__.removesuffix("Request"), self.hub.leader.view
         if name == "LookupAccounts":
             numbers = [view.parties.account(one.ledger, one.key, one.value) for one in request.handles]
@@ -47,7 +58,9 @@ class HubCaller(ScriptedCaller):
         if name == "LookupPayment":
             return StoredPayments(view).lookup(int.from_bytes(request.payment_id, "big"))
         try:
-            return self.run(self.hub.call(name, **{field.name: value for field, value in request.ListFields()}))
+            return self.run(
+                self.hub.call(name, self._who, **{field.name: value for field, value in request.ListFields()})
+            )
         except AbortedError as error:
             raise InvalidRequestError(str(error)) from error
 
