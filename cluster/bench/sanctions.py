@@ -17,9 +17,9 @@ from kibubu_admin.vocabulary import AccountKind
 
 CUSTOMERS, LISTED_NAMES = 1_000_000, 20_000
 _TITLES = {
-    "recall": "recall", "recall_undated_entry": "undated entry", "recall_name_only": "name only",
-    "false_matches": "false matches", "false_matches_unverified": "unverified", "false_matches_name_only": "name only",
-    "namesakes": "namesakes",
+    "recall": "recall", "recall_undated_entry": "undated entry", "recall_year_off": "a year off",
+    "recall_name_only": "name only", "false_matches": "false matches", "namesakes": "namesakes",
+    "false_matches_verified": "verified", "false_matches_name_only": "name only",
 }  # fmt: skip
 _PAGE, _NAME_ONLY_MAX = 1_000, 50_000
 
@@ -59,7 +59,7 @@ class ScreeningResult:
             f"{self.customers:,} customers against {self.listed_names:,} names: {self.cpu_s:.1f} s of CPU, "
             f"{self.wall_s:.1f} s elapsed",
             *(f"{label:22}" + "".join(f"{cell:>15}" for cell in cells) for label, *cells in rows),
-            "Dates of birth are verified unless a column says otherwise. Namesakes have exactly a listed name.",
+            "Namesakes have exactly a listed name, so only a verified date of birth can spare them a case.",
             "All names and their variations are generated. Real customers and lists will give other figures.",
         ]
 
@@ -82,18 +82,22 @@ def measure_screening(customers: int, listed_names: int, half: int = REPORTED, s
         _add_time(result, began)
         for person, matches in zip(page, found, strict=True):
             result.rates["false_matches"].count(person, has_matched=bool(matches))
+            result.rates["namesakes"].count(person, has_matched=person.name in listed_texts)
+            verified = Subject((person.name,), person.birth_date, is_verified=True)  # This only removes matches.
+            has_matched = bool(matches and matcher.matches(verified))
+            result.rates["false_matches_verified"].count(person, has_matched=has_matched)
             if first < _NAME_ONLY_MAX:
-                result.rates["namesakes"].count(person, has_matched=person.name in listed_texts)
-                for rate, born in (("false_matches_unverified", person.birth_date), ("false_matches_name_only", "")):
-                    result.rates[rate].count(person, has_matched=bool(matcher.matches(Subject((person.name,), born))))
+                has_matched = bool(matcher.matches(Subject((person.name,))))
+                result.rates["false_matches_name_only"].count(person, has_matched=has_matched)
     for person, own in zip(wanted, listed, strict=True):
-        names = (people.written_differently(person),)
-        for rate, born in (("recall", person.birth_date), ("recall_name_only", "")):
-            subject = Subject(names, born, is_verified=True)
-            has_matched = any(one.listed is own for one in matcher.matches(subject))
+        names, dates = (people.written_differently(person),), {"recall": person.birth_date, "recall_name_only": ""}
+        if own.entry.born:
+            dates["recall_year_off"] = f"{int(person.birth_date[:4]) + 1}-07-01"
+        else:
+            dates["recall_undated_entry"] = person.birth_date
+        for rate, born in dates.items():
+            has_matched = any(one.listed is own for one in matcher.matches(Subject(names, born, is_verified=True)))
             result.rates[rate].count(person, has_matched=has_matched)
-            if born and not own.entry.born:
-                result.rates["recall_undated_entry"].count(person, has_matched=has_matched)
     return result
 
 
@@ -109,7 +113,7 @@ def _packed(page: list[Person], first: int) -> bytes:
     for number, person in enumerate(page, first + 1):
         response.holders.add(
             account_number=number, kind=AccountKind.CUSTOMER, name=person.name, birth_date=person.birth_date,
-            id_kind="national_id", id_number=str(20_000_000 + number), id_was_seen=True,
+            id_kind="national_id", id_number=str(20_000_000 + number),
         )  # fmt: skip
     return response.SerializeToString()
 

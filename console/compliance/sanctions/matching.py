@@ -65,7 +65,7 @@ class Matcher:
         self._by_phone: dict[str, list[tuple[str, int]]] = defaultdict(list)  # by the last digits
         self._by_exact: dict[str, list[tuple[str, int]]] = defaultdict(list)
         self._by_range: dict[tuple[int, int], list[int]] = defaultdict(list)  # dates of birth that name no day
-        self._by_day: dict[str, list[int]] = defaultdict(list)
+        self._by_birthday: dict[str, Bits] = defaultdict(int)  # by the month and the day
         self._by_years: dict[tuple[int, int], list[int]] = defaultdict(list)
         self._by_word: dict[str, list[int]] = defaultdict(list)
         self._by_key: dict[str, list[str]] = defaultdict(list)
@@ -79,7 +79,6 @@ class Matcher:
         self._ones, self._twos = (
             _bits(at for at, name in enumerate(self._names) if len(name.words) == count) for count in (1, 2)
         )
-        self._undated = _bits(at for at, name in enumerate(self._names) if not self._listed[name.entry].entry.born)
         self._alike = lru_cache(_CACHED_WORDS_MAX)(self._find_alike)
         self._born = cache(self._find_born)
         self._scorer = Scorer({word: len(names) for word, names in self._by_word.items()}, len(self._names))
@@ -96,8 +95,10 @@ class Matcher:
             for word in set(words):
                 self._by_word[word].append(len(self._names))
             for born in entry.born:
-                span = int(born.first[:4]), int(born.last[:4])
-                (self._by_day[born.first] if born.first == born.last else self._by_range[span]).append(len(self._names))
+                if born.first == born.last:
+                    self._by_birthday[born.first[5:]] |= 1 << len(self._names)
+                else:
+                    self._by_range[int(born.first[:4]), int(born.last[:4])].append(len(self._names))
             for span in [(int(born.first[:4]), int(born.last[:4])) for born in entry.born] or [(0, 9999)]:
                 self._by_years[span].append(len(self._names))
             self._splits.update((joined(first + second), (first, second)) for first, second in pairwise(words))
@@ -181,8 +182,8 @@ class Matcher:
             near, within = self._born(int(birth_date[:4]))
             found &= near
             found |= within & (once if len(alike) == 2 else once & self._twos | twice)  # One pair may be loose.
-            found |= self._undated & (rare if len(alike) == 2 else rare & self._twos | twice)
-            found |= once & _bits(self._by_day.get(birth_date, ()))
+            found |= near & (rare if len(alike) == 2 else rare & self._twos | twice)
+            found |= once & near & self._by_birthday.get(birth_date[5:], 0)
             if twice and any(one.is_rare for one in alike):
                 found |= reduce(and_, (one.names for one in alike), self._twos if len(alike) == 2 else thrice)
         while found:

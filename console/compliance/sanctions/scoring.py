@@ -21,28 +21,29 @@ SCORE_MIN = 85  # of 100; a lower score opens no case
 TYPO_LETTERS_MIN = 5  # in a shorter word, another consonant makes another name
 COMMON_NAMES_MIN = 20  # a word in this many listed names identifies nobody
 # The evidence that is needed with this many listed names. It falls by a bit for each halving of the lists.
-_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 3.3, 20_000
+_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 9.1, 20_000
 _UNVOWELLED_SCORE, _LOOSE_SCORE_MIN = 94.0, 50.0
-_UNDATED_SCORE_MIN = 60  # No date can add points to an entry without one, so evidence may make up the rest.
+_RARE_SCORE_MIN = 60  # If the dates neither agree nor are far apart, evidence may make up the rest.
 # Points that are added to or taken from the mean similarity of the words.
 _EXTRA_WORD, _EXTRA_WORD_IF_COMMON, _OTHER_WORD, _SINGLE_WORD, _WEAK_ALIAS = -5, -17, -17, -27, -15
 _OTHER_YEAR_IF_WHOLE = -12
 # The weights in bits were fitted on the tuning half of cluster/bench/sanctions_names.py.
-_RESPELT_BITS, _PER_POINT_BITS, _PER_LETTER_BITS = 15.0, 1.4, 0.65
-_LOOSE_BITS, _PER_LOOSE_POINT_BITS, _RARER_SPELLING_WEIGHT = 1.5, 0.5, 1.75
-_PER_WORD_BITS, _SHUFFLED_BITS = 2.9, 11.0
-_UNPAIRED_BITS, _AT_END_BITS = 8.2, 14.0  # People omit a middle name more often than another.
-_THREE_WORDS_BIRTH_BITS = -8.0  # the most that a date of birth takes from three or more words
+_RESPELT_BITS, _PER_POINT_BITS, _PER_LETTER_BITS = 19.2, 1.46, 0.36
+_LOOSE_BITS, _PER_LOOSE_POINT_BITS = 5.9, 0.62
+_RARER_SPELLING_WEIGHT, _BOTH_COMMON_WEIGHT = 1.7, 0.33
+_PER_WORD_BITS, _PER_RARE_LETTER_BITS, _SHUFFLED_BITS = 1.0, 0.6, 14.0
+_UNPAIRED_BITS, _AT_END_BITS = 8.0, 10.25  # People omit a middle name more often than another.
+_UNVERIFIED_BITS = 5.0  # given back if the date that contradicts the list is only the customer's word
 
 
 class Birth(Enum):
     """How a date of birth agrees with an entry's, with the points and the bits that this is worth."""
 
-    SAME_DAY = 15, 25.0
-    SAME_YEAR = 10, 4.0
+    SAME_DAY = 15, 20.0
+    SAME_YEAR = 10, 4.3  # or the listed day and month in the year beside it
     UNKNOWN = 0, 0.0
-    NEAR_YEAR = -10, -13.0
-    OTHER_YEAR = -25, -13.0
+    NEAR_YEAR = -10, -2.4
+    OTHER_YEAR = -25, -14.0
 
     def __init__(self, points: int, bits: float) -> None:
         self.points, self.bits = points, bits
@@ -80,9 +81,9 @@ class Scorer:
 
         A subject without a date of birth needs no evidence, because nothing but the name could find that person.
         """
-        is_undated_entry = is_dated and birth is Birth.UNKNOWN and not name.is_weak
+        rests_on_name = is_dated and birth in (Birth.UNKNOWN, Birth.NEAR_YEAR) and not name.is_weak
         pairs = _pairs(words, name)
-        if pairs and (birth.points > 0 or (is_undated_entry and (len(pairs) > 1 or words[pairs[0][0]].is_rare))):
+        if pairs and (birth.points > 0 or (rests_on_name and (len(pairs) > 1 or words[pairs[0][0]].is_rare))):
             pairs = _with_loose_pair(words, name, pairs)
         shorter, longer = sorted((len(words), len(name.words)))
         if (count := len(pairs)) < min(shorter, 2 if birth is Birth.SAME_DAY else 3):
@@ -98,12 +99,13 @@ class Scorer:
         is_whole = count == longer > 1 and not is_common
         points += _OTHER_YEAR_IF_WHOLE if is_whole and birth is Birth.OTHER_YEAR else birth.points
         points += _WEAK_ALIAS if name.is_weak else 0
-        if is_undated_entry and count > 1 and _UNDATED_SCORE_MIN <= points < SCORE_MIN:
-            return SCORE_MIN if self._bits(words, name, pairs) >= max(self._bits_min, _EVIDENCE_BITS_MIN) else 0.0
-        if points < SCORE_MIN or not is_dated:
+        if not is_dated or points < (_RARE_SCORE_MIN if rests_on_name and count > 1 else SCORE_MIN):
             return points
-        for_birth = max(birth.bits, _THREE_WORDS_BIRTH_BITS) if count > 2 else birth.bits
-        bits = self._bits(words, name, pairs) + (for_birth if is_verified else max(for_birth, 0))
+        bits = self._bits(words, name, pairs) + birth.bits
+        if birth is Birth.OTHER_YEAR and not is_verified:
+            bits += _UNVERIFIED_BITS
+        if points < SCORE_MIN:
+            return SCORE_MIN if bits >= _EVIDENCE_BITS_MIN else 0.0
         return points if bits >= self._bits_min else 0.0
 
     def _bits(self, words: Sequence[Word], name: ListedName, pairs: Sequence[Pair]) -> float:
@@ -117,9 +119,11 @@ class Scorer:
             count = self._counts[listed]
             if score == 100:
                 bits += math.log2(self._names_total / count)
+                bits += _PER_RARE_LETTER_BITS * len(listed) if count < COMMON_NAMES_MIN else 0
                 continue
             # A rare form of a common word is probably that word, whereas two common words are two names.
-            bits += _RARER_SPELLING_WEIGHT * abs(math.log2(count / (self._counts.get(word.text, 0) + 1)))
+            fewer, more = sorted((count, self._counts.get(word.text, 0) + 1))
+            bits += _RARER_SPELLING_WEIGHT * math.log2(more / fewer) - _BOTH_COMMON_WEIGHT * math.log2(fewer)
             if listed in word.scores:
                 letters = min(len(word.text), len(listed))
                 bits += _RESPELT_BITS - _PER_POINT_BITS * (100 - score) + _PER_LETTER_BITS * letters
@@ -184,8 +188,10 @@ def birth_of(entry: Entry, birth_date: str) -> Birth:
     for born in entry.born:
         if born.first == birth_date == born.last:
             return Birth.SAME_DAY
-        if born.first <= birth_date <= born.last:
+        is_near = int(born.first[:4]) - 1 <= year <= int(born.last[:4]) + 1
+        is_same_birthday = born.first == born.last and born.first[5:] == birth_date[5:]
+        if born.first <= birth_date <= born.last or (is_near and is_same_birthday):
             best = Birth.SAME_YEAR
-        elif best is Birth.OTHER_YEAR and int(born.first[:4]) - 1 <= year <= int(born.last[:4]) + 1:
+        elif is_near and best is Birth.OTHER_YEAR:
             best = Birth.NEAR_YEAR
     return best

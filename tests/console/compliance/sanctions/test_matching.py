@@ -77,6 +77,17 @@ def test_only_a_verified_date_of_birth_clears_an_exact_common_name():
         assert not matcher.matches(Subject((name,), "1990-01-01", is_verified=True))
 
 
+def test_a_verified_date_that_is_a_year_off_hides_neither_a_respelt_name_nor_the_same_birthday():
+    names = ["Ruth Adhiambo Kerongwa", "Mohamed Ali", *(f"Mohamed Ali {number}" + " Ozani" for number in range(900))]
+    dates = ["1960-05-06"] * 2 + ["1990"] * 900
+    entries = (make_entry(one, one, is_person=True, born=read_born(at)) for one, at in zip(names, dates, strict=True))
+    matcher = Matcher(Listed("sample", entry) for entry in entries)
+    for name, born, count in (
+        ("Rukh Adhiambo Kerongwa", "1961-11-30", 1), ("Mohamed Ali", "1961-05-06", 1), ("Mohamed Ali", "1962-05-06", 0),
+    ):  # fmt: skip
+        assert len(matcher.matches(Subject((name,), born, is_verified=True))) == count
+
+
 def test_a_listed_phone_number_matches_in_its_national_and_its_international_form():
     entry = make_entry("1", "Dalmus Kerongwa", is_person=True, phones=["0733 100004", "+256 772 100005"])
     matcher = Matcher([Listed("sample", entry)])
