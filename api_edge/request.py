@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key, Right
 from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, PersonalContext, Submission
 
+from api_edge.batch_slices import take_slices
 from api_edge.callback_addresses import URL_CHARACTERS_MAX, AddressRules
 from api_edge.callers import Callers
 from api_edge.credentials import standard_credential
@@ -136,7 +138,9 @@ class Request:
         submission.order.CopyFrom(order)
         client, sandbox = self.edge.client, self.edge.settings.sandbox
         started_ns = time.time_ns() if TRACER.is_on else 0
-        answer = await (client.submit_operation(submission) if sandbox is None else sandbox.submit(client, submission))
+        slices = await asyncio.to_thread(take_slices, submission) if order.HasField("submit_batch") else ()
+        for one in (*slices, submission):  # If a slice is refused, the batch's own answer says so.
+            answer = await (client.submit_operation(one) if sandbox is None else sandbox.submit(client, one))
         raise_refusal(answer)
         self.has_submitted = True
         if started_ns:

@@ -50,7 +50,7 @@ class Sandbox:
         """Submit an order through the edge's client, and wake the sandbox phones that may have to answer it."""
         order = submission.order
         parties = [order.pay.payer, order.pay.payee, order.quotation.payer, order.quotation.payee]
-        for party in (*parties, *(row.payee for row in order.submit_batch.rows)):
+        for party in (*parties, *(row.payee for row in order.submit_batch.rows or submission.batch_slice.rows)):
             self.replace_example_phone(party)
         number = order.pay.payer.number or order.ask_consent.account.number
         payer = self._phones.get(normalised(number, order.pay.currency or order.ask_consent.currency))

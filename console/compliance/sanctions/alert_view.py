@@ -45,54 +45,51 @@ def _accounts(ctx: RequestContext, stored: StoredAlert) -> list[pb.AccountHolder
 
 
 def _evidence(ctx: RequestContext, stored: StoredAlert) -> Mapping[str, object]:
-    figures, accounts, payment = stored.alert.figures, _accounts(ctx, stored), None
+    figures, accounts, party = stored.alert.figures, _accounts(ctx, stored), None
     with ctx.parts.records.reading() as db:
         entry = lists.entry_of(db, str(figures["list"]), str(figures["digest"]))
         is_listed = lists.is_listed(db, str(figures["list"]), entry.reference)
     if stored.alert.rule == subjects.OUTSIDE_RULE:
-        payment = ctx.ask(subjects.party_request(stored.alert)).payment
+        party = ctx.ask(subjects.party_request(stored.alert))
     details = subjects.fingerprint(ctx.parts.records.secret, accounts[0]) if accounts else ""
     return {
-        "entry": entry, "is_listed": is_listed, "accounts": accounts, "payment": payment,
+        "entry": entry, "is_listed": is_listed, "accounts": accounts, "payment": party and party.payment,
+        "wallets": party.wallets if party else (),
         "has_changed": figures.get("details", details) != details,
     }  # fmt: skip
 
 
 def _freeze(ctx: RequestContext, stored: StoredAlert) -> None:
-    """Freeze at once. If the ledger is away, the worker does it later, because the decision is stored first."""
     if not (accounts := _accounts(ctx, stored)):
         raise RefusedError(N_("This alert has no customer's account to freeze."))
+    _enforce(ctx, stored, accounts, with_name=True)
+
+
+def _enforce(ctx: RequestContext, stored: StoredAlert, accounts: list[pb.AccountHolder], *, with_name: bool) -> None:
+    """Freeze and block at once. All of it is stored first, so the worker completes it if the ledger fails."""
+    figures, marks, requests = stored.alert.figures, None, list[Any]()
+    if stored.alert.rule == subjects.OUTSIDE_RULE:
+        party = ctx.ask(subjects.party_request(stored.alert))
+        if party.name_marks and not (with_name or party.number_marks):
+            raise RefusedError(N_("This party has no number, so it can only be blocked by name."))
+        accounts, marks = [*accounts, *party.wallets], [*party.number_marks, *(party.name_marks if with_name else ())]
+    entry = {"list_name": figures["list"], "reference": figures["reference"]}
+    match = {"alert": stored.number, "case_number": stored.case_number, **entry}
     with ctx.parts.records.transaction(freezes.LOCK) as db:
-        freezes.add_freezes(db, _match_of(stored), accounts, ctx.parts.time_ns())
+        freezes.add_freezes(db, match, accounts, ctx.parts.time_ns())
+        requests += (pb.SetLegalFreezeRequest(account_number=one.account_number, is_frozen=True) for one in accounts)
+        if marks is not None:
+            requests.append(freezes.block_request(freezes.add_block(db, match, marks, ctx.parts.time_ns())))
     # With the officer's own certificate, the ledger's audit log would show auditors that there is a case.
     with ctx.parts.roster.own_caller() as console, reason(""):
-        for holder in accounts:
-            ask_leader(console, pb.SetLegalFreezeRequest(account_number=holder.account_number, is_frozen=True))
-    if stored.alert.rule == subjects.OUTSIDE_RULE:
-        _block(ctx, stored, with_name=True)
-
-
-def _match_of(stored: StoredAlert) -> dict[str, Any]:
-    entry = {"list_name": stored.alert.figures["list"], "reference": stored.alert.figures["reference"]}
-    return {"alert": stored.number, "case_number": stored.case_number, **entry}
-
-
-def _block(ctx: RequestContext, stored: StoredAlert, *, with_name: bool) -> None:
-    """Block the outside party at once, in the same way."""
-    party = ctx.ask(subjects.party_request(stored.alert))
-    if party.name_marks and not (with_name or party.number_marks):
-        raise RefusedError(N_("This party has no number, so it can only be blocked by name."))
-    marks = [*party.number_marks, *(party.name_marks if with_name else ())]
-    with ctx.parts.records.transaction(freezes.LOCK) as db:
-        row = freezes.add_block(db, _match_of(stored), marks, ctx.parts.time_ns())
-    with ctx.parts.roster.own_caller() as console, reason(""):
-        ask_leader(console, freezes.block_request(row))
+        for request in requests:
+            ask_leader(console, request)
 
 
 def _confirm(ctx: RequestContext, stored: StoredAlert, *, with_name: bool = True) -> None:
     if stored.alert.rule != subjects.OUTSIDE_RULE:
         raise RefusedError(N_("A customer who is on a list must be frozen."))
-    _block(ctx, stored, with_name=with_name)
+    _enforce(ctx, stored, [], with_name=with_name)
 
 
 VIEW = AlertView(

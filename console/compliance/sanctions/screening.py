@@ -229,14 +229,17 @@ class Screening(Check):
                     await in_thread(self._add_freezes, row, new)
 
     async def _enforce_block(self, row: sa.Row[Any]) -> None:
-        """Set or lift a block. A confirmation from release 0.3.0 has no marks yet, and blocks the party's number."""
+        """Set or lift a block, and add the party's wallets. A confirmation from release 0.3.0 has no marks yet."""
         call = self.worker.leader.call
         if row.party_marks:
             await call(ComplianceServiceStub, "SetPartyBlock", freezes.block_request(row), LEDGER_DEADLINE_S)
-        elif not row.lifted_ns:
+        if not row.lifted_ns:
             request = await in_thread(self._party_request, row)
             party = await call(ComplianceServiceStub, "GetOutsidePayment", request, LEDGER_DEADLINE_S)
-            await in_thread(self._add_block, row, party.number_marks or party.name_marks)
+            if not row.party_marks:
+                await in_thread(self._add_block, row, party.number_marks or party.name_marks)
+            if party.wallets:
+                await in_thread(self._add_freezes, row, party.wallets)
 
     def _party_request(self, row: sa.Row[Any]) -> pb.GetOutsidePaymentRequest:
         with self.worker.records.reading() as db:

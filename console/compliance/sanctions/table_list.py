@@ -38,6 +38,7 @@ _KINDS = {
     "organisation": spellings("organization, entity, company, business, group, shirika, entité, entidade"),
 }
 _UNKNOWN = spellings("n/a, none, unknown, null, nil, nan, haijulikani, inconnu")
+_BESIDE_TOTAL = spellings("grand, sub, sous, général, geral, kuu, names, entries, persons, records")
 _PHONE = Column(
     "phone", "phone number, phone no, telephone, telephone number, telephone no, tel, tel no, mobile, mobile number, "
     "mobile no, msisdn, simu, nambari ya simu, numéro de téléphone, telefone",
@@ -60,7 +61,7 @@ def read_table_list(path: Path, options: ReadOptions) -> tuple[SanctionsList, li
     places = _repeatable_places(table)
     by_reference: dict[str, tuple[Entry, int]] = {}
     for line in table.lines:
-        if not table.text(line, NAME) and any(map(says_total, line.cells)):
+        if _is_total(table, line):
             continue
         entry = _entry(table, line, places)
         first, number = by_reference.setdefault(entry.reference, (entry, line.number))
@@ -72,6 +73,17 @@ def read_table_list(path: Path, options: ReadOptions) -> tuple[SanctionsList, li
     read = {at for found in places.values() for at in found}
     unread = [title.replace(_BREAK, " ") for at, title in table.unread().items() if title and at not in read]
     return SanctionsList("", "", [entry for entry, _ in by_reference.values()]), unread
+
+
+def _is_total(table: Table, line: Line) -> bool:
+    """Return whether a row only counts the others. Total Marine, Soma and Sum are names."""
+    words = [word for word in map(folded, table.text(line, NAME).split()) if word.strip("0123456789")]
+    if not words:
+        return any(map(says_total, line.cells))
+    if not any(map(says_total, words)) or not all(says_total(word) or word in _BESIDE_TOTAL for word in words):
+        return False
+    others = [cell for at, cell in enumerate(line.cells) if cell and at != table.places[NAME]]
+    return words not in (["soma"], ["sum"]) and not "".join(others).strip("0123456789,. ")
 
 
 def _repeatable_places(table: Table) -> Places:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Protocol
 
 from kibubu.business.v1.keys_pb2 import Key
-from kibubu.business.v1.operations_pb2 import Operation, Pay
+from kibubu.business.v1.operations_pb2 import BatchSlice, Operation, Pay
 
 from node.ledger.statuses import PaymentStatus
 from node.service.operations.draft import Draft
@@ -35,6 +35,9 @@ class OrderKind(ABC):
 
     prepare: Callable[[Key, Operation], Awaitable[None]] | None = None
     """An optional asynchronous step before `begin`. It may rewrite or refuse the order, and must be idempotent."""
+
+    store_slice: Callable[[Key, Operation, BatchSlice], Awaitable[None]]
+    """Only for batches: stores rows that are sent ahead of their order."""
 
     @abstractmethod
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:

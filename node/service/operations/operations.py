@@ -92,12 +92,25 @@ class Operations:
         for submission in submissions:
             try:
                 key = parties.key_of(self._keys, submission.credential)
+                if submission.HasField("batch_slice"):
+                    changes.append(await self._store_slice(key, submission))
+                    continue
                 answer = self._new(key, submission)
                 await self._prepare(key, answer.operation)
                 changes.append(partial(self._submit, key, answer, submission, is_keyed))
             except RefusedError as error:
                 changes.append(partial(_refuse, error))
         return [self._answer(result) for result in await self.rounds.write_all(changes)]
+
+    async def _store_slice(self, key: Key, submission: Submission) -> Callable[[OperationBatch], tuple[Key, Answer]]:
+        if not submission.is_content_whole or submission.HasField("order"):
+            raise RefusedError(common.REASON_INVALID, "batch_slice", "needs is_content_whole and no order")
+        whole = Submission(order={"submit_batch": {}})
+        whole.MergeFrom(submission)
+        new = self._new(key, whole).operation
+        if stored.read(self._store, new.operation_id) is None:
+            await self.kinds["submit_batch"].store_slice(key, new, submission.batch_slice)
+        return lambda _: (key, Answer())
 
     def _new(self, key: Key, submission: Submission) -> Answer:
         for name, length_max in _LENGTHS_MAX:

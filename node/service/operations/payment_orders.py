@@ -31,8 +31,8 @@ def content_hash_of(operation: Operation) -> int:
 
 def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
     order = _order(view, operation, payment_id)
-    refusal = named_parties.refusal(view, int.from_bytes(operation.operation_id, "big"))
-    return order.refused(refusal) if refusal and isinstance(order, Order) else order
+    first_id = int.from_bytes(operation.operation_id, "big")
+    return named_parties.with_blocks(view, first_id, order) if isinstance(order, Order) else order
 
 
 def _order(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:

@@ -1,6 +1,7 @@
 """Keeps the people whom a business's request names, such as the sender of a remittance that the business pays out.
 
-Sanctions screening reads them from the change feed. A payment that names a blocked person is refused.
+Sanctions screening reads them from the change feed. A payment to a blocked person is refused. One from a blocked person
+is held, and reaches the analysts' queue only when the block is lifted.
 """
 
 from __future__ import annotations
@@ -17,14 +18,16 @@ from node.ledger.columns import AccountKind
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus
 from node.service.payments.blocked_parties import BlockedParties, name_marks
-from node.service.payments.order import OK
+from node.service.payments.order import OK, Order
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import ID_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, always
 from node.service.records.transaction import Transaction
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.personal_data import Fields
 
 NAMES_MAX, NAME_BYTES_MAX = 6, 160  # for one payment; the rest of a longer name is not screened
+HELD_S = 50 * 365 * 86_400  # The analysts' queue finds only reservations that have a time-out.
 
 
 class NamedPerson(Struct, frozen=True):
@@ -65,8 +68,26 @@ def keep(
 def refusal(view: LedgerView, first_id: int) -> PaymentStatus:
     """Return the refusal of a payment whose request names a blocked person, or OK."""
     blocked = view.cached(BlockedParties)
-    if blocked.marks and (named := NAMED.read(view.store, first_id)) is not None:
-        for one in named.people:
-            if blocked.has(name=one.name):
-                return PaymentStatus.PAYER_FROZEN if one.is_sender else PaymentStatus.PAYEE_FROZEN
-    return OK
+    return _refusal(view.store, blocked, first_id) if blocked.marks else OK
+
+
+def _refusal(store: LedgerStore, blocked: BlockedParties, first_id: int) -> PaymentStatus:
+    named = NAMED.read(store, first_id)
+    if named is None or not (found := [one for one in named.people if blocked.has(name=one.name)]):
+        return OK
+    return PaymentStatus.PAYER_FROZEN if any(one.is_sender for one in found) else PaymentStatus.PAYEE_FROZEN
+
+
+def with_blocks(view: LedgerView, first_id: int, order: Order) -> Order:
+    """Hold or refuse an order that names a blocked person. Cash, goods and money for a partner cannot be held."""
+    if not (status := refusal(view, first_id)):
+        return order
+    if status is PaymentStatus.PAYER_FROZEN and order.terms.may_be_held and not order.terms.has_outside_party:
+        return replace(order, posting=replace(order.posting, waits_s=HELD_S, waits_as=PaymentStatus.HELD_FOR_REVIEW))
+    return order.refused(status)
+
+
+def is_blocked(store: LedgerStore, held: StoredPayment) -> bool:
+    """Return whether a held payment names a blocked person, so that nobody may release or return it."""
+    leg = held.transfers[0]
+    return bool(_refusal(store, BlockedParties(store), int(leg["id_hi"]) << 64 | int(leg["id_lo"])))

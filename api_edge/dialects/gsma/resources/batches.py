@@ -7,11 +7,12 @@ import asyncio
 import msgspec
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order, PersonalContext
+from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order
 
+from api_edge.batch_slices import ORDER_BYTES_MAX
 from api_edge.dialect_interface import Response, json_bytes, json_response
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.context import GsmaContext, context_of, named_parties
+from api_edge.dialects.gsma.context import GsmaContext, context_of
 from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, error_object, malformed, refused
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import reader
@@ -23,7 +24,6 @@ from api_edge.refusals import RefusedError
 from api_edge.request import raise_refusal
 
 ROWS_MAX = 10_000
-ORDER_BYTES_MAX = 1_024 * 1_024  # a batch travels to the nodes in one message
 BATCH_BYTES_MAX = 8 * 1_024 * 1_024
 BATCH_VALUES_MAX = 40 * ROWS_MAX
 _REFERENCE = "ref"  # the key of the caller's reference in a row's context
@@ -68,8 +68,7 @@ def _order(body: Json) -> Order:
     batch = pb.SubmitBatch(
         rows=map(_row, body["transactions"]), start_time_ns=time_ns_of(body.get("scheduledStartDate"))
     )
-    size_bytes = batch.ByteSize() + PersonalContext(named=named_parties(body["transactions"])).ByteSize()
-    if size_bytes > ORDER_BYTES_MAX:
+    if (size_bytes := batch.ByteSize()) > ORDER_BYTES_MAX:
         rule = f"must take at most {ORDER_BYTES_MAX} bytes when stored, and take {size_bytes}: split the batch"
         raise malformed("transactions", rule, "lengthError")
     return Order(submit_batch=batch)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from functools import partial
+from itertools import count
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
@@ -32,9 +34,10 @@ class SubmitBatchKind(OrderKind):
     def __init__(self, view: LedgerView, engine: Engine, operations: Operations, keys: Keys) -> None:
         self._view, self._operations, self._keys = view, operations, keys
         self._payer = PartPayer(view, engine, operations)
-        self.prepare = self._store_rows
+        self.prepare, self.store_slice = self._store_rows, self._store_slice
 
-    async def _store_rows(self, key: Key, operation: pb.Operation) -> None:
+    async def _store_slice(self, key: Key, operation: pb.Operation, some: pb.BatchSlice) -> None:
+        """Store the parts that this slice completes, and count all stored rows in the operation."""
         by_row = defaultdict[int, list[pb.NamedParty]](list)
         for one in operation.personal_context.named:
             by_row[one.row].append(one)
@@ -42,13 +45,21 @@ class SubmitBatchKind(OrderKind):
             operation.ClearField("personal_context")  # So many names would not fit into an operation.
         parties.require(key, RIGHT_PAY_OUT)
         order, batch = operation.order.submit_batch, operation.batch
-        _check(order, self._view.time_ns())
-        repeated, first = api_rows.RepeatedRows(key), 0
-        for number, submitted in enumerate(api_rows.in_parts(order.rows)):
-            names = [by_row.get(first + at, []) for at in range(len(submitted))]
-            first += len(submitted)
-            store = partial(self._store_part, key, operation, number, submitted, names, repeated)
-            part = await self._operations.write(store)
+        _check(order, some, self._view.time_ns())
+        repeated, first, end = api_rows.RepeatedRows(key), 0, some.first_row + len(some.rows)
+        for number in count():
+            if (part := api_rows.read_part(Draft(self._view.store, 0), operation, number)) is not None:
+                await asyncio.sleep(0)
+            elif order.was_sliced or first < some.first_row:
+                sentence = "a slice of the batch is missing; nothing was applied, so try again"
+                raise RefusedError(common.REASON_UNAVAILABLE, "rows", sentence, retry_after_s=1)
+            else:
+                submitted = api_rows.part_from(some.rows, first - some.first_row)
+                if first + len(submitted) == end and not some.is_last:
+                    return
+                names = [by_row.get(first + at, []) for at in range(len(submitted))]
+                store = partial(self._store_part, key, operation, number, submitted, names, repeated)
+                part = await self._operations.write(store)
             repeated.add_part(part)
             for row in part.rows:
                 if not row.HasField("refusal"):
@@ -56,6 +67,12 @@ class SubmitBatchKind(OrderKind):
                     batch.accepted_rows += 1
                     batch.repeated_rows += bool(row.repeats_row)
                     batch.total_minor += row.amount_minor
+            if (first := first + len(part.rows)) >= end:
+                return
+
+    async def _store_rows(self, key: Key, operation: pb.Operation) -> None:
+        order, batch = operation.order.submit_batch, operation.batch
+        await self._store_slice(key, operation, pb.BatchSlice(rows=order.rows, is_last=True))
         batch.batch_id, batch.rows, batch.start_time_ns = (
             operation.operation_id.hex(),
             len(order.rows),
@@ -99,7 +116,9 @@ class SubmitBatchKind(OrderKind):
                 return Next(batch.start_time_ns)
             progress.has_begun, operation.expire_time_ns = True, 0
             draft.append(API_BATCH, operation.operation_id, progress)
-        if (part := api_rows.read_part(draft, operation, progress.parts_done)) is not None:
+        # Only the rows that the approver saw are paid, even if a later slice has stored more.
+        is_due = progress.paid_rows + progress.rejected_rows < batch.accepted_rows
+        if is_due and (part := api_rows.read_part(draft, operation, progress.parts_done)) is not None:
             keep_references(draft, part)
             return Next(work=partial(self._payer.pay, operation, progress.parts_done, part))
         operation.state, operation.spending.amount_minor = pb.STATE_COMPLETED, progress.paid_minor
@@ -115,14 +134,14 @@ class SubmitBatchKind(OrderKind):
             operation.batch.payer.CopyFrom(parties.party_of(self._view, operation.account_number))
 
 
-def _check(order: SubmitBatch, now_ns: int) -> None:
-    if not 0 < len(order.rows) <= BULK_ROWS_MAX:
+def _check(order: SubmitBatch, some: pb.BatchSlice, now_ns: int) -> None:
+    if not 0 < len(some.rows) <= BULK_ROWS_MAX - some.first_row:
         raise RefusedError(common.REASON_INVALID, "rows", f"must have 1 to {BULK_ROWS_MAX} rows")
     if order.start_time_ns > now_ns + BATCH_START_DAYS_MAX * DAY_S * NS:
         raise RefusedError(
             common.REASON_INVALID, "start_time_ns", f"must be within {BATCH_START_DAYS_MAX} days from now"
         )
-    for number, row in enumerate(order.rows, 1):
+    for number, row in enumerate(some.rows, some.first_row + 1):
         if row.ByteSize() > BATCH_ROW_BYTES_MAX:
             raise RefusedError(
                 common.REASON_TOO_LARGE, "rows", f"row {number} is larger than {BATCH_ROW_BYTES_MAX} bytes"

@@ -61,7 +61,9 @@ class PartPayer:
             return named_parties.refusal(self._view, due[at].payment_id)
 
         async def orders(numbers: Sequence[int]) -> dict[int, Order]:
-            return {at: due[at].order(ledger).refused(refusal(at)) for at in numbers}
+            return {
+                at: named_parties.with_blocks(self._view, due[at].payment_id, due[at].order(ledger)) for at in numbers
+            }
 
         async with self._slots:
             while due:
@@ -79,7 +81,7 @@ class PartPayer:
                         raise result
                     row = part.rows[at]
                     row.receipt, row.end_time_ns = result.receipt, result.timestamp_ns or self._view.time_ns()
-                    if result.status:
+                    if result.status not in (PaymentStatus.OK, PaymentStatus.HELD_FOR_REVIEW):
                         row.refusal.CopyFrom(refused_by(result.status).refusal)
                     del due[at]
         await self._operations.write(partial(_finish, operation, number, part, accepted))

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart
@@ -51,17 +52,11 @@ def rows_of(draft: Draft, operation: Operation) -> Iterator[BatchRow]:
         number += 1
 
 
-def in_parts(rows: Iterable[BatchRow]) -> Iterator[list[BatchRow]]:
-    """Split the rows into parts by their submitted size, so that a retry is split in the same way."""
-    part, size_bytes = list[BatchRow](), 0
-    for row in rows:
-        row_bytes = row.ByteSize() + _OUTCOME_BYTES
-        if len(part) == PART_ROWS_MAX or size_bytes + row_bytes > BODY_BYTES_MAX:
-            yield part
-            part, size_bytes = [], 0
-        part.append(row)
-        size_bytes += row_bytes
-    yield part
+def part_from(rows: Sequence[BatchRow], first: int) -> list[BatchRow]:
+    """Return the part that begins at a row. Only submitted sizes count, so a retry is split in the same way."""
+    some = rows[first : first + PART_ROWS_MAX]
+    sizes_bytes = accumulate(row.ByteSize() + _OUTCOME_BYTES for row in some)
+    return [row for row, size_bytes in zip(some, sizes_bytes, strict=True) if size_bytes <= BODY_BYTES_MAX]
 
 
 class RepeatedRows:

@@ -8,8 +8,11 @@ from typing import Any
 
 from kibubu.compliance.v1 import compliance_pb2 as pb
 from kibubu.compliance.v1 import compliance_pb2_grpc
+from kibubu.feed.v1.feed_pb2 import OutsidePayment
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import BY_NUMBER
+from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.documents import KEY_FORM
 from node.ledger.usage import TIER_MASK
@@ -90,8 +93,24 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
             return pb.GetOutsidePaymentResponse()
         numbers = blocked_parties.marks_to_block(payment.number, payment.currency)
         return pb.GetOutsidePaymentResponse(
-            payment=payment, number_marks=sorted(numbers), name_marks=blocked_parties.name_marks(payment.name)
+            payment=payment,
+            number_marks=sorted(numbers),
+            name_marks=blocked_parties.name_marks(payment.name),
+            wallets=self._wallets(payment),
         )
+
+    def _wallets(self, party: OutsidePayment) -> list[pb.AccountHolder]:
+        """Return the wallets with a party's phone number, in any currency.
+
+        A bank account or a meter can look like a national phone number by chance, so that also needs a shared name.
+        """
+        if not (msisdn := normalised(party.number, party.currency)):
+            return []
+        found = self._holders(
+            [one for ledger in BY_NUMBER if (one := self._store.account_by_handle(ledger, "msisdn", msisdn))]
+        )
+        is_phone, words = msisdn in party.number.replace(" ", ""), set(party.name.casefold().split())
+        return [one for one in found if is_phone or words & set(one.name.casefold().split())]
 
     async def SetPartyBlock(self, request: pb.SetPartyBlockRequest, context: Any) -> pb.SetPartyBlockResponse:
         # It is counted as an ordinary call, like SetLegalFreeze.

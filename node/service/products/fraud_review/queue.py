@@ -21,7 +21,7 @@ from node.ledger.records import (
     reference_of,
 )
 from node.ledger.statuses import PaymentStatus, TransferCode
-from node.payments.plan import HOLD_TIMEOUT_S, VERDICT_LEG
+from node.payments.plan import VERDICT_LEG
 from node.payments.tariffs import Tariffs
 from node.service.approvals.maker_checker import ApprovalRequest, Policy, State, id_in
 from node.service.approvals.reservations import REVIEW_STATES, reserved_payment, review_party, state_of
@@ -30,6 +30,7 @@ from node.service.fraud.rules import RULE_REASON_FIRST, Rule
 from node.service.fraud.thresholds import Thresholds, thresholds_in_force
 from node.service.limits import REVIEW_HISTORY_MAX
 from node.service.operations.paging import paced
+from node.service.payments import named_parties
 from node.service.payments.history import id_of
 from node.service.products.fraud_review.links import links_around
 from node.service.products.fraud_review.verdicts import OPINIONS, REFUSE, RELEASE, held_minor
@@ -117,7 +118,7 @@ class ReviewQueue:
             payment_id=asked_id(record).to_bytes(16, "big"),
             state=self.state(stored),
             held_time_ns=stored.timestamp_ns,
-            expire_time_ns=stored.timestamp_ns + HOLD_TIMEOUT_S * 1_000_000_000,
+            expire_time_ns=stored.timestamp_ns + int(stored.transfers[0]["timeout_s"]) * 1_000_000_000,
             kind=int(record["kind"]),
             payer=review_party(self._store, int(record["payer_account"])),
             payee=review_party(self._store, int(record["payee_account"])),
@@ -219,7 +220,8 @@ def _request_of(store: LedgerStore, stored: StoredPayment | HeldChain, threshold
         record, number, shown_id = stored.records[_riskiest(stored)], stored.ids[0], stored.ids[0]
         timeout_s = int(record["timeout_s"])
     else:
-        record, number, shown_id, timeout_s = stored.record, id_of(stored), asked_id(stored.record), HOLD_TIMEOUT_S
+        record, number, shown_id = stored.record, id_of(stored), asked_id(stored.record)
+        timeout_s = int(stored.transfers[0]["timeout_s"])
     state, opinions = state_of(store, stored), OPINIONS.read(store, number) or []
     money = payment_text(store, int(record["ledger"]), int(record["amount_minor"]), *ReviewQueue.parties(stored))
     return ApprovalRequest(
@@ -241,13 +243,14 @@ def _held(store: LedgerStore, number: int) -> StoredPayment | HeldChain | None:
 
 
 def _held_at(store: LedgerStore, reference: int) -> StoredPayment | HeldChain | None:
-    """Return the held payment or chain that starts at this transfer, or None if the fraud check did not hold one."""
+    """Return the held payment or chain that starts at this transfer, or None if there is none for analysts."""
     if (chain := store.held_chain(reference)) is not None:
         return chain if reference == chain.first_reference else None
     leg = store.transfer_at(reference).record
-    return reserved_payment(
+    held = reserved_payment(
         store, int(leg["group_id_hi"]) << 64 | int(leg["group_id_lo"]), PaymentStatus.HELD_FOR_REVIEW
     )
+    return None if held is None or named_parties.is_blocked(store, held) else held
 
 
 def _analyst(store: LedgerStore, number: int, state: State) -> str:

@@ -20,6 +20,7 @@ from node.payments.plan import pack_chain_verdict, pack_verdict
 from node.service.approvals.maker_checker import approvers_missing
 from node.service.approvals.reservations import end_reservation
 from node.service.fraud.thresholds import Thresholds
+from node.service.payments import named_parties
 from node.service.records.codecs import ID_KEY, plain_json
 from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
@@ -65,6 +66,8 @@ class Verdicts:
                 "verdict: must be refuse, because this payment was for cash, goods or airtime that the "
                 "customer did not receive while it was held"
             )
+        if waits and not isinstance(stored, HeldChain) and named_parties.is_blocked(self._store, stored):
+            raise InvalidRequestError("payment_id: this payment cannot be decided while one of its parties is frozen")
         if waits:
             needed = self._thresholds().analysts_needed(held_minor(stored))
             agreeing = [

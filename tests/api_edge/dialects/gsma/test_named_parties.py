@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import pytest
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE
 
+from api_edge import request as request_module
+from node.service.fraud.thresholds import thresholds_in_force
 from node.service.outputs.feed.events import FeedReader
 from node.service.payments.blocked_parties import name_marks
+from node.service.payments.named_parties import HELD_S, NAMED
 from node.service.products.bulk import api_rows
+from node.service.products.fraud_review.queue import FRAUD
+from node.service.products.fraud_review.verdicts import Opinion, Verdicts
+from node.service.rpc.errors import InvalidRequestError
 from tests.api_edge.dialects.gsma.caller import ids
 from tests.api_edge.running import auth_of
 from tests.api_edge.test_rails import BANK, gsma, partner, spent_minor, to, with_partner  # noqa: F401
@@ -25,6 +32,21 @@ def screened(api):
     return [(one.name, one.account_number, bool(one.receipt)) for one in page.content.screening.outside_payments]
 
 
+async def lift_and_release(api):
+    parts = api.business.parts
+    store = parts.view.store
+    assert FRAUD.count(store, 0) == 0
+    await block(parts)
+    (request,) = FRAUD.pending(store, 0)
+    assert request.expire_time_ns - request.create_time_ns == HELD_S * 10**9
+    number, verdicts = int(request.request_id, 16), Verdicts(store, parts.admission, thresholds_in_force(store))
+    await block(parts, name_marks(NAME))
+    with pytest.raises(InvalidRequestError, match="cannot be decided"):
+        await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", "refuse", ""), waits=True)
+    await block(parts)
+    await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", "release", ""), waits=True)
+
+
 async def test_a_sender_is_screened_under_each_name_and_pays_nobody_once_blocked(api, gsma, partner):  # noqa: F811
     api.town.node.encrypt()
     view, customer = api.business.parts.view, api.customer.account
@@ -38,13 +60,18 @@ async def test_a_sender_is_screened_under_each_name_and_pays_nobody_once_blocked
     )
     before_minor, queued = spent_minor(api), await with_partner(gsma, "disbursement", to(api, BANK, **SENDER))
     await block(api.business.parts, name_marks(NAME))
-    await gsma.end(await gsma.begin(PATH, body | {"amount": "600.00"}), "failed")
     assert await partner.claim() == await partner.claim() == []
     await gsma.end(queued, "failed")
     assert spent_minor(api) == before_minor
+    had_minor, held = api.town.available(customer), await gsma.begin(PATH, body | {"amount": "600.00"})
+    await api.until(lambda: spent_minor(api) >= before_minor + 60_000)
+    assert api.town.available(customer) == had_minor
+    await lift_and_release(api)
+    await gsma.end(held)
+    assert api.town.available(customer) == had_minor + 60_000
 
 
-async def test_a_batch_is_screened_before_its_approval_and_only_the_blocked_row_fails(api, gsma, monkeypatch):  # noqa: F811
+async def test_a_batch_is_screened_before_its_approval_and_only_the_blocked_row_is_held(api, gsma, monkeypatch):  # noqa: F811
     monkeypatch.setattr(api_rows, "PART_ROWS_MAX", 2)
     rows = [to(api, ids(api.customer), type="disbursement", amount=f"{at}00.00") for at in (1, 2, 4, 8)]
     rows[3] |= SENDER
@@ -56,3 +83,18 @@ async def test_a_batch_is_screened_before_its_approval_and_only_the_blocked_row_
     await api.http.post(f"/kibubu/v1/operations/{first['objectReference']}/approve", auth=second)
     await gsma.end(first)
     assert api.town.available(api.customer.account) - before_minor == 70_000
+    await lift_and_release(api)
+    assert api.town.available(api.customer.account) - before_minor == 150_000
+
+
+async def test_names_do_not_count_towards_the_size_of_a_batch_and_are_all_kept(api, gsma, monkeypatch):  # noqa: F811
+    row = to(api, ids(api.customer), type="disbursement", customData=[{"key": "k", "value": "v" * 250}] * 3)
+    names = [f"Sender {at} ".ljust(160, "x") for at in range(1_100)]
+    rows = [row | {"senderKyc": {"subjectName": {"fullName": name}}} for name in names]
+    store, take = api.business.parts.view.store, request_module.take_slices
+    first = await gsma.begin("/batchtransactions", {"transactions": rows})
+    assert (await gsma.get(f"/batchtransactions/{first['objectReference']}"))["parsingSuccessCount"] == len(rows)
+    assert sorted(one.value.people[0].name for page in NAMED.pages(store) for one in page) == sorted(names)
+    monkeypatch.setattr(request_module, "take_slices", lambda whole: take(whole)[1:])
+    with pytest.raises(AssertionError, match="slice of the batch is missing"):
+        await gsma.begin("/batchtransactions", {"transactions": rows[1:]})

@@ -38,6 +38,13 @@ def test_the_un_list_gives_names_aliases_dates_and_documents():
     assert (entity.is_person, entity.aliases) == (False, ("Veldrano Marine",))
 
 
+def test_a_row_that_only_counts_the_others_is_nobody(tmp_path):
+    (path := tmp_path / "list.csv").write_text(
+        "name,dob,id\nTotal Marine,,\nSoma,,\nJumla,1984-06-23,\nTotal,,\nTOTAL: 3,,\nGrand total,,3\n"
+    )
+    assert [one.name for one in read_list([path])[0].entries] == ["Total Marine", "Soma", "Jumla"]
+
+
 def test_ofac_gives_the_same_entries_in_each_format(tmp_path):
     with zipfile.ZipFile(tmp_path / "ofac.zip", "w") as archive:
         for name in ("sdn.csv", "alt.csv"):

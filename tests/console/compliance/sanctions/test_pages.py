@@ -1,14 +1,17 @@
 """A compliance officer imports a list, decides alerts, and lifts a freeze."""
 
 import re
+from itertools import product
+from unittest.mock import Mock
 
 import pytest
 from kibubu.compliance.v1.compliance_pb2 import AccountHolder
 from kibubu.feed.v1.feed_pb2 import OutsidePayment
 
 from console.compliance.cases.alerts import open_case
-from console.compliance.sanctions import freezes, lists, subjects
+from console.compliance.sanctions import alert_view, freezes, lists, subjects
 from console.compliance.sanctions.matching import Matcher, Subject
+from kibubu_client import KibubuError
 from node.service.accounts.freezes import has_legal_freeze
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.named_parties import NAMED, Named, NamedPerson
@@ -104,6 +107,27 @@ def test_confirming_an_outside_party_blocks_it_at_once(office):
     assert not has_legal_freeze(bank.store, bank.me.account)
     assert not office.run(bank.listed(method="SetPartyBlock"))
     assert officer.get(PAGE).count("Outside party") == 3
+
+
+def test_the_block_and_the_freeze_of_the_partys_own_wallet_are_stored_although_the_ledger_fails(office, monkeypatch):
+    officer, bank, records = office.user("amina", "compliance"), office.bank, office.served.parts.records
+    upload(officer, "list.csv", b"name\nTesfaye Bekele", list="KE")
+    office.run(payment_in_suspense(bank, bank.business.parts))
+    start = bank.store.applied_position
+    for number in (bank.friend.phone, f"0{bank.friend.phone[3:]}"):  # The second may be a stranger's bank account.
+        office.run(receive(bank, bank.me, number, number))
+    with records.transaction() as db:
+        for payment in screening(bank, start).outside_payments:
+            (match,) = Matcher(lists.current_entries(db)).matches(subjects.party_of(payment))
+            case = f"/compliance/cases/{open_case(db, subjects.payment_alert(db, records.secret, payment, match), 1)}"
+    monkeypatch.setattr(alert_view, "ask_leader", Mock(side_effect=KibubuError("no leader")))
+    for alert in (1, 2):
+        assert f"#{bank.friend.account}" in officer.get(case)
+        officer.post(f"{case}/alerts", decision="confirm", alert=alert, **{f"why_{alert}": "It is him."})
+        officer.confirm()
+    with records.reading() as db:
+        stored = {(row.alert, row.account) for row in freezes.all_freezes(db) if row.account or row.party_marks}
+    assert stored == {(1, bank.friend.account), *product((1, 2), (freezes.OUTSIDE, bank.me.account))}
 
 
 def test_an_alert_about_a_payment_does_not_freeze_an_account_that_was_opened_after_it(office):

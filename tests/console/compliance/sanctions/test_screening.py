@@ -130,7 +130,9 @@ async def test_each_payment_from_a_listed_outside_party_raises_an_alert_until_it
 
     async def receive(reference, name):
         fields = {"partner": "hub", "amount_minor": 700, "currency": "KES", "payee": "254712000001"}
-        received = await incoming.receive(rails_pb2.Incoming(reference=reference, payer_name=name, **fields))
+        received = await incoming.receive(
+            rails_pb2.Incoming(reference=reference, payer_name=name, payer_account="254733000007", **fields)
+        )
         assert received.result == rails_pb2.INCOMING_RESULT_CREDITED
         return await site.screened()
 
@@ -152,15 +154,15 @@ async def test_each_payment_from_a_listed_outside_party_raises_an_alert_until_it
         (config := schema._config()).attributes["connection"] = db
         stamp(config, "9")
         upgrade(config, "10")
-    blocked = BlockedParties(site.node.store)
+    blocked, wallet = BlockedParties(site.node.store), site.node.account("msisdn", "254733000007", name="Other Name")
     async with working(made, site.records, Screening):
-        await until(lambda: blocked.has(name="Saleem Mwachengula"))
+        await until(lambda: blocked.has("254733000007") and site.is_frozen(wallet))
     (stored,) = BLOCK.page(site.node.store)
     site.node.command(put_document=BLOCK.put(stored.key, Block()).put_document)  # as a restore of the ledger would
     async with working(made, site.records, Screening):
         await until(lambda: blocked.marks)
         site.change(sanctions_freezes.update().values(lifted_ns=2))
-        await until(lambda: not blocked.marks)
+        await until(lambda: not blocked.marks and not site.is_frozen(wallet))
 
 
 async def test_a_listed_phone_number_opens_a_case_even_if_the_name_was_cleared(site):

@@ -61,10 +61,10 @@ async def update(bank: Bank, who: str, party: Party, **change: Any) -> Any:
     return (await bank.call("UpdateAccounts", who, updates=updates)).results[0]
 
 
-async def receive(bank: Bank, party: Party, reference: str = "2") -> rails_pb2.Received:
+async def receive(bank: Bank, party: Party, reference: str = "2", number: str = "0011") -> rails_pb2.Received:
     incoming = rails_pb2.Incoming(
         partner="hub", reference=reference, amount_minor=700, currency="KES", payee=party.phone,
-        payer_name="Tesfaye Bekele", payer_account="0011",
+        payer_name="Tesfaye Bekele", payer_account=number,
     )  # fmt: skip
     return await IncomingPayments(bank.business.parts).receive(incoming)
 

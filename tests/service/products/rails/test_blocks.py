@@ -11,7 +11,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import PaymentKind
-from node.service.payments.blocked_parties import MARKS_MAX, name_marks, number_marks
+from node.service.payments.blocked_parties import MARKS_MAX, marks_to_block, name_marks, number_marks
 from node.service.products.compliance.servicer import ComplianceServicer
 from tests.service.one_node import OneNode, raw
 from tests.service.products.rails.exchange import FUNDS_MINOR
@@ -87,6 +87,20 @@ async def test_a_phone_number_is_blocked_in_each_form_that_a_biller_may_take(hub
     await block(hub.parts, party.number_marks)
     for number, payment in enumerate((WALLET, BILL | {"payee": "0733-000 007"}, BILL | {"payee": PHONE}), 2):
         assert (await hub.leader.pay(number, **payment, amount_minor=20_000)).status_name == "payee_frozen"
+
+
+@pytest.mark.parametrize(
+    ("iban", "other", "is_same"),
+    [
+        ("DE89 3704 0044 0532 0130 00", "532013000", True), ("GB29NWBK60161331926819", "60-16-13 31926819", True),
+        ("SN08SN0100152000048500003035", "000485000030", True), ("GB29NWBK60161331926819", "926819", False),
+        ("GB29NWBK60161331926819", "GB11BARC20201531926819", False), ("FR76" + "123456789A" * 3, "14579", False),
+    ],
+)  # fmt: skip
+def test_an_iban_and_its_short_form_block_each_other(iban, other, is_same):
+    for blocked, paid in ((iban, other), (other, iban)):
+        assert len(marks := marks_to_block(blocked, "KES")) <= MARKS_MAX
+        assert bool(marks & number_marks(paid)) == is_same
 
 
 async def test_a_blocked_name_is_not_paid_at_another_institution(hub: Hub):

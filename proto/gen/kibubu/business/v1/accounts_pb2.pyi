@@ -1363,8 +1363,11 @@ class SubmitBatch(_message.Message):
 
     ROWS_FIELD_NUMBER: _builtins.int
     START_TIME_NS_FIELD_NUMBER: _builtins.int
+    WAS_SLICED_FIELD_NUMBER: _builtins.int
     start_time_ns: _builtins.int
     """the earliest time to pay; at most 31 days ahead"""
+    was_sliced: _builtins.bool
+    """all rows were sent ahead with their names, in Submission.batch_slice"""
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___BatchRow]:
         """1 to 10,000 rows of at most 2,048 bytes each; the returned operation omits them"""
@@ -1374,10 +1377,11 @@ class SubmitBatch(_message.Message):
         *,
         rows: _abc.Iterable[Global___BatchRow] | None = ...,
         start_time_ns: _builtins.int = ...,
+        was_sliced: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["rows", b"rows", "start_time_ns", b"start_time_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["rows", b"rows", "start_time_ns", b"start_time_ns", "was_sliced", b"was_sliced"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -644,6 +644,7 @@ class Submission(_message.Message):
     SHORT_CODE_FIELD_NUMBER: _builtins.int
     EXPIRE_S_FIELD_NUMBER: _builtins.int
     PERSONAL_CONTEXT_FIELD_NUMBER: _builtins.int
+    BATCH_SLICE_FIELD_NUMBER: _builtins.int
     dialect: _builtins.str
     """at most 32 characters"""
     idempotency_key: _builtins.str
@@ -678,6 +679,10 @@ class Submission(_message.Message):
     def personal_context(self) -> Global___PersonalContext:
         """counts towards the size limit of `context`"""
 
+    @_builtins.property
+    def batch_slice(self) -> Global___BatchSlice:
+        """instead of `order`; it needs is_content_whole, and creates no operation"""
+
     def __init__(
         self,
         *,
@@ -695,14 +700,48 @@ class Submission(_message.Message):
         short_code: _builtins.str = ...,
         expire_s: _builtins.int = ...,
         personal_context: Global___PersonalContext | None = ...,
+        batch_slice: Global___BatchSlice | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "order", b"order", "personal_context", b"personal_context"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["batch_slice", b"batch_slice", "credential", b"credential", "order", b"order", "personal_context", b"personal_context"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "callback_url", b"callback_url", "content", b"content", "context", b"context", "credential", b"credential", "dialect", b"dialect", "expire_s", b"expire_s", "idempotency_key", b"idempotency_key", "is_content_whole", b"is_content_whole", "keeps_refusals", b"keeps_refusals", "order", b"order", "personal_context", b"personal_context", "rights", b"rights", "short_code", b"short_code"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "batch_slice", b"batch_slice", "callback_url", b"callback_url", "content", b"content", "context", b"context", "credential", b"credential", "dialect", b"dialect", "expire_s", b"expire_s", "idempotency_key", b"idempotency_key", "is_content_whole", b"is_content_whole", "keeps_refusals", b"keeps_refusals", "order", b"order", "personal_context", b"personal_context", "rights", b"rights", "short_code", b"short_code"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Submission: _TypeAlias = Submission  # noqa: Y015
+
+@_typing.final
+class BatchSlice(_message.Message):
+    """Some rows of a batch that does not fit into one message together with its names. Send the slices in order, each with
+    its rows' names and with the batch's idempotency key and content. Then submit the whole batch without names.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROWS_FIELD_NUMBER: _builtins.int
+    FIRST_ROW_FIELD_NUMBER: _builtins.int
+    IS_LAST_FIELD_NUMBER: _builtins.int
+    first_row: _builtins.int
+    """the index in the batch"""
+    is_last: _builtins.bool
+    @_builtins.property
+    def rows(self) -> _containers.RepeatedCompositeFieldContainer[_accounts_pb2.BatchRow]:
+        """a slice begins with the last 100 rows of the one before it"""
+
+    def __init__(
+        self,
+        *,
+        rows: _abc.Iterable[_accounts_pb2.BatchRow] | None = ...,
+        first_row: _builtins.int = ...,
+        is_last: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_row", b"first_row", "is_last", b"is_last", "rows", b"rows"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BatchSlice: _TypeAlias = BatchSlice  # noqa: Y015
 
 @_typing.final
 class PersonalContext(_message.Message):

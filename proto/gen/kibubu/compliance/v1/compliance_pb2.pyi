@@ -291,6 +291,7 @@ class GetOutsidePaymentResponse(_message.Message):
     PAYMENT_FIELD_NUMBER: _builtins.int
     NUMBER_MARKS_FIELD_NUMBER: _builtins.int
     NAME_MARKS_FIELD_NUMBER: _builtins.int
+    WALLETS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def payment(self) -> _feed_pb2.OutsidePayment: ...
     @_builtins.property
@@ -301,16 +302,21 @@ class GetOutsidePaymentResponse(_message.Message):
     def name_marks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """likewise for the party's name"""
 
+    @_builtins.property
+    def wallets(self) -> _containers.RepeatedCompositeFieldContainer[Global___AccountHolder]:
+        """the party's own wallets here, which have its phone number"""
+
     def __init__(
         self,
         *,
         payment: _feed_pb2.OutsidePayment | None = ...,
         number_marks: _abc.Iterable[_builtins.str] | None = ...,
         name_marks: _abc.Iterable[_builtins.str] | None = ...,
+        wallets: _abc.Iterable[Global___AccountHolder] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payment", b"payment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name_marks", b"name_marks", "number_marks", b"number_marks", "payment", b"payment"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name_marks", b"name_marks", "number_marks", b"number_marks", "payment", b"payment", "wallets", b"wallets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -328,7 +334,7 @@ class SetPartyBlockRequest(_message.Message):
     """chosen by the caller: 1 to 64 letters, digits and hyphens"""
     @_builtins.property
     def marks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """at most 16, from GetOutsidePaymentResponse; none lifts the block"""
+        """at most 64, from GetOutsidePaymentResponse; none lifts the block"""
 
     def __init__(
         self,
