@@ -48,7 +48,7 @@ def check(root: Path = ROOT) -> list[Finding]:
         *or_ok(list(_ports(services, root)), "ports", "free, or in use by their services"),
         *or_ok(of_certificates, "certificates", "valid, each for its role"),
         *or_ok(list(files(manifest, root)), "files", "as installed, and closed to other users"),
-        *((*_master_key(root), *_hsm(root), *_vouchers(root)) if NODE in services else ()),
+        *((*_master_key(root), *_hsm(root)) if NODE in services else ()),
         *or_ok(list(_program(services, root)), "program", f"accepts the settings of {', '.join(manifest.services)}"),
     ]
 
@@ -130,12 +130,6 @@ def _master_key(root: Path) -> Iterator[Finding]:
         yield Finding(OK, "keys", f"the master key is {master_fingerprints_in(path.read_bytes())[-1]}")
     except (OSError, ValueError) as error:
         yield Finding(PROBLEM, "keys", f"the master key {path} cannot be used: {error}", _INSTALL)
-
-
-def _vouchers(root: Path) -> Iterator[Finding]:
-    if not releases.configuration_of(NODE, root).get("vouchers", {}).get("needs_number"):
-        text = "an agent who has only a voucher's receipt can see its amount and guess at its secret"
-        yield Finding(WARNING, "vouchers", text, "set settings.node.vouchers.needs_number = true in the plan")
 
 
 def _hsm(root: Path) -> Iterator[Finding]:

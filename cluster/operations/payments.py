@@ -107,6 +107,8 @@ def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.
     amount_minor = answer.amount_minor or payment.amount_minor
     text = currency_of(payment.currency).plain
     parts = [f"{money(payment.currency, amount_minor)} to {answer.payee_name or payment.payee}"]
+    if not amount_minor and payment.kind == payments_pb2.PAYMENT_KIND_REDEEM_VOUCHER:
+        parts = [f"the voucher's amount to {answer.payee_name}"]
     if answer.institution_name:
         parts[0] += f" ({answer.institution_name} {answer.payee_number})"
     if reference := answer.request_reference or payment.reference:

@@ -24,7 +24,6 @@ async def test_no_call_gives_a_stranger_anything_for_a_receipt(tmp_path, kind) -
 
     bank = Bank(tmp_path)
     bank.node.account("msisdn", STRANGER, pin=PIN)
-    bank.leader.view.voucher_needs_number = True
     payee = bank.friend.phone if kind == pb.PAYMENT_KIND_SEND_MONEY else "254799000008"
     sent = payment(bank.me.phone, kind=kind, payee=payee, amount_minor=AMOUNT_MINOR)
     receipt = (await bank.call("MakePayment", EDGE, payment=sent, pin=PIN)).outcome.receipt

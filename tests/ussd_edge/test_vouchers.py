@@ -59,7 +59,9 @@ async def test_voucher_over_the_balance_limit_says_where_to_get_it(streets: Stre
         node.command(put_document=raft_pb2.PutDocument(kind=tiers.KIND, key=tiers.KEY, body=TIER, author="a"))
         node.command(set_tier=raft_pb2.SetTier(account_number=node.account("msisdn", RECEIVER, pin=PIN), tier=9))
         refused = await AfricasTalking(RECEIVER, "a").journey(edge, *COLLECT, receipt, secret)
-        paid = await AfricasTalking(AGENT, "b").journey(edge, *PAY_OUT, receipt, secret, PIN)
+        question = await (agent := AfricasTalking(AGENT, "b")).journey(edge, *PAY_OUT, receipt, secret)
+        paid = await agent.type(edge, PIN)
+    assert question.text.startswith(f"Pay out voucher {receipt}? First ask for its amount.\n")
     assert refused.text == "This would exceed your balance limit. Collect it in cash from an agent."
     assert paid.text.startswith("Hand out KES 500.00 in cash.")
 
@@ -86,8 +88,9 @@ async def test_sender_learns_that_a_voucher_is_locked(streets: Streets) -> None:
         streets.town.node.account("msisdn", RECEIVER, pin=PIN)
         for number in range(3):
             await AfricasTalking(RECEIVER, f"a{number}").journey(edge, *COLLECT, receipt, wrong)
+        streets.town.leader.view.voucher_needs_number = True
         for number in range(2):
-            await AfricasTalking(AGENT, f"b{number}").journey(edge, *PAY_OUT, receipt, wrong, PIN)
+            await AfricasTalking(AGENT, f"b{number}").journey(edge, *PAY_OUT, receipt, wrong, "0712000099", PIN)
         listed = await AfricasTalking(session="c").journey(edge, "9", "9", PIN)
     assert listed.text.endswith("500.00 for 0712000099: locked")
     warning, locked = texts_to(streets, WANJIKU)[-2:]

@@ -103,6 +103,8 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     else:
         name = quote.asked_name or quote.payee_name
         name = words.name_and_number(name, quote.payee_number or order.payee, _name_septets_max(order))
+    if order.kind is Kind.REDEEM_VOUCHER and not quote.amount_minor:
+        return words.say(N_("Pay out voucher {original}? First ask for its amount."), original=order.original)
     if quote.asked_name:
         return about(words, _ASK_BACK, order, quote, name=name)
     fee = words.say(_FEE, fee=words.currency.text(quote.fee_minor)) if quote.fee_minor else words(_NO_FEE)

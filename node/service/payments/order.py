@@ -46,6 +46,7 @@ class Promise(Struct, frozen=True, gc=False):
     fee_max_minor: int | None = None
     quote: Quote | None = None  # A remittance's rate and exact fee.
     voucher_secret: str = ""
+    hides_amount: bool = False  # Neither a quote nor a refusal shows the amount or the commission.
     rate: str = ""  # The formatted exchange rate. It is set only for quotes.
     requester: tuple[str, str] = ("", "")  # The name and number of a business that requests the payment for the payee.
     outside: OutsideParty | None = None

@@ -57,6 +57,8 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         payee_account=order.payee_account if order.terms.payee_key and payment.payee else 0,
         earlier=view.repeats.to_quote(order, payment, now_ns) if order.refusal is OK else None,
     )
+    if order.promise.hides_amount:
+        response.amount_minor = response.commission_minor = 0
     if payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:
         add_request_kind(response, order)
         response.requester_name, response.requester_number = order.promise.requester

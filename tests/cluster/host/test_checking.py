@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.host import checking, machine, releases
+from cluster.host import machine, releases
 from cluster.host.bundle import Manifest
 from cluster.host.findings import OK, PROBLEM, WARNING
 from cluster.host.services import NODE
@@ -55,16 +55,6 @@ def test_a_good_host_passes_and_each_fault_comes_with_its_remedy(
         (at,) = (at for at, line in enumerate(lines) if fault in line)
         assert lines[at].startswith(PROBLEM)
         assert "->" in lines[at + 1]
-
-
-@pytest.mark.parametrize(("setting", "levels"), [("true", []), ("false", [WARNING])])
-def test_a_node_that_asks_for_no_voucher_number_gets_a_warning(tmp_path: Path, monkeypatch, setting, levels) -> None:
-    for name in ("clock", "disk", "names", "port"):
-        monkeypatch.setattr(machine, name, lambda *_: [])
-    install(
-        made(tmp_path / "plan", f"{PLAN}\n[settings.node.vouchers]\nneeds_number = {setting}\n"), "b", tmp_path / "b"
-    )
-    assert [one.level for one in checking.check(tmp_path / "b") if one.topic == "vouchers"] == levels
 
 
 def test_the_limits_of_a_disk(tmp_path: Path) -> None:

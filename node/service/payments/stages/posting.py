@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import numpy as np
 from kibubu.feed.v1.feed_pb2 import ACCOUNT_CHANGE_PIN_LOCKED
 from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from node.ledger.history import Int64s
 from node.ledger.records import PAYMENT, TRANSFER, split_id
@@ -41,10 +42,12 @@ def build_legs(parties: PaymentParties, payment: StagedPayment) -> None:
     """Set the payment's status and its packed transfers, which are empty if it is refused or moves no money."""
     order, status, transfers = payment.order, payment.refusal or payment.risk.status, b""
     if status is _HELD:  # An analyst ends the hold, so it gets no stop window.
-        transfers = _transfers(parties, order, payment.fee, HOLD_TIMEOUT_S, waits=False)
+        transfers = _transfers(parties, order, payment.fee, max(HOLD_TIMEOUT_S, order.posting.waits_s), waits=False)
     elif status is OK and order.terms.moves_money:
-        status = _STOPPABLE if payment.stop_s else order.posting.waits_as
+        status = _STOPPABLE if payment.stop_s and order.posting.waits_as is not _HELD else order.posting.waits_as
         transfers = _transfers(parties, order, payment.fee, order.posting.waits_s, waits=status is not OK)
+    elif order.promise.hides_amount:
+        payment.order, payment.fee = replace(order, amount_minor=0), Fee(0, 0)
     payment.status, payment.transfers = status, transfers
 
 

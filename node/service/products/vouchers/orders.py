@@ -6,6 +6,9 @@ secret, which the sender passes on separately, is derived from the payment's ID 
 With both codes, the recipient can collect cash from an agent, or open an account and redeem the voucher into it. If the
 sender cancels or the week ends, the amount and the fee are returned. Wrong secrets are counted in the replicated state,
 and only one secret per voucher is checked at a time.
+
+A receipt is public. An agent who does not give the recipient's number therefore sees no amount before the payout, and
+uses a separate series of attempts. When those are used up, the voucher needs the number but is not locked.
 """
 
 from __future__ import annotations
@@ -43,8 +46,10 @@ from node.storage.books.ledger_store import StoredPayment
 VOUCHER_S = 7 * 24 * 3_600
 SECRET_DIGITS = 6
 SECRET_TRIES_MAX = 5
+_FIRST_TRY_WITHOUT_NUMBER = SECRET_TRIES_MAX
 _NOTICES = {  # the notification to the sender, by the number of wrong secrets
     wrong_secrets.FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
+    _FIRST_TRY_WITHOUT_NUMBER + wrong_secrets.FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
     SECRET_TRIES_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED,
 }
 _ENDED = {layout.POSTED: PaymentStatus.VOUCHER_ALREADY_REDEEMED, layout.VOIDED: PaymentStatus.VOUCHER_EXPIRED,
@@ -111,14 +116,17 @@ def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
     )
     is_agent = view.parties.kind_of(account) in terms.payer_kinds
     # A retry gets its first outcome, even if the setting was switched on in between.
-    needs_number = view.voucher_needs_number and is_agent and (request.is_quote or not view.past.payment(payment_id))
-    if needs_number and not payment.payee:
+    is_new_at_agent = is_agent and (request.is_quote or not view.past.payment(payment_id))
+    if is_new_at_agent and view.voucher_needs_number and not payment.payee:
         return PaymentStatus.PAYEE_NOT_FOUND
     voucher = view.past.named(payment.original_payment_id)
     if voucher is None or not _is_voucher(voucher):
         return PaymentStatus.VOUCHER_NOT_FOUND
-    if needs_number and normalised(payment.payee, payment.currency) != reference_text(voucher):
-        return PaymentStatus.VOUCHER_NOT_FOUND
+    lacks_number = is_agent and normalised(payment.payee, payment.currency) != reference_text(voucher)
+    first_try = _FIRST_TRY_WITHOUT_NUMBER if lacks_number else 0
+    needs_number = view.voucher_needs_number or _tries(view, id_of(voucher), first_try) >= SECRET_TRIES_MAX
+    if is_new_at_agent and lacks_number and needs_number:
+        return PaymentStatus.VOUCHER_NOT_FOUND if payment.payee else PaymentStatus.PAYEE_NOT_FOUND
     if int(voucher.record["ledger"]) != view.tariffs.ledger_of(payment.currency):
         return PaymentStatus.CURRENCY_DIFFERS
     if not account:
@@ -128,11 +136,11 @@ def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
         return terms.not_of_payer_kind  # A refused order would show the amount to anybody who has the receipt.
     content = content_hash(terms.kind, named, f"{id_of(voucher):032x}", payment.amount_minor, payment.currency, "")
     order = _order(view, payment_id, VOUCHER_TO_ACCOUNT if is_own else terms, voucher, account, content)
-    if payment.amount_minor not in (0, order.amount_minor):
-        order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
+    differs = OK if payment.amount_minor in (0, order.amount_minor) else PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST
     # The secret and the phone replace the PIN if the money can only go to that phone's account.
-    order = replace(order, signing=replace(order.signing, is_authorised=is_own))
-    return _with_secret(view, order, voucher, request.secret)
+    signing = replace(order.signing, is_authorised=is_own, refusal=differs)
+    order = replace(order, signing=signing, promise=Promise(hides_amount=lacks_number))
+    return _with_secret(view, order if lacks_number else order.refused(differs), voucher, request.secret, first_try)
 
 
 def _is_voucher(stored: StoredPayment) -> bool:
@@ -169,7 +177,7 @@ def _order(
     return order.refused(_ENDED.get(view.past.end(voucher), OK))
 
 
-def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret: str) -> Order:
+def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret: str, first_try: int) -> Order:
     """Add the check of the voucher's secret to the order.
 
     At an agent, a wrong secret is counted and reported only if the agent's PIN is correct.
@@ -185,7 +193,8 @@ def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret:
     # The account's other attempts may be counted while this one is queued.
     signing = replace(order.signing, last_look=lock)
     if not any(hmac.compare_digest(one.encode(), secret.encode()) for one in _secrets(view, voucher_id)):
-        counting = partial(_counting, view, voucher, order.signer_account, tries)
+        number = first_try + _tries(view, voucher_id, first_try)
+        counting = partial(_counting, view, voucher, order.signer_account, number)
         signing = replace(signing, refusal=PaymentStatus.VOUCHER_SECRET_WRONG, with_refusal=counting)
     return replace(order, signing=signing).refused(lock())
 
@@ -204,10 +213,10 @@ def _counting(view: LedgerView, voucher: StoredPayment, account: int, tries: int
     return commands
 
 
-def _tries(view: LedgerView, voucher_id: int) -> int:
+def _tries(view: LedgerView, voucher_id: int, first_try: int = 0) -> int:
     """Return the number of wrong secrets so far. Each is logged as a command whose ID is derived from its number."""
     for number in range(SECRET_TRIES_MAX):
-        if view.store.remembered(_try_id(voucher_id, number)) is None:
+        if view.store.remembered(_try_id(voucher_id, first_try + number)) is None:
             return number
     return SECRET_TRIES_MAX
 

@@ -102,7 +102,7 @@ async def test_wrong_secrets_are_counted_wherever_the_leader_is(office: Office) 
     for number in range(SECRET_TRIES_MAX):
         leader = office.leader = Leader(office.node)  # another one each time
         agent = ("20001", "20002")[number % 2]
-        told = await office.redeem(10 + number, 1, wrong, payer=agent)
+        told = await office.redeem(10 + number, 1, wrong, payer=agent, payee=STRANGER)
         assert (told.status_name, told.gsma_category) == ("voucher_secret_wrong", "authorisation")
         assert (await office.redeem(10 + number, 1, sent.voucher_secret, payer=agent)).duplicate
         office.node.store.checkpoint(wait=True)
@@ -113,6 +113,19 @@ async def test_wrong_secrets_are_counted_wherever_the_leader_is(office: Office) 
     assert office.has("agent", "vouchers") == [5_000_000, 0]
     office.later(VOUCHER_S + 1)
     assert office.has("wanjiku") == [1_000_000]
+
+
+async def test_agents_with_only_the_receipt_neither_learn_the_amount_nor_lock_the_voucher(office: Office) -> None:
+    secret = (await office.send(1)).voucher_secret
+    told = [await office.redeem(2, 1, secret, pin="1357")]
+    for at in (0, 0, 1, 2, 3, 4):
+        guess = {"payer": f"2000{1 + at % 2}", "amount_minor": at * 100_000}
+        told.append(await office.redeem(10 + at, 1, "x", **guess))
+    told.append(await office.redeem(20, 1, secret, payer="20002"))
+    assert [one.status_name for one in told] == ["pin_wrong", *["voucher_secret_wrong"] * 6, "payee_not_found"]
+    assert {(one.amount_minor, one.commission_minor) for one in told} == {(0, 0)}
+    assert office.notices() == [feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG]
+    assert (await office.redeem(21, 1, secret, payer="20002", payee=STRANGER)).status_name == "ok"
 
 
 async def test_a_wrong_pin_tells_nothing_about_the_secret(office: Office) -> None:
