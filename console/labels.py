@@ -122,6 +122,7 @@ ACTIONS = {
     "changed_list": N_("changed a fraud list"),
     "requested_user": N_("requested an invitation"),
     "disabled_user": N_("disabled a user"),
+    "confirmed_users": N_("confirmed the users after a restore"),
     "texted_again": N_("resent an SMS"),
     "proposed": N_("requested approval"),
     "approved": N_("approved"),

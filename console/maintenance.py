@@ -20,18 +20,23 @@ from typing import Any
 
 from sqlalchemy.exc import SQLAlchemyError
 
+from console.access import disabled_users
 from console.access.audit_anchors import anchors_in_ledger, verify
+from console.access.audit_log import AuditLog
+from console.access.roster import Roster
 from console.care.export import export
 from console.compliance.sanctions import lists
 from console.compliance.sanctions.files import read_list
 from console.config import ConsoleConfig, load_config
 from console.database.engine import Database, Postgres
 from console.database.schema import require_newest
-from console.database.transfer import export_file, import_file
+from console.database.tables import care
+from console.database.transfer import export_file, import_file, lock_users
 from console.index import search_index
 from console.limits import LEDGER_DEADLINE_S
 from console.records import FILE_NAME, Records
 from kibubu_admin.access.certificates import TlsPaths
+from kibubu_admin.access.console_users import OPERATIONS, ConsoleUserError
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_client import KibubuError
 from kibubu_process.append_only import is_append_only
@@ -40,6 +45,7 @@ from kibubu_tables.problems import TableError
 from kibubu_tables.table import ReadOptions
 
 _TAG = "kibubu-console"
+_ON_HOST = "(host)"  # the person in the audit log; no user can have this name
 _KEPT = ("--keep-hourly=48", "--keep-daily=35", "--keep-monthly=120")
 
 
@@ -103,6 +109,33 @@ def take_in(config: ConsoleConfig, path: Path) -> dict[str, Any]:
     return {"was_imported_before": counts is None, "rows": counts or {}}
 
 
+def lock(config: ConsoleConfig) -> dict[str, Any]:
+    with closing(Records(_place(config))) as records, records.transaction() as db:
+        lock_users(db)
+    return {}
+
+
+def confirm_users(config: ConsoleConfig, disable: list[str], *, dry_run: bool) -> dict[str, Any]:
+    """Disable some users and let the others log in. Return the role of each user who then can."""
+    members = {one.name: one for one in Roster(config).members()}
+    if unknown := sorted(set(disable) - set(members)):
+        raise MaintenanceError(f"--disable: there is no user named {', '.join(unknown)}")
+    _existing(config).close()
+    with closing(Records(_place(config))) as records, records.transaction() as db:
+        before = {(row.name, row.invitation_hash) for row in db.execute(care.disabled_users.select())}
+        if not dry_run:
+            audit_log = AuditLog(records, time.time_ns)
+            disabled_users.confirm(records)
+            for name in disable:
+                disabled_users.disable(records, members[name])
+                audit_log.add(_ON_HOST, OPERATIONS, "disabled_user", "/users", name)
+            audit_log.add(_ON_HOST, OPERATIONS, "confirmed_users", "/users")
+    return {"users": {
+        name: f"{one.person.role} {one.person.business}".strip() for name, one in sorted(members.items())
+        if name not in disable and (name, one.person.invitation_hash) not in before
+    }}  # fmt: skip
+
+
 def verify_audit_log(config: ConsoleConfig, since_ns: int) -> dict[str, Any]:
     tls = TlsPaths(ca=config.file.tls.ca, cert=config.file.tls.cert, key=config.file.tls.key)
     with (
@@ -142,6 +175,10 @@ def main(arguments: list[str] | None = None) -> int:
     for name, action in (("backup", back_up), ("import", take_in)):
         (subparser := actions.add_parser(name)).set_defaults(action=action)
         subparser.add_argument("path", type=Path)
+    actions.add_parser("lock").set_defaults(action=lock)
+    (subparser := actions.add_parser("confirm-users")).set_defaults(action=confirm_users)
+    subparser.add_argument("--disable", action="append", default=[])
+    subparser.add_argument("--dry-run", action="store_true")
     (subparser := actions.add_parser("verify")).set_defaults(action=verify_audit_log)
     subparser.add_argument("--since-ns", type=int, default=0)
     (subparser := actions.add_parser("export")).set_defaults(action=export_accounts)
@@ -155,7 +192,15 @@ def main(arguments: list[str] | None = None) -> int:
     given = vars(parser.parse_args(arguments))
     try:
         print(json.dumps(given.pop("action")(load_config(given.pop("config")), **given)))  # noqa: T201
-    except (MaintenanceError, ConfigError, SQLAlchemyError, KibubuError, TableError, OSError) as error:
+    except (
+        MaintenanceError,
+        ConfigError,
+        ConsoleUserError,
+        SQLAlchemyError,
+        KibubuError,
+        TableError,
+        OSError,
+    ) as error:
         print(" ".join(str(getattr(error, "orig", error)).split()), file=sys.stderr)  # noqa: T201
         return 1
     return 0

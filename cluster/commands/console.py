@@ -25,6 +25,8 @@ def console() -> None:
 
 console.add_command(console_records.backup)
 console.add_command(console_records.import_records)
+console.add_command(console_records.lock)
+console.add_command(console_records.confirm_users)
 console.add_command(console_records.verify_audit_log, "verify-audit-log")
 
 

@@ -12,11 +12,13 @@ import click
 
 from cluster import output
 from cluster.commands.shared_options import cluster_errors
+from cluster.confirmation import YES, confirm
 from cluster.environment import existing_layout
 from cluster.errors import CommandError
 from kibubu_admin.layout import PROJECT_ROOT, REVIEW
 
 _HOST_CONFIG = Path("/etc/kibubu/review/config.toml")
+_LOCKED = "Nobody can log in until you run `kibubu console confirm-users`."
 _FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 CONFIG = click.option(
     "--config",
@@ -44,7 +46,36 @@ def import_records(file: Path, config: Path | None) -> None:
     """
     done = call_console(config, "import", str(file.absolute()))
     repeated = f"{file} was imported before, so nothing was changed."
-    output.result(repeated if done["was_imported_before"] else f"Imported {_describe(done['rows'])}.", **done)
+    output.result(repeated if done["was_imported_before"] else f"Imported {_describe(done['rows'])}. {_LOCKED}", **done)
+
+
+@click.command(short_help="End all sessions, and refuse logins until confirm-users.")
+@CONFIG
+@YES
+def lock(config: Path | None, *, yes: bool) -> None:
+    """End all sessions and refuse logins. Run this after restoring the console's database with another tool."""
+    confirm(f"This ends all sessions. {_LOCKED}", yes=yes)
+    call_console(config, "lock")
+    output.result(_LOCKED, is_locked=True)
+
+
+@click.command("confirm-users", short_help="Let users log in again after a restore.")
+@click.option("--disable", "names", multiple=True, metavar="NAME", help="A user who must stay out. Repeatable.")
+@CONFIG
+@YES
+def confirm_users(names: tuple[str, ...], config: Path | None, *, yes: bool) -> None:
+    """Show who could log in to the restored console, and then allow it.
+
+    A backup does not show who was disabled after it was made, so name those users with --disable.
+    """
+    words = ("confirm-users", *(f"--disable={name}" for name in names))
+    if not yes:
+        users = call_console(config, *words, "--dry-run")["users"]
+        confirm(
+            "\n".join(["These users will be able to log in:", *(f"{one:20} {users[one]}" for one in users)]), yes=False
+        )
+    done = call_console(config, *words)
+    output.result(f"Users who can log in: {len(done['users']):,}.", **done)
 
 
 @click.command(short_help="Check that the console's audit log is unchanged.")

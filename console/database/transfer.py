@@ -12,9 +12,10 @@ from pathlib import Path
 
 import sqlalchemy as sa
 
+from console.database.columns import insert_new
 from console.database.engine import Database, UnusableDatabaseError, is_postgres
 from console.database.schema import migrate
-from console.database.tables import access, cases, metadata, monitoring, sanctions
+from console.database.tables import access, care, cases, metadata, monitoring, sanctions
 
 _ROWS_AT_ONCE = 1_000
 _FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
@@ -68,6 +69,12 @@ def import_file(path: Path, records: Database) -> Counts | None:
                 return _copy(source, target)
 
 
+def lock_users(db: sa.Connection) -> None:
+    """End all sessions, and let nobody log in until the users are confirmed."""
+    db.execute(access.logins.delete())
+    insert_new(db, care.disabled_users, {"name": care.ALL_USERS, "invitation_hash": ""})
+
+
 def _duplicate(path: Path, duplicate: Path) -> None:
     try:
         with (
@@ -112,4 +119,5 @@ def _copy(source: sa.Connection, target: sa.Connection) -> Counts:
         if is_postgres(target) and (numbered := table.autoincrement_column) is not None and copied:
             sequence = sa.func.pg_get_serial_sequence(table.name, numbered.name)
             target.execute(sa.select(sa.func.setval(sequence, sa.func.max(numbered))))
+    lock_users(target)  # in a backup too, because somebody may put that file in place without importing it
     return {name: count for name, count in counts.items() if not name.startswith(_SECRET)}

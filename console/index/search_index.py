@@ -92,6 +92,8 @@ class SearchIndex:
                 raise UnusableDatabaseError(
                     f"the search index has the format {found}, and this release needs {FORMAT}{remedy}"
                 )
+            if is_postgres(db):  # Other consoles may depend on the key, whereas a file belongs to this one.
+                self._require_own_key(db)
             if db.execute(_KEY_FINGERPRINT).scalar_one() != self._key.fingerprint:
                 take_lock(db, _LOCK)
                 self._replace_accounts(db, accounts.name)
@@ -111,9 +113,10 @@ class SearchIndex:
 
     def _require_own_key(self, db: sa.Connection) -> None:
         # A snapshot that began during a rebuild sees only empty tables.
-        if db.scalar(_KEY_FINGERPRINT) not in (None, self._key.fingerprint):
+        if db.scalar(_KEY_FINGERPRINT) not in (None, "", self._key.fingerprint):
             raise UnusableDatabaseError(
-                "a console with another index.key has taken over the search index; give all consoles the same file"
+                "the search index was made with another index.key; give all consoles the same file, or to change the "
+                f"key, stop all consoles and run UPDATE {SCHEMA}.cursor SET key_fingerprint = ''"
             )
 
     def _create(self, db: sa.Connection, follower: str) -> None:

@@ -12,7 +12,7 @@ import pyotp
 import segno
 from starlette.responses import Response
 
-from console.access.disabled_users import is_disabled
+from console.access.disabled_users import are_unconfirmed, is_disabled
 from console.access.factors import Secrets
 from console.access.roster import Member
 from console.errors import RefusedError
@@ -39,6 +39,7 @@ def login_form(ctx: RequestContext) -> Response:
 
 @pages.post("/login", ANYBODY, back=login_form)
 def _log_in(ctx: RequestContext) -> Response:
+    require_confirmed_users(ctx)
     if "name" not in ctx.form:
         return _by_token(ctx, "".join(ctx.text("token").split()))  # an invitation may come in two halves
     member, password = ctx.parts.roster.named(ctx.text("name").lower()), ctx.form.get("password", "")
@@ -54,6 +55,11 @@ def _log_in(ctx: RequestContext) -> Response:
         return finish(ctx, member, held)
     _begin(ctx, member, held)
     return ctx.done("/login/second")
+
+
+def require_confirmed_users(ctx: RequestContext) -> None:
+    if are_unconfirmed(ctx.parts.records):
+        raise RefusedError(N_("The console was restored. An administrator must confirm its users first."), status=403)
 
 
 def _opened(ctx: RequestContext, member: Member | None, password: str) -> Secrets | None:

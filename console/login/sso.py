@@ -23,7 +23,7 @@ from console.config import Sso
 from console.errors import RefusedError
 from console.languages import N_
 from console.limits import SSO_CLOCK_SKEW_S, SSO_MAX_AGE_S, UNFINISHED_LOGIN_S
-from console.login.login_pages import finish, login_form
+from console.login.login_pages import finish, login_form, require_confirmed_users
 from console.login.passkeys import origin_of
 from console.state import AppState
 from console.web import guards
@@ -122,6 +122,7 @@ def _describe(error: Exception) -> str:
 
 
 def _signed_on(ctx: RequestContext, subject: str) -> Response:
+    require_confirmed_users(ctx)
     roster, factors = ctx.parts.roster, ctx.parts.factors
     member = roster.named(name := factors.named_by(subject))
     held = factors.opened_for_subject(member) if member is not None else None

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 from click.testing import CliRunner
 
-from cluster.commands.console_records import backup, import_records
+from cluster.commands.console_records import backup, confirm_users, import_records
 from console import maintenance
 from console.access.audit_anchors import verify
 from console.access.audit_log import AuditLog
@@ -20,6 +20,8 @@ from tests.backups.repository import use_new_repository
 from tests.console.access.invited import is_inside
 from tests.console.conftest import database_table
 from tests.console.database.released import released_file
+
+LOCKED = {"logins": [], "disabled_users": [("*", "")]}
 
 
 @pytest.fixture
@@ -59,7 +61,7 @@ def test_a_released_file_is_imported_whole_and_stays_as_it_is(run, released, pla
     before = released.read_bytes()
     counts = run("import", released)["rows"]
     assert released.read_bytes() == before
-    assert contents(place) == (migrated := contents(released.parent))
+    assert contents(place) == (migrated := contents(released.parent)) | LOCKED
     assert counts["trail"] == len(migrated["trail"]) >= 2
 
 
@@ -115,7 +117,22 @@ def test_a_backup_restores_logins_and_the_audit_log_but_no_session(run, served, 
     (restored := tmp_path / "restored").mkdir()
     with closing(Records(restored)) as records:
         transfer.import_file(copy, records)
-    assert contents(restored) == contents(served.parts.config.place) | {"logins": []}
+    (tmp_path / "copied").mkdir()
+    copy.rename(tmp_path / "copied" / "console.sqlite")
+    assert contents(restored) == contents(served.parts.config.place) | LOCKED == contents(tmp_path / "copied")
+
+
+def test_after_a_restore_nobody_logs_in_until_the_users_are_confirmed_on_the_host(run, served, invite):
+    leaver, amina = invite(served, "leaver", "operations").begin(), invite(served).begin()
+    of_business = invite(served, "baraka", "business")
+    run("lock")
+    assert "no user named leever" in run("confirm-users", "--disable=leever")
+    shown = run("confirm-users", "--disable=leaver", "--dry-run")
+    assert shown["users"].keys() & {"amina", "baraka", "leaver"} == {"amina", "baraka"}
+    assert "must confirm its users" in of_business.open_invitation()
+    assert not is_inside(leaver.log_in())
+    assert run("confirm-users", "--disable=leaver") == shown == run("confirm-users")
+    assert [is_inside(one) for one in (amina.client, leaver.log_in(), amina.log_in())] == [False, False, True]
 
 
 def test_a_backup_neither_creates_nor_migrates_the_records(run, place, tmp_path, database_settings):
@@ -190,6 +207,7 @@ def test_the_commands_report_what_they_did(config, released, tmp_path):
         return CliRunner().invoke(command, [str(path), "--config", str(config)]).output
 
     assert "Imported" in said(import_records, released)
+    assert "can log in" in said(confirm_users, "--yes")
     assert "Wrote" in said(backup, tmp_path / "copy")
     assert "imported before" in said(import_records, tmp_path / "copy")
     assert "exists already" in said(backup, tmp_path / "copy")

@@ -52,6 +52,7 @@ user_requests = sa.Table(
     sa.Column("checker", Text, nullable=False, server_default=""),
     sa.Index("user_requests_by_status", "status", "time_ns"),
 )
+ALL_USERS = "*"  # the name of the row that disables everybody after a restore
 disabled_users = sa.Table(
     "disabled_users",
     metadata,

@@ -80,6 +80,8 @@ async def test_it_follows_payments_new_accounts_and_new_names_and_goes_on_after_
         await caught_up(books, index)
     assert paid(index) == [(2, 100_000, 1_400)]
     await books.pay(3)
+    with index.writing() as db:
+        db.exec_driver_sql("UPDATE cursor SET key_fingerprint = ''")
     with closing(SearchIndex(place, b"another key")) as rekeyed:
         async with following(books, rekeyed):
             await caught_up(books, rekeyed)

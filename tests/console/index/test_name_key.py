@@ -61,9 +61,15 @@ def test_the_index_of_release_0_3_0_keeps_its_position_and_no_plain_name(index, 
         assert found(again) == [NAME]
 
 
-def test_another_key_drops_the_names_and_locks_out_a_console_with_the_old_key(index, place, monkeypatch):
+def test_another_key_is_refused_by_a_shared_index_until_the_old_key_is_given_up(index, place, monkeypatch):
     monkeypatch.setattr(search_index, "INDEX_LEASE_S", -1)
     add_account(index)
+    if index.path is None:
+        with pytest.raises(UnusableDatabaseError, match=r"another index\.key") as refused:
+            SearchIndex(place, b"another key")
+        assert found(index) == [NAME]
+        with index.writing() as db:
+            db.exec_driver_sql(str(refused.value).partition(" and run ")[2])
     with closing(SearchIndex(place, b"another key")) as other:
         assert found(other) == []
         other.release_lease()

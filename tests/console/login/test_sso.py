@@ -6,6 +6,7 @@ import time
 import httpx
 import pytest
 
+from console.database.transfer import lock_users
 from kibubu_admin.access import console_users
 from tests.console.access.invited import is_inside, login_of
 from tests.console.login.provider import Provider, new_key
@@ -56,6 +57,14 @@ def test_the_invitation_ties_a_subject_which_then_signs_on_alone(served, amina, 
     assert login_of(served, client).key == console_users.own_key(amina.file, "amina", amina.token)
     assert "Invalid invitation or token" in amina.open_invitation(served.client())
     assert amina.give_password("").last.status_code == 401
+
+
+@pytest.mark.usefixtures("amina")
+def test_nobody_signs_on_to_a_restored_console(served, sign_on):
+    with served.parts.records.transaction() as db:
+        lock_users(db)
+    assert "must confirm its users" in (client := sign_on(served.client(), "subject-1")).last.text
+    assert not is_inside(client)
 
 
 def test_an_unknown_subject_gets_no_login_by_its_name_nor_after_a_password(served, invite, sign_on):
