@@ -113,6 +113,7 @@ def _limit_in(table: Table, line: Line, currency: str) -> pb.Limit:
 
 
 def _customer_id(text: str) -> int:
+    text = text.removesuffix(".0")  # as a spreadsheet may write a whole number
     if not (text.isdecimal() and len(text) <= 18 and int(text)):
         raise ValueError("must be a number from the report of overdrafts")
     return int(text)

@@ -75,7 +75,7 @@ def test_lender_uploads_limits_and_a_file_with_an_error_changes_none(office, wor
     assert office.run(world.of(world.me)).limit_minor == 200_000
     assert "Limits changed: 1." in lender.post(page, files={"file": ("limits.csv", good.encode())})
     assert office.run(world.of(world.me)).limit_minor == 300_000
-    for customer_id, answer in (("x", "line 2, wallet customer ID"), (world.me.account, "Limits changed: 1.")):
+    for customer_id, answer in (("x", "line 2, wallet customer ID"), (f"{world.me.account}.0", "Limits changed: 1.")):
         by_id = f"phone,limit,Wallet customer ID,Customer ID\n,1,{customer_id},77\n"
         assert answer in lender.post(page, files={"file": ("limits.csv", by_id.encode())})
     lender.get(f"{page}?as=csv")
