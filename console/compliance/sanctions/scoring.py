@@ -21,18 +21,19 @@ SCORE_MIN = 85  # of 100; a lower score opens no case
 TYPO_LETTERS_MIN = 5  # in a shorter word, another consonant makes another name
 COMMON_NAMES_MIN = 20  # a word in this many listed names identifies nobody
 # The evidence that is needed with this many listed names. It falls by a bit for each halving of the lists.
-_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 9.1, 20_000
+_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 11.3, 20_000
 _UNVOWELLED_SCORE, _LOOSE_SCORE_MIN = 94.0, 50.0
 _RARE_SCORE_MIN = 60  # If the dates neither agree nor are far apart, evidence may make up the rest.
 # Points that are added to or taken from the mean similarity of the words.
 _EXTRA_WORD, _EXTRA_WORD_IF_COMMON, _OTHER_WORD, _SINGLE_WORD, _WEAK_ALIAS = -5, -17, -17, -27, -15
 _OTHER_YEAR_IF_WHOLE = -12
 # The weights in bits were fitted on the tuning half of cluster/bench/sanctions_names.py.
-_RESPELT_BITS, _PER_POINT_BITS, _PER_LETTER_BITS = 19.2, 1.46, 0.36
-_LOOSE_BITS, _PER_LOOSE_POINT_BITS = 5.9, 0.62
-_RARER_SPELLING_WEIGHT, _BOTH_COMMON_WEIGHT = 1.7, 0.33
-_PER_WORD_BITS, _PER_RARE_LETTER_BITS, _SHUFFLED_BITS = 1.0, 0.6, 14.0
-_UNPAIRED_BITS, _AT_END_BITS = 8.0, 10.25  # People omit a middle name more often than another.
+_RESPELT_BITS, _PER_POINT_BITS, _PER_LETTER_BITS = 16.3, 1.2, 0.44
+_LOOSE_BITS, _PER_LOOSE_POINT_BITS, _PER_LOOSE_LETTER_BITS = 6.8, 0.44, 0.56
+_RARER_SPELLING_WEIGHT, _BOTH_COMMON_WEIGHT, _OTHER_INITIAL_BITS = 1.63, 0.3, 2.8
+_PER_WORD_BITS, _PER_RARE_LETTER_BITS, _SHUFFLED_BITS = 0.65, 0.64, 14.5
+_UNPAIRED_BITS, _AT_END_BITS = 7.3, 11.0  # People omit a middle name more often than another.
+_NEAR_YEAR_WORD_BITS = 4.65  # A near date costs this for each agreeing word after the second.
 _UNVERIFIED_BITS = 5.0  # given back if the date that contradicts the list is only the customer's word
 
 
@@ -40,10 +41,10 @@ class Birth(Enum):
     """How a date of birth agrees with an entry's, with the points and the bits that this is worth."""
 
     SAME_DAY = 15, 20.0
-    SAME_YEAR = 10, 4.3  # or the listed day and month in the year beside it
+    SAME_YEAR = 10, 4.5  # or the listed day and month in the year beside it
     UNKNOWN = 0, 0.0
-    NEAR_YEAR = -10, -2.4
-    OTHER_YEAR = -25, -14.0
+    NEAR_YEAR = -10, -0.2
+    OTHER_YEAR = -25, -12.9
 
     def __init__(self, points: int, bits: float) -> None:
         self.points, self.bits = points, bits
@@ -102,7 +103,9 @@ class Scorer:
         if not is_dated or points < (_RARE_SCORE_MIN if rests_on_name and count > 1 else SCORE_MIN):
             return points
         bits = self._bits(words, name, pairs) + birth.bits
-        if birth is Birth.OTHER_YEAR and not is_verified:
+        if birth is Birth.NEAR_YEAR:
+            bits -= _NEAR_YEAR_WORD_BITS * max(count - 2, 0)
+        elif birth is Birth.OTHER_YEAR and not is_verified:
             bits += _UNVERIFIED_BITS
         if points < SCORE_MIN:
             return SCORE_MIN if bits >= _EVIDENCE_BITS_MIN else 0.0
@@ -124,11 +127,13 @@ class Scorer:
             # A rare form of a common word is probably that word, whereas two common words are two names.
             fewer, more = sorted((count, self._counts.get(word.text, 0) + 1))
             bits += _RARER_SPELLING_WEIGHT * math.log2(more / fewer) - _BOTH_COMMON_WEIGHT * math.log2(fewer)
+            letters, initials = min(len(word.text), len(listed)), {word.text[0], listed[0]}
+            if len(initials - {UNVOWELLED}) > 1:
+                bits -= _OTHER_INITIAL_BITS
             if listed in word.scores:
-                letters = min(len(word.text), len(listed))
                 bits += _RESPELT_BITS - _PER_POINT_BITS * (100 - score) + _PER_LETTER_BITS * letters
             else:
-                bits += _LOOSE_BITS - _PER_LOOSE_POINT_BITS * (100 - score)
+                bits += _LOOSE_BITS - _PER_LOOSE_POINT_BITS * (100 - score) - _PER_LOOSE_LETTER_BITS * letters
         return bits
 
 

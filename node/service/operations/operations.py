@@ -105,8 +105,9 @@ class Operations:
     async def _store_slice(self, key: Key, submission: Submission) -> Callable[[OperationBatch], tuple[Key, Answer]]:
         if not submission.is_content_whole or submission.HasField("order"):
             raise RefusedError(common.REASON_INVALID, "batch_slice", "needs is_content_whole and no order")
-        whole = Submission(order={"submit_batch": {}})
-        whole.MergeFrom(submission)
+        whole = Submission()
+        whole.CopyFrom(submission)
+        whole.order.submit_batch.SetInParent()
         new = self._new(key, whole).operation
         if stored.read(self._store, new.operation_id) is None:
             await self.kinds["submit_batch"].store_slice(key, new, submission.batch_slice)
