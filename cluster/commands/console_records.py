@@ -12,7 +12,7 @@ import click
 
 from cluster import output
 from cluster.commands.shared_options import cluster_errors
-from cluster.confirmation import YES, confirm
+from cluster.confirmation import YES, confirm, confirm_at_terminal
 from cluster.environment import existing_layout
 from cluster.errors import CommandError
 from kibubu_admin.layout import PROJECT_ROOT, REVIEW
@@ -49,17 +49,17 @@ def import_records(file: Path, config: Path | None) -> None:
     output.result(repeated if done["was_imported_before"] else f"Imported {_describe(done['rows'])}. {_LOCKED}", **done)
 
 
-@click.command(short_help="End all sessions, and refuse logins until confirm-users.")
+@click.command(short_help="Stop all sessions and logins until users are confirmed.")
 @CONFIG
 @YES
 def lock(config: Path | None, *, yes: bool) -> None:
     """End all sessions and refuse logins. Run this after restoring the console's database with another tool."""
-    confirm(f"This ends all sessions. {_LOCKED}", yes=yes)
+    confirm_at_terminal(f"This ends all sessions. {_LOCKED}", yes=yes)
     call_console(config, "lock")
     output.result(_LOCKED, is_locked=True)
 
 
-@click.command("confirm-users", short_help="Let users log in again after a restore.")
+@click.command("confirm-users", short_help="Approve the users of a restored console.")
 @click.option("--disable", "names", multiple=True, metavar="NAME", help="A user who must stay out. Repeatable.")
 @CONFIG
 @YES

@@ -85,6 +85,7 @@ class Circumstances:
         await self._type(_OTIENO, "9", "2", self.slip["receipt"], PIN)
 
     async def is_shown_voucher(self) -> None:
+        self._streets.town.leader.view.voucher_needs_number = True  # Only then does the question show the amount.
         await self.agent()
         await self._pay(_OTIENO, p.PAYMENT_KIND_SEND_TO_UNREGISTERED, NOBODY)
 

@@ -105,7 +105,8 @@ ERRANDS = {
     ),
     "pay out a voucher": Errand(
         ("Agent", "Pay out a voucher"), ("Hand out {amount} in cash.", "Voucher {original} of {amount} was accepted."),
-        {"Enter receipt number": "{receipt}", "Enter withdrawal code": "{secret}"}, "", needs="is_shown_voucher",
+        {"Enter receipt number": "{receipt}", "Enter withdrawal code": "{secret}",
+         "Enter the recipient's phone number": NOBODY}, "", needs="is_shown_voucher",
     ),
     "pay a customer": Errand(
         ("Business", "Pay a customer"), _PAID, {ASKS_NUMBER: OTIENO}, OTIENO, habit=("11", "1", OTIENO, AMOUNT),
