@@ -123,6 +123,32 @@ def allocate(incoming_id: str, account: str, evidence: str, person: str) -> None
         output.result(operations.allocate(caller, incoming_id, account, evidence))
 
 
+@rails.command()
+@IN_CURRENCY
+def incoming(currency: str) -> None:
+    """List the incoming payments that need review."""
+    from cluster.operations import rails as operations
+
+    with caller_as(OPERATOR) as caller:
+        output.wide_result(operations.incoming_in_review(caller, currency), pipe_width=200)
+
+
+@rails.command("resolve-incoming")
+@click.argument("incoming_id", metavar="ID")
+@click.argument("resolution", type=click.Choice(["release", "cancel", "recover", "write-off", "close"]))
+@click.option("--evidence", required=True, help="What the decision is based on, such as the partner's statement.")
+@AS
+def resolve_incoming(incoming_id: str, resolution: str, evidence: str, person: str) -> None:
+    """Propose how an incoming payment in review ends.
+
+    ID comes from `rails incoming`. `release` and `cancel` end a provisional credit. `recover` takes a shortfall from
+    the payee, `write-off` pays it from fee revenue, and `close` moves no money. Another person must approve."""
+    from cluster.operations import rails as operations
+
+    with caller_as(person) as caller:
+        output.result(operations.resolve_incoming(caller, incoming_id, resolution, evidence))
+
+
 @rails.command("bank-account")
 @click.argument("account")
 @click.option("--bank", default="", help="The bank's ID in the document `rails`.")

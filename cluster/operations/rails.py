@@ -135,6 +135,25 @@ def allocate(caller: Caller, incoming_id: str, name: str, evidence: str) -> Repo
     )
 
 
+def incoming_in_review(caller: Caller, currency: str) -> Report:
+    payments = [*all_pages(caller, pb.ListIncomingPaymentsRequest(currency=currency, only_review=True))]
+    table = Table("ID", "partner", "reference", "for", "amount", "recovered", "shortfall", "reason", "note")
+    table.columns[0].no_wrap = True
+    for one in payments:
+        sent = one.incoming
+        amounts = map(currency_of(currency).text, (sent.amount_minor, one.recovered_minor, one.shortfall_minor))
+        cells = one.incoming_id, sent.partner, sent.reference, sent.payee, *amounts, one.review_reason
+        table.add_row(*map(Text, (*cells, one.received.detail)))
+    return Report(table if payments else "No incoming payment needs review.", payments=payments)
+
+
+def resolve_incoming(caller: Caller, incoming_id: str, name: str, evidence: str) -> Report:
+    resolution = pb.IncomingResolution.Value(f"INCOMING_RESOLUTION_{name.upper().replace('-', '_')}")
+    return _proposed(
+        caller, pb.ProposeIncomingResolutionRequest(incoming_id=incoming_id, resolution=resolution, reason=evidence)
+    )
+
+
 def bank_account(caller: Caller, name: str) -> Report:
     own = ask_leader(
         caller, pb.GetBankAccountRequest(account_number=find_account(caller, name).account_number)

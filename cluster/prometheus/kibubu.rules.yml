@@ -440,8 +440,14 @@ groups:
         expr: sum by (partner) (increase(kibubu_connector_discrepancies_total[1h])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "The partner {{ $labels.partner }} has taken back money that was credited, or reported money that was not booked."
+          summary: "The partner {{ $labels.partner }} has sent a message about money that the ledger could not record."
           runbook: "Search the connector's log for the word discrepancy, and correct each payment by hand. See docs/operate/connector.md"
+      - alert: KibubuIncomingPaymentsNeedReview
+        expr: max by (currency) (kibubu_incoming_in_review) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A partner has taken back incoming {{ $labels.currency }}, or has not confirmed it in time."
+          runbook: "Settle each payment in the console's tab Incoming payments. See docs/staff/outgoing-payments.md"
       - alert: KibubuMoneyInSuspense
         expr: max by (currency) (kibubu_suspense_minor) > 0
         for: 5m

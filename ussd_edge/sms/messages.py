@@ -121,8 +121,9 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
 
 def _of_manual_debit(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> Iterator[tuple[str, str, str]]:
     details, payment = event.manual_debit, event.manual_debit.payment
+    debited = sentences.TAKEN_BACK if details.is_reversed else sentences.DEBITED
     for party, account, msisdn, language, sentence, available_minor in (
-        ("payer", details.payer_account, payment.payer_msisdn, details.payer_language, sentences.DEBITED,
+        ("payer", details.payer_account, payment.payer_msisdn, details.payer_language, debited,
          details.payer_available_minor),
         ("payee", details.payee_account, details.payee_msisdn, details.payee_language, sentences.CREDITED,
          details.payee_available_minor),

@@ -25,6 +25,7 @@ FLOAT = N_("{receipt} Confirmed. Float of {amount} sent to {number} - {name} on 
 RETURNED = N_("{receipt} Confirmed. {amount} was returned to {name} {number} on {date} at {time}.")
 GOT_BACK = N_("{receipt} Confirmed. {amount} was returned to you by {name} {number} on {date} at {time}.")
 DEBITED = N_("{receipt} {brand} staff took {amount} from your account on {date} at {time}.")
+TAKEN_BACK = N_("A payment to you was reversed. {amount} left your account on {date} at {time}.")
 CREDITED = N_("{receipt} {brand} staff paid {amount} into your account on {date} at {time}.")
 HELD = N_("{receipt} Your payment of {amount} to {name} is being checked. The money is on hold. We will SMS you.")
 UNDER_WAY = N_("{receipt} Your payment of {amount} to {name} is in progress. The money is on hold. We will SMS you.")

@@ -115,6 +115,15 @@ def test_payment_in_suspense_is_listed_and_allocated(caller):
     assert "is empty" in rails("suspense", "--currency", "KES")
 
 
+def test_payment_that_was_taken_back_is_listed_and_closed(caller):
+    caller.run(caller.hub.receive())
+    caller.run(caller.hub.amend())
+    assert "taken_back" in rails("incoming", "--currency", "KES")
+    (payment,) = json.loads(rails("incoming", "--currency", "KES", "-o", "json"))["payments"]
+    approve(caller, "resolve-incoming", payment["incoming_id"], "close", "--evidence", "Line 9")
+    assert "No incoming payment" in rails("incoming", "--currency", "KES")
+
+
 def test_bank_account_is_registered_shown_and_removed(caller):
     assert "all of --bank" in rails("bank-account", "till:123456", "--bank", "first", exit_code=2)
     approve(caller, "bank-account", "till:123456", "--bank", "first", "--number", "0000014579", "--holder", "Shop Ltd")

@@ -130,7 +130,19 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, partner: a}
             exp_annotations:
-              summary: "The partner a has taken back money that was credited, or reported money that was not booked."
+              summary: "The partner a has sent a message about money that the ledger could not record."
+  - name: KibubuIncomingPaymentsNeedReview fires only after the change
+    interval: 1m
+    input_series:
+      - {series: 'kibubu_incoming_in_review{currency="KES",node="n1"}', values: '0x4 1x15'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KibubuIncomingPaymentsNeedReview, exp_alerts: []}
+      - eval_time: 15m
+        alertname: KibubuIncomingPaymentsNeedReview
+        exp_alerts:
+          - exp_labels: {severity: critical, currency: KES}
+            exp_annotations:
+              summary: "A partner has taken back incoming KES, or has not confirmed it in time."
   - name: KibubuMoneyInSuspense fires only after the change
     interval: 1m
     input_series:

@@ -1,5 +1,7 @@
 """The pages about partners, against a leader in this process."""
 
+import re
+
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
@@ -73,6 +75,18 @@ def test_finance_cancels_resolves_in_bulk_and_enters_tokens(served, invite, call
     assert "Token: 12 34" in amina.post(bill, tokens="12 34, 56", **form)
     approve(caller, amina)
     assert (caller.run(hub.in_review()), hub.events()[-1].token.tokens) == ([], ["12 34", "56"])
+
+
+def test_finance_closes_a_payment_that_was_taken_back(served, invite, caller):
+    caller.run(caller.hub.amend(detail="<b>AB05"))
+    amina = invite(served, "amina", "finance").begin().client
+    assert "Reversed by the partner" in amina.get("/incoming")
+    assert "<b>AB05" not in amina.last.text
+    (choice,) = re.findall('value="([0-9a-f]{32}/[0-9])"', amina.last.text)
+    assert "Choose an option" in amina.post("/incoming", choice="", reason="Line 7")
+    assert "pending approval" in amina.post("/incoming", choice=choice, reason="Line 7")
+    approve(caller, amina)
+    assert "No incoming payment" in amina.get("/incoming")
 
 
 def test_finance_allocates_money_in_suspense(served, invite, caller):

@@ -29,6 +29,7 @@ from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.products.rails.bank_accounts import BANK_ACCOUNT
 from node.service.products.rails.engine import OutgoingEngine
 from node.service.products.rails.staff_servicer import RailsServicer
+from node.service.products.rails.take_backs import open_reviews
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.actors import Actor, write_for
@@ -249,6 +250,7 @@ class Bank(Desk):
         return (
             available,
             bank_account,
+            [*open_reviews(self.store)],
             self.store.profile(self.me.account).handles,
             self.store.document("fraud_rules", "all") or self.store.document("rates", "KES/UGX"),
             MOTTO.read(self.store, "all"),

@@ -23,6 +23,7 @@ EVENTS = {
     "customer erased", "legal freeze lifted", "mandate debited", "bill paid", "code paid", "remittance ok",
     "float moved", "trust interest shared", "airtime posted", "airtime voided",
     "recovered from savings", "backup restored", "backup restored in a daily run", "overdraft written off",
+    "credit taken back", "credit not committed",
     *(f"partner reported {fate.lower()}" for fate in FATES),
 }  # fmt: skip
 

@@ -110,6 +110,8 @@ class IncomingPayments:
                 transaction = Transaction(self._store, named.time_ns, _AUTHOR)
                 facts = amendments.record(self._view, transaction, named, amendment)
                 if transaction.size_bytes and self._store.rules < ATOMIC_GROUPS:
+                    if facts is not None and facts.is_awaited and not amendment.amount_minor:
+                        return pb.Received()  # Most such rejections are about our own payments.
                     raise NotAppliedError("a node still runs an older release; upgrade all nodes first")
                 if await transaction.commit(self._admission):
                     return await self._finish(facts) if facts is not None else pb.Received()

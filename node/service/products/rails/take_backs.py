@@ -116,8 +116,7 @@ def recovery_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Even
     """Report an automatic recovery, so that the payee gets an SMS. One that staff approve is a manual debit."""
     if not (legs := _legs_of(view.store, RECOVERY.decode(put.body))):
         return None
-    total_minor = sum(int(one.record["amount_minor"]) for one in legs)
-    event = manual_debits.event_of(view, manual_debits.ManualDebit(legs[-1], "", total_minor))
+    event = manual_debits.event_of(view, manual_debits.ManualDebit(legs[-1], "", (*legs[:-1],)))
     event.is_reversed = True
     return feed_pb2.Event(manual_debit=event) if event.payment.payer_msisdn else None
 

@@ -18,6 +18,9 @@ from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import AMOUNT_MINOR, Hub
 from tests.service.products.rails.test_incoming import CREDITED, IN_SUSPENSE, INVALID, OPEN, REFUSED, allocate
 from tests.service.street import AbortedError
+from ussd_edge.catalogues import load_sentences
+from ussd_edge.sms.formatting import SmsFormatters, Style
+from ussd_edge.sms.messages import messages_of
 
 PROVISIONAL = {"is_provisional": True, "may_refuse": True}
 PART = {"amendment_id": "R1", "amount_minor": 100, "currency": "KES"}
@@ -119,8 +122,9 @@ async def test_shortfall_stays_open_until_it_is_recovered_or_written_off(hub):
     await hub.move("otieno", "fees", hub.available("otieno") - 200)
     await hub.amend()
     assert await hub.reviews() == [("taken_back", AMOUNT_MINOR - 500)]
-    (told,) = (one.manual_debit for one in hub.events() if one.HasField("manual_debit"))
-    assert (told.payer_account, told.payment.amount_minor, told.is_reversed) == (otieno, 500, True)
+    writers = SmsFormatters(load_sentences(), Style())
+    _, told = (sms for event in hub.events() for sms in messages_of(event, writers))
+    assert (told.msisdn, told.text[:43]) == ("254712000002", "A payment to you was reversed. Ksh5.00 left")
     with pytest.raises(AbortedError, match="holds no money"):
         await hub.proposal("RECOVER")
     await hub.move("fees", "otieno", 50)

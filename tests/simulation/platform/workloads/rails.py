@@ -7,6 +7,7 @@ import asyncio
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
+from node.service.products.rails.incoming_states import incoming_id
 from tests.simulation.platform.journal import POSTED, RESERVED, VOIDED
 from tests.simulation.platform.town import DATED, MAKER, Flow, Party, Workload
 
@@ -18,6 +19,10 @@ FATES = {
     "ACCEPTED FAILED": VOIDED, "UNKNOWN": RESERVED, "ACCEPTED": RESERVED, "SETTLED FAILED": POSTED,
     "FAILED SETTLED": VOIDED, "SETTLED REVERSED REVERSED": POSTED,
 }  # fmt: skip
+CREDIT_FATES = (
+    "", "", "", "provisional", "provisional commit", "provisional commit", "provisional reject", "provisional part",
+    "provisional commit reject", "reject", "part", "part reject", "early reject", "early part",
+)  # fmt: skip
 
 
 class Rails(Workload):
@@ -41,20 +46,57 @@ class Rails(Workload):
         await town.pay(*orders)
 
     async def do_receive(self, rng):
-        """The bank reports each credit twice."""
-        town, results = self.town, []
+        """The bank sends each message twice, and its later messages about a credit race with each other."""
+        town = self.town
         payee, minor = rng.choice([*town.customers[-4:], Party(0, "254799000002")]), town.amount_minor(rng)
+        named = {"partner": "bank", "reference": town.new_id().hex()}
+        fate = town.world.rng(named["reference"]).choice(CREDIT_FATES)
         credit = pb.Incoming(
-            partner="bank", reference=town.new_id().hex(), amount_minor=minor, currency="KES", payee=payee.number
+            **named, amount_minor=minor, currency="KES", payee=payee.number, is_provisional="provisional" in fate
         )
-        while len(results) < 2:
-            (received,) = (await town.ask("ReceivePayments", CONNECTOR, payments=[credit])).results
-            results += [received.result] * (received.result != pb.INCOMING_RESULT_TRY_AGAIN)
-            await asyncio.sleep(0.02)
+        news = {
+            "commit": pb.Amendment(**named, is_commit=True),
+            "reject": pb.Amendment(**named),
+            "part": pb.Amendment(**named, amendment_id="1", amount_minor=(minor + 1) // 2, currency="KES"),
+        }
+        if "early" in fate:
+            await self._tell("AmendPayments", amendments=[news[fate.split()[-1]]])
+        results = [await self._tell("ReceivePayments", payments=[credit]) for _ in range(2)]
         town.require(results[0] == results[1], f"a repeated credit had the results {results}")
-        is_credited = results[0] == pb.INCOMING_RESULT_CREDITED
-        self._incoming.append(Flow(self._bank, payee.account if is_credited else self._suspense, minor))
-        town.count("credit received" if is_credited else "credit in suspense")
+        await asyncio.gather(
+            *(self._tell("AmendPayments", amendments=[news[one]]) for one in fate.split() * 2 if one in news)
+        )
+        self._incoming.append((credit, fate, payee.account, await self._tell("ReceivePayments", payments=[credit])))
+
+    async def _tell(self, method, **fields):
+        while True:
+            (received,) = (await self.town.ask(method, CONNECTOR, **fields)).results
+            await asyncio.sleep(0.02)
+            if received.result != pb.INCOMING_RESULT_TRY_AGAIN:
+                return received.result
+
+    async def _check_credits(self):
+        """The bank's books differ from ours by exactly the listed shortfalls."""
+        town, flows, moves = self.town, [], self.journal.of(self._bank)
+        listed = await town.ask("ListIncomingPayments", MAKER, currency="KES", only_review=True)
+        shortfalls = {one.incoming.reference: one.shortfall_minor for one in listed.payments}
+        for credit, fate, payee, result in self._incoming:
+            holder = {pb.INCOMING_RESULT_CREDITED: payee, pb.INCOMING_RESULT_IN_SUSPENSE: self._suspense}.get(result)
+            minor, what = credit.amount_minor, f"the credit {credit.reference} ({fate})"
+            back = [one for one in moves if one.narrative == b"%032x" % incoming_id("bank", credit.reference)]
+            theirs = 0 if "reject" in fate or fate == "provisional" else minor // 2 if "part" in fate else minor
+            ours = minor * bool(holder) - sum(one.amount_minor for one in back)
+            town.require(ours - theirs == shortfalls.get(credit.reference, 0), f"{what} is {ours} instead of {theirs}")
+            town.require(not back or credit.reference in shortfalls, f"{what} is not in review")
+            flows += [Flow(self._bank, holder, minor), *back] if holder else []
+            town.count(
+                "credit taken back"
+                if back
+                else {payee: "credit received", self._suspense: "credit in suspense"}.get(
+                    holder, "credit not committed"
+                )
+            )
+        town.explain("the bank's credits", moves, flows)
 
     async def serve(self):
         await asyncio.gather(self._connect(), self._connect())
@@ -85,7 +127,7 @@ class Rails(Workload):
         await asyncio.gather(*self._reporting)
         listed = await town.ask("ListOutgoingPayments", MAKER, only_review=True)
         town.in_review.update(int.from_bytes(one.payment_id) for one in listed.payments)
-        town.explain("the bank's credits", self.journal.of(self._bank), self._incoming)
+        await self._check_credits()
         for order in self._purchases:
             fate, state = self._fates.get(order.payment.payment_id, ""), town.state_of(order)
             what = f"the purchase {order.number:x}, after {fate or 'no request'},"

@@ -964,7 +964,7 @@ class PaymentEvent(_message.Message):
     payee_business_number: _builtins.str
     """for a reversal, a refund or money from a partner: the payee's till, paybill or agent number, if it has one"""
     is_reversed: _builtins.bool
-    """with CANCELLED: the partner took back a delivery that it had confirmed"""
+    """with CANCELLED: the partner took back a delivery that it had confirmed; in a manual_debit: an incoming payment"""
     from_savings_minor: _builtins.int
     """the part of a released reversal or of a manual debit that the payer's savings gave"""
     @_builtins.property
