@@ -41,12 +41,14 @@ async def test_new_account_collects_a_voucher_only_with_its_secret(streets: Stre
     async with streets.edge() as edge:
         receipt, secret = await send(edge)
         streets.town.people["receiver"] = streets.town.node.account("msisdn", RECEIVER, pin=PIN)
-        wrong = await AfricasTalking(RECEIVER, "a").journey(edge, *COLLECT, receipt, f"{(int(secret) + 1) % 10**6:06}")
-        assert (wrong.text, streets.balance("receiver")) == ("Wrong withdrawal code. Ask the sender for it.", 0)
+        phone = AfricasTalking(RECEIVER, "a")
+        wrong = await phone.journey(edge, *COLLECT, receipt.lower(), f"{(int(secret) + 1) % 10**6:06}")
+        assert wrong.text.startswith("Wrong withdrawal code. Ask the sender for it.\nEnter withdrawal code")
+        assert streets.balance("receiver") == 0
         for other in (OTIENO, AGENT):
             refused = await AfricasTalking(other, other).journey(edge, *COLLECT, receipt, secret)
-            assert refused.text == "There is no such voucher."
-        done = await AfricasTalking(RECEIVER, "b").journey(edge, *COLLECT, receipt.lower(), secret)
+            assert refused.text.startswith("There is no such voucher.\nEnter")
+        done = await phone.type(edge, secret)
     assert done.text.startswith("The voucher of KES 500.00 is now in your account. ")
     assert streets.balance("receiver") == 50_000
     assert "You have received Ksh500.00 from a voucher on " in texts_to(streets, RECEIVER)[-1]
