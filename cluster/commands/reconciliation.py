@@ -102,7 +102,7 @@ def settle(ids: tuple[str, ...], by: str, account: str, evidence: str, person: s
 @click.option("--yes", is_flag=True, help="Do not ask for files or for confirmation.")
 @AS
 def recover(statements: tuple[str, ...], person: str, **options: bool) -> None:
-    """Reconcile after a restore, and resume the paused jobs.
+    """Resume work after a restore, once the books agree.
 
     It compares the lost period with each partner's statement, proposes to book the differences, and resumes the jobs.
     It stops where a file or an approval is missing. Run it again to continue."""

@@ -13,7 +13,7 @@ from kibubu.config.v1 import config_pb2 as pb
 from kibubu.customers.v1 import personal_data_pb2
 from kibubu.holdings.v1 import holdings_pb2
 from kibubu.overdraft.v1 import overdraft_pb2
-from kibubu.rails.v1 import rails_pb2
+from kibubu.rails.v1 import rails_pb2, reconciliation_pb2
 from kibubu.review.v1 import review_pb2
 
 from node.ledger.columns import AccountFlag
@@ -28,6 +28,7 @@ from node.service.products.holdings.servicer import HoldingsServicer
 from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.products.rails.bank_accounts import BANK_ACCOUNT
 from node.service.products.rails.engine import OutgoingEngine
+from node.service.products.rails.reconciliation_servicer import ReconciliationServicer
 from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.products.rails.take_backs import open_reviews
 from node.service.records.codecs import TEXT, TEXT_KEY
@@ -44,7 +45,12 @@ from tests.service.one_node import PIN
 from tests.service.operations.shop import pay
 from tests.service.products.customers.counter import SETTINGS
 from tests.service.products.overdraft.lending import Lending
-from tests.service.products.rails.exchange import closing_a_review, payment_in_suspense, purchase_in_review
+from tests.service.products.rails.exchange import (
+    closing_a_review,
+    payment_in_suspense,
+    purchase_in_review,
+    unknown_line,
+)
 from tests.service.staff.desk import DAY_S, Desk
 from tests.service.street import AbortedError
 
@@ -70,6 +76,7 @@ SUMMARIES = {
     "allocation": "Move KES 0.01 from the suspense account to Customer",
     "incoming-payment": "Close the review of the incoming payment 2 from hub",
     "bank-account": "Till ",
+    "settlement": "Settle a difference with a partner",
     "number-change": "Change the phone number of ",
     "court-hold": "Pay out the court hold HC 1: KES 500.00 of ",
     "legal-hold": "Release a legal hold on account #",
@@ -90,6 +97,7 @@ class Bank(Desk):
         self._servicers[operations_pb2] = self.business.servicer
         self._servicers[overdraft_pb2] = OverdraftServicer(self.business.parts)
         self._servicers[rails_pb2] = RailsServicer(self.business.parts)
+        self._servicers[reconciliation_pb2] = ReconciliationServicer(self.business.parts)
         self._servicers[personal_data_pb2] = PersonalDataServicer(self.business.parts)
         self._servicers[holdings_pb2] = HoldingsServicer(self.business.parts)
         self._servicers[pb] = ConfigServicer(
@@ -112,6 +120,9 @@ class Bank(Desk):
         if policy == "incoming-payment":
             await payment_in_suspense(self, self.business.parts)
             self.closing = await closing_a_review(self.business.parts)
+        if policy == "settlement":
+            await payment_in_suspense(self, self.business.parts)
+            await self.call("RecordStatement", MAKER, **unknown_line(self)[0])
         if policy == "legal-hold":
             await self._request_legal_hold("PlaceLegalHold")
         if policy == "erasure":
@@ -185,6 +196,9 @@ class Bank(Desk):
     async def _request_incoming_payment(self) -> None:
         await self.call("ProposeIncomingResolution", MAKER, **self.closing)
 
+    async def _request_settlement(self) -> None:
+        await self.call("ProposeSettlement", MAKER, **unknown_line(self)[1])
+
     async def _request_bank_account(self) -> None:
         await self.call("ProposeBankAccount", MAKER, account_number=self.shop.account)
 
@@ -250,6 +264,7 @@ class Bank(Desk):
         return (
             available,
             bank_account,
+            self.store.documents("partner-difference"),
             [*open_reviews(self.store)],
             self.store.profile(self.me.account).handles,
             self.store.document("fraud_rules", "all") or self.store.document("rates", "KES/UGX"),
