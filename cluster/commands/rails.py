@@ -66,7 +66,7 @@ def resolve(payment: tuple[str, ...], resolution: str, evidence: str, tokens: tu
 @click.option("--evidence", required=True, help="What the decision is based on, such as the payer's call.")
 @AS
 def cancel(payment: str, evidence: str, person: str) -> None:
-    """Refund a payment that has not been sent.
+    """Cancel an unsent payment, and refund the payer.
 
     This takes effect at once, without a second approver."""
     from cluster.operations import rails as operations
