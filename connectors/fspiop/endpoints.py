@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import inspect
 import logging
 from collections.abc import Callable
 from http import HTTPStatus
@@ -9,11 +11,12 @@ from http import HTTPStatus
 from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
 
-from connectors.fspiop.link import RELAYED, Inbound, Link
-from connectors.fspiop.messages import ID_PATTERN, QuoteRequest, RegistrationResult, Transfer, TransferResult
+from connectors.fspiop.link import RELAYED, Inbound, Link, refusal
+from connectors.fspiop.messages import ID_PATTERN, Code, QuoteRequest, RegistrationResult, Transfer, TransferResult
 from connectors.fspiop.payee import Payee
 from connectors.fspiop.payer import result_of
 
+LEADER_WAIT_S = 10.0
 _NUMBER, _ID = r"MSISDN/{number:(?:\+|%2B)?[0-9]{1,20}}", f"{{id:{ID_PATTERN}}}"
 _log = logging.getLogger("kibubu.connectors")
 
@@ -21,18 +24,25 @@ _log = logging.getLogger("kibubu.connectors")
 def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
     def route(method: str, path: str, handle: Callable[[Inbound, web.Request], object]) -> web.RouteDef:
         async def handler(request: web.Request) -> web.Response:
-            handle(await link.authenticate(request), request)
+            if inspect.iscoroutine(work := handle(await link.authenticate(request), request)):
+                await work
             return web.Response(status=HTTPStatus.ACCEPTED if method in ("GET", "POST") else HTTPStatus.OK)
 
         return web.route(method, link.settings.path_prefix + path, handler)
 
-    def note_transfer(callback: Inbound, request: web.Request) -> None:
+    async def note_transfer(callback: Inbound, request: web.Request) -> None:
+        """Acknowledge a final result only when the leader has it, so that a crash cannot lose it."""
         if (request.method == "PUT" and link.deliver(callback, request)) or RELAYED in request.headers:
             return
         state = result.transfer_state if (result := callback.result(TransferResult)) else str(callback.error)
         if state == "COMMITTED" or result_of(callback, "").outcome == pb.OUTCOME_FAILED:
             transfer_id = request.match_info["id"]
-            link.start(payee.take_result(callback.source, transfer_id, is_committed=state == "COMMITTED", detail=state))
+            task = link.start(
+                payee.take_result(callback.source, transfer_id, is_committed=state == "COMMITTED", detail=state)
+            )
+            await asyncio.wait([task], timeout=LEADER_WAIT_S)
+            if not task.done() or task.cancelled() or task.exception():
+                raise refusal(Code.UNAVAILABLE, "The result is not recorded yet", web.HTTPServiceUnavailable)
 
     def note_registration(callback: Inbound, request: web.Request) -> None:
         results = [] if callback.error else callback.required(RegistrationResult).party_list

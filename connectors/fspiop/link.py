@@ -198,7 +198,7 @@ class Link:
 
     # --- the partner's requests ---------------------------------------------------------------------------------------
 
-    def start(self, work: Coroutine[Any, Any, None]) -> None:
+    def start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run the work in the background, or raise HTTP 503 if there is too much of it."""
         if len(self.tasks) >= TASKS_MAX:
             work.close()
@@ -206,6 +206,7 @@ class Link:
         task = asyncio.create_task(work)
         self.tasks.add(task)
         task.add_done_callback(self._finish)
+        return task
 
     def _finish(self, task: asyncio.Task[None]) -> None:
         self.tasks.discard(task)

@@ -75,7 +75,6 @@ async def test_the_simulator_pays_a_customer(scheme: Scheme) -> None:
     url = URL(scheme.url) / "send"
     form = {"Content-Type": "application/x-www-form-urlencoded"}
     answer = await scheme.post(Request("POST", url, form, b"to=0712000002&amount=100.50"))
-    await scheme.settle_down()
     assert (json.loads(answer.body)["outcome"], gained(scheme)) == ("settled", 10_050)
     assert (await scheme.post(Request("POST", url, form, b"to=0712000002&amount=-1"))).status == 400
     assert await scheme.wallets.send("254712000999", 100) == ("failed", "3204 There is no such customer")
