@@ -48,7 +48,7 @@ from console.navigation import BY_TOKEN, EVERYBODY, MENUS
 from console.operations import batches, keys, nodes, outlets, overview, uploads, users
 from console.overdrafts import overdraft_pages
 from console.payments import listing, standing_orders
-from console.rails import bank_accounts, incoming, outgoing, partners, suspense
+from console.rails import bank_accounts, incoming, outgoing, partners, reconciliation, suspense
 from console.state import AppState
 from console.web import guards
 from console.web.context import RequestContext
@@ -61,7 +61,7 @@ _MODULES = (
     match_pages, report_pages, return_pages, incidents,
     interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, incoming, outgoing,
     business_batches, business_search, business_statements, settlement, poster,
-    suspense, partners, bank_accounts, overdraft_pages,
+    suspense, partners, reconciliation, bank_accounts, overdraft_pages,
     statements, findings, listing, overview, users, log_pages,
     statement_import, standing_orders, case_pages, goaml_pages, settings_pages, threshold_pages,
     care_savings, court_holds, finance_savings, list_pages,

@@ -225,9 +225,9 @@ class _Reader:
         named = text["payment_id"] + text["reference"]
         if not cells.is_date(text["date"]):
             is_note = not (_has_figure(amount) or text["status"]) and (" " in row[0] or not _has_figure(row[0]))
-            labels = (text["date"], text["payment_id"], text["reference"]) if text["status"] else row
+            labels = (text["date"], text["payment_id"], text["reference"]) if text["status"] or named else row
             return is_note or not (named or text["date"] or text["status"]) or any(map(_is_summary, labels))
-        if not _has_figure(named) and any(map(_is_summary, row)):
+        if not _has_figure(named) and any(map(_is_summary, [named] if named else row)):
             return True
         # A payer writes the description of an incoming payment, and some providers call an airtime sale a top-up.
         is_for_nobody = not (text["party"] or text["payment_id"])

@@ -44,6 +44,7 @@ def test_every_way_of_saving_gives_the_same_payments(tmp_path, way):
         ("transactionId,customIdentifier,requestedAmount,deliveredAmount", f"71,{ID.upper()},5,4", (ID, "71")),
         ("request_id,transactionId,amount", f"202703041200{ID},1700000000000010,5", (ID, "1700000000000010")),
         ("EndToEndId,TxId,Amount (KES),TxSts", f"{ID},{ID},5,ACSC", (ID, "")),
+        ("Ref,Amount,Recipient", "QWERTY,5,Total Kenya", ("", "QWERTY")),
         ("Transaction ID,Type,Amount", "71,Top-up,5", ("", "71")),
     ],
 )  # fmt: skip

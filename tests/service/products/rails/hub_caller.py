@@ -55,6 +55,8 @@ class HubCaller(ScriptedCaller):
             return self.run(
                 self.hub.call(name, "operator/amina", **{one.name: value for one, value in request.ListFields()})
             )
+        if name == "GetTrialBalance":  # for the page that follows a login
+            return ledger_pb2.GetTrialBalanceResponse()
         if name == "LookupPayment":
             return StoredPayments(view).lookup(int.from_bytes(request.payment_id, "big"))
         try:
