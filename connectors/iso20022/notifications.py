@@ -19,10 +19,11 @@ from kibubu.staff.v1 import staff_pb2
 
 from connectors.iso20022.documents import Document, MessageError, money_at, text_at
 from connectors.iso20022.reading import ABSENT, ENTRIES_MAX
-from kibubu_client.bank_references import kind_of_line, normalise, references_of_parts, terms_of_entry
+from kibubu_client.bank_references import CHEQUE, REVERSAL, kind_of_line, normalise, references_of_parts, terms_of_entry
 from kibubu_client.currencies import CURRENCIES
 
 _TEXT_LENGTH_MAX, _REFERENCE_LENGTH_MAX = 140, 35
+_DOUBTS = {"": staff_pb2.DOUBT_UNSPECIFIED, CHEQUE: staff_pb2.DOUBT_CHEQUE, REVERSAL: staff_pb2.DOUBT_REVERSAL}
 _ZERO = re.compile(r"0+(\.0*)?")
 
 
@@ -72,7 +73,7 @@ def _lines(entry: Element, account: str, place: str) -> list[Deposit]:
     found = _deposits(entry, _reference(entry, "AcctSvcrRef"))
     line = staff_pb2.BankLine(
         bank_account=account, day=booked, value_day=str(value_day or ""), batch_minor=amount_minor * (len(found) > 1),
-        doubt=f"DOUBT_{kind.upper()}" if kind else None,
+        doubt=_DOUBTS[kind],
     )  # fmt: skip
     for part, (incoming, _) in enumerate(found):
         incoming.bank_line.CopyFrom(line)

@@ -35,6 +35,7 @@ REFUSALS = {
 }
 _INTEREST = re.compile(r"\b(int[eé]r[eê]s?ts?|int|riba|juros)\b", re.IGNORECASE)
 _IS_USED = N_("This bank line has already been used. Nothing was changed.")
+_DOUBTS = {"": pb.DOUBT_UNSPECIFIED, CHEQUE: pb.DOUBT_CHEQUE, REVERSAL: pb.DOUBT_REVERSAL}
 _NEAR = timedelta(days=SUGGESTION_DAYS_MAX)
 Line = sa.Row[Any]  # of `bank_lines`
 
@@ -120,7 +121,7 @@ class BankEvidence:
         kind = REVERSAL if evidence.reversals else _kind(line) if line.amount_minor > 0 else ""
         given = pb.BankLine(
             bank_account=line.bank_account, day=str(line.day), value_day=str(line.value_day or ""),
-            batch_minor=self._batch_minor(line), doubt=f"DOUBT_{kind.upper()}" if kind else None,
+            batch_minor=self._batch_minor(line), doubt=_DOUBTS[kind],
             has_iso_reference=line.is_iso and request.reference == line.bank_reference,
         )  # fmt: skip
         request.bank_line.CopyFrom(given)
@@ -224,6 +225,8 @@ class BankEvidence:
 
     def _may_mean(self, line: Line, reference: str) -> bool:
         """Return whether float with a reference that the line mentions may be for this line, and not for another."""
+        if matching.only_resembles(line_of(line), reference):
+            return False
         key = normalise(reference)
         is_of_another = self._lines(_same_way(line.amount_minor), bank_lines.c.used_for == key)
         return matching.is_distinctive(key, line.day, line.amount_minor) and not is_of_another
@@ -276,7 +279,7 @@ class BankEvidence:
 
 
 def _kind(line: Line) -> str:
-    return max(str(line.kind), kind_of_line(line.reference, line.text), key=("", CHEQUE, REVERSAL).index)
+    return max(str(line.kind), kind_of_line(line.reference, line.text), key=_DOUBTS.__getitem__)
 
 
 def _same_way(amount_minor: int) -> sa.ColumnElement[bool]:

@@ -23,6 +23,7 @@ _PARTS_MAX = 8  # how many of a text's parts a reference may span
 # Hyphens, slashes and dots do not end a word, because DEP-4471-02 is not DEP-4471.
 _WORD = re.compile(r"[^\s|:;,=()\[\]*]+")
 _PART = re.compile(r"(?:[^\W_]|[\u0300-\u036f])+")
+_NUMBER = re.compile(r"[0-9]+")
 _DATE_FORMS = ("%d%m%Y", "%d%m%y", "%Y%m%d", "%y%m%d", "%m%d%Y", "%m%d%y", "%d%Y", "%m%Y", "%Y")
 
 
@@ -98,7 +99,9 @@ def linked(lines: Iterable[Item], entries: Iterable[Item]) -> list[Pair]:
     """Return the pairs in which the float was requested from that very line."""
     by_key = {(line.used_for, line.amount_minor): line for line in lines if line.used_for}
     found = ((by_key.get((normalise(entry.reference), entry.amount_minor)), entry) for entry in entries if by_key)
-    return _without_rivals([(line, entry) for line, entry in found if line is not None])
+    return _without_rivals(
+        [(line, entry) for line, entry in found if line and not only_resembles(line, entry.reference)]
+    )
 
 
 def matches(lines: Sequence[Item], entries: Sequence[Item]) -> list[Pair]:
@@ -112,9 +115,16 @@ def matches(lines: Sequence[Item], entries: Sequence[Item]) -> list[Pair]:
         for line in lines if line.amount_minor in amounts_minor
         for key in whole_references(line)
         for entry in by_key.get((key, line.amount_minor), ())[:2]
-        if _identifies(key, entry)
+        if _identifies(key, entry) and not only_resembles(line, entry.reference)
     ]  # fmt: skip
     return [pair for pair in _without_rivals(pairs) if not pair[0].used_for and _days_apart(*pair) <= MATCH_DAYS_MAX]
+
+
+def only_resembles(line: Item, reference: str) -> bool:
+    """Return whether the line has a reference with the same normal form but other numbers, as 1/23 and 12/3 have."""
+    key, numbers = normalise(reference), _NUMBER.findall(reference)
+    own = [_NUMBER.findall(one) for one in (line.reference, *_WORD.findall(line.text)) if normalise(one) == key]
+    return numbers not in own and any(len(one) == len(numbers) for one in own)
 
 
 def _identifies(key: str, entry: Item) -> bool:

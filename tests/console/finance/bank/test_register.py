@@ -137,7 +137,7 @@ async def run_day(bank, folder, seed):
         await Day(bank, Trust(node), folder / "bank.csv", seed).run()
 
 
-@pytest.mark.parametrize("seed", [0, 1, 2, 3, 10, 36])
+@pytest.mark.parametrize("seed", [0, 1, 10, 36, 72, 79])
 async def test_each_line_becomes_float_exactly_once(bank, tmp_path, seed):
     await run_day(bank, tmp_path, seed)
 
