@@ -70,8 +70,8 @@ def _overview(ctx: RequestContext) -> Response:
 
 @pages.get(f"{_HERE}/{{key}}", ALLOCATING)
 def _differences(ctx: RequestContext) -> Response:
-    job = ctx.parts.jobs.snapshot(_url(pb.PartnerDays(partner=ctx.in_path("key"), currency=ctx.currency.letters)))
-    partner = _partner(ctx)  # after the job, so that a finished import is shown with its days
+    job = ctx.parts.jobs.snapshot(_url(_partner(ctx)))
+    partner = _partner(ctx)  # read again, so that a finished import is shown with its days
     found = [] if job and job.is_running else matching.differences(ctx.caller, partner.currency, partner.partner)
     return ctx.page(
         "rails/differences.html", partner=partner, url=_url(partner), job=job,
