@@ -8,7 +8,6 @@ days cancel out, in whichever order their statements arrive.
 from __future__ import annotations
 
 import hashlib
-import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import date, timedelta
@@ -18,14 +17,13 @@ from kibubu.rails.v1 import reconciliation_pb2 as pb
 
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.partner_days import all_pages, entry_pages, outgoing_on
-from kibubu_admin.reconciliation.statement import Line
+from kibubu_admin.reconciliation.statement import OUR_ID, Line
 from kibubu_client.country_clock import clock_of
 from kibubu_client.errors import InvalidRequestError
 
 MISMATCHES_IN_CALL_MAX = 200
 USUAL_DIFFERENCES_MAX = 1_000  # More suggest the wrong file, partner or period.
 _OUT, _OUT_BY_REFERENCE, _IN = "o", "r", "i"  # A payment's key is one of these, followed by its identifier.
-_ID_KEY = re.compile(_OUT + "[0-9a-f]{32}")
 
 
 class Reconciled(NamedTuple):
@@ -143,18 +141,20 @@ def _keys_of(
     known.pop("", None)
     for at, key in enumerate(keys):
         if key[0] == _OUT_BY_REFERENCE:
-            keys[at] = known.get(key[1:]) or (own if _ID_KEY.fullmatch(own := _as_id(key[1:])) else key)
+            keys[at] = known.get(key[1:]) or _as_id(key[1:]) or key
     return keys
 
 
 def _as_id(reference: str) -> str:
-    return _OUT + reference.replace("-", "").lower()
+    """Return the key of a reference that has the form of our ID, or "". An FSPIOP transfer ID is only a hash of it."""
+    return _OUT + found[1].lower() if (found := OUR_ID.fullmatch(reference)) else ""
 
 
 def _mismatches(books: _Books, theirs: Counter[tuple[str, date]], lost_days: set[date]) -> dict[str, pb.Mismatch]:
     ours, found = books.amounts, dict[str, pb.Mismatch]()
     differing = {pair for side in (ours, theirs) for pair in side if ours[pair] != theirs[pair]}
-    differing.update(pair for pair in theirs if pair[1] in lost_days and pair[0][0] == _OUT and pair not in ours)
+    lost = (pair for pair in theirs if pair[1] in lost_days and pair not in ours)
+    differing.update((key, day) for key, day in lost if key[0] != _IN and key[1:])
     for key, day in sorted(differing):
         if key not in found:
             found[key] = pb.Mismatch(

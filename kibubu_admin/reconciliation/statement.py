@@ -50,7 +50,8 @@ _OUT = spellings("out, outgoing, outbound, outward, d, dr, debit, dbit")
 _RETURN = re.compile("revers|refund|return")
 _FUNDING = re.compile("(?:account|wallet|balance|prepaid|float)+(?:topup|funding)|(?:pre)?funding|fundsin")
 _BALANCE = re.compile(r"(?:\w+ )?(?:balance|bal|forward|salio|solde|saldo)\b", re.IGNORECASE)
-_OUR_ID = re.compile(r"(?:20[0-9]{10})?([0-9a-fA-F]{32})")  # VTpass's request ID begins with the minute
+_FEE = re.compile(r"\b(?:fees?|charges?|commissions?|tax|vat|excise|duty|levy|interest|frais)\b", re.IGNORECASE)
+OUR_ID = re.compile(r"(?:20[0-9]{10})?([0-9a-fA-F]{32})")  # VTpass's request ID begins with the minute
 _AS_NUMBER = re.compile(r"\+?[0-9](?:(?:[.,][0-9]+[Ee]\+?|[Ee]\+)[0-9]+|[0-9]*[.,]00?)|#+|#[A-Z/0]+[!?A]")
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}(?:[,.'’ ][0-9]{3})+(?:[.,]00?)?")
 _MANGLED = "a spreadsheet has changed {}: import the file as the partner sent it"
@@ -177,7 +178,7 @@ class _Reader:
             if cells.is_date(text["date"]) and cells.is_number(amount):
                 self._refuse(number, "date", "the line looks like a payment, but is above the header: move it below")
             return
-        ours = _OUR_ID.fullmatch(text["payment_id"])
+        ours = OUR_ID.fullmatch(text["payment_id"])
         if not ours and self._is_no_payment(row.cells, text, amount, is_incoming):
             return
         self._check(number, padded, text)
@@ -187,7 +188,9 @@ class _Reader:
             # Africa's Talking calls its own reference a request ID, and a bank repeats our ID as the transaction ID.
             reference = "" if ours and reference == ours[0] else reference or ("" if ours else text["payment_id"])
         if not (payment_id or reference) and _word(text["status"]) not in _NOT_MOVED:
-            self._refuse(number, "reference", "is empty, and the line has no payment ID of ours")
+            if not any(map(_FEE.search, row.cells)):
+                self._refuse(number, "reference", "is empty, and the line has no payment ID of ours")
+            text["party"] = ""  # The sum of a day's fees belongs to no customer.
         if (status := _word(text["status"])) in _REVERSED:
             self._reversed.add(number)
         factor = -1 if _RETURN.search(_word(text["type"] + text["direction"])) else 1
@@ -272,6 +275,8 @@ class _Reader:
             except (ValueError, OverflowError) as error:
                 self._refuse(line.number, "date" if line.day == date.min else "amount", str(error))
                 continue
+            if minor and not (line.payment_id or line.reference):
+                line.reference = f"Fees and interest of {line.day}"
             if line.amount_minor < 0:
                 line.amount_minor = -abs(minor)
             elif minor:
@@ -315,4 +320,4 @@ def _has_figure(text: str) -> bool:
 
 
 def _is_summary(text: str) -> bool:
-    return table.says_total(text) or bool(_BALANCE.match(text))
+    return table.says_total(text) or bool(_BALANCE.match(text) and not _FEE.search(text))

@@ -80,6 +80,13 @@ def test_each_way_of_writing_a_payment_a_credit_and_a_return(titles, rows, choic
     assert [(one.is_incoming, one.amount_minor) for one in lines] == [(False, 500), (True, 600), (False, -700)]
 
 
+def test_a_fee_without_a_reference_is_named_after_its_day():
+    rows = ("Minimum balance fee,5,,", "Interest,,6,0712000001", "Total fees,5,,")
+    lines = read("date,reference,details,debit,credit,party" + "".join(f"\n{DAY},,{row}" for row in rows))
+    assert [(one.is_incoming, one.amount_minor) for one in lines] == [(False, 500), (True, 600)]
+    assert {(one.reference, one.party) for one in lines} == {(f"Fees and interest of {DAY}", "")}
+
+
 def test_a_reversal_that_is_shown_twice_counts_once():
     assert [one.amount_minor for one in read(f"{HEAD},status\n{DAY},R1,5,reversed\n{DAY},R1,-5,ok")] == [0, 0]
 
