@@ -58,7 +58,7 @@ class Connector:
             ended.pop().result()  # A loop ends only with an unexpected error.
         finally:
             self._is_stopping, end_s = True, time.monotonic() + STOP_GRACE_S
-            while (self._is_claiming or self.calls or self._unreported) and time.monotonic() < end_s:
+            while (self._is_claiming or self.calls or self._unreported or self._named) and time.monotonic() < end_s:
                 await asyncio.sleep(POLL_S)
             tasks = [*loops, *self.calls]
             for task in tasks:

@@ -32,6 +32,8 @@ from kibubu_process.settings import FilePath, Text, between
 
 _NOTHING = (None, "", "None")  # The provider writes an absent value as the text "None".
 _ABOUT_OUR_ACCOUNT = re.compile("insufficient|not enabled", re.IGNORECASE)
+# The provider lists no messages. One about its own failure or an earlier request does not rule out a delivery.
+_UNDECIDED = re.compile("internal|unexpected|unknown error|exception|timed?.?out|idempoten|already", re.IGNORECASE)
 _OUTCOMES = {
     "Queued": pb.OUTCOME_ACCEPTED,
     "Sent": pb.OUTCOME_ACCEPTED,  # handed to the network, but not yet delivered
@@ -109,7 +111,7 @@ class AfricasTalking(Adapter):
             return Result(pb.OUTCOME_UNKNOWN, "the provider reports a duplicate request")
         if len(entries) == 1:
             return _result(claim, entries[0])
-        if message and sent.responses == [] and sent.num_sent == 0:
+        if message and sent.responses == [] and sent.num_sent == 0 and not _UNDECIDED.search(message):
             return Result(pb.OUTCOME_FAILED, message, is_fault=bool(_ABOUT_OUR_ACCOUNT.search(message)))
         return unknown(message or "the answer has no result for the recipient")
 

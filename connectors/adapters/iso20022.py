@@ -201,7 +201,9 @@ class Iso20022(Adapter):
             if await self._leader.report(self._result_of(status).report(payment_id)):
                 return
         elif named_id := reading.named_id_of(original):
-            is_ours = await self._leader.request_query(pb.QueryRequest(payment_id=named_id))
+            is_ours = await self._leader.request_query(
+                pb.QueryRequest(payment_id=named_id, denies_delivery=status.code == "RJCT")
+            )
             if is_ours and payment_id:
                 return
         # A scheme rejects a transfer to us if our answer is late. The rejection of a duplicate leaves the first intact.

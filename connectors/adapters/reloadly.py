@@ -195,11 +195,11 @@ class Reloadly(Adapter):
             return None
         status = event.data or event
         named = status.transaction or status
+        is_denied = (status.status or named.status) in ("FAILED", "REFUNDED")
         if _PAYMENT_ID.fullmatch(identifier := named.custom_identifier or ""):
-            return pb.QueryRequest(payment_id=bytes.fromhex(identifier))
+            return pb.QueryRequest(payment_id=bytes.fromhex(identifier), denies_delivery=is_denied)
         if not named.transaction_id:
             return None
-        is_denied = (status.status or named.status) in ("FAILED", "REFUNDED")
         return pb.QueryRequest(provider_reference=str(named.transaction_id), denies_delivery=is_denied)
 
     async def balance(self) -> pb.ReportedBalance:

@@ -137,7 +137,9 @@ class Vtpass(Adapter):
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
         data = _part(read_json(body, Fields) or {}, "data")
         found = _REQUEST_ID.fullmatch(_text(data, "requestId"))
-        return pb.QueryRequest(payment_id=bytes.fromhex(found[1])) if found else None
+        status = _text(_part(_part(data, "content"), "transactions"), "status")
+        is_denied = _OUTCOMES.get((_text(data, "code"), status)) in (pb.OUTCOME_FAILED, pb.OUTCOME_REVERSED)
+        return pb.QueryRequest(payment_id=bytes.fromhex(found[1]), denies_delivery=is_denied) if found else None
 
     def _request(self, path: str, fields: Fields) -> Request:
         return Request("POST", self._url / path, self._headers, _encode(fields))

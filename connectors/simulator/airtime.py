@@ -34,12 +34,7 @@ _HTTP_STATUSES = {
     "COUNTRY_NOT_SUPPORTED": 409,
     "OPERATOR_UNAVAILABLE_OR_CURRENTLY_INACTIVE": 503,
 }
-_NO_LOCAL_AMOUNTS, _HALF_DELIVERED, _VOUCHER_LOST, _VOUCHER = (
-    "992",
-    "993",
-    "994",
-    "995",
-)  # endings of Reloadly's numbers
+_NO_LOCAL_AMOUNTS, _HALF_DELIVERED, _VOUCHER_LOST, _VOUCHER = "992", "993", "994", "995"  # ends of Reloadly's numbers
 
 
 class Airtime(Provider):

@@ -44,6 +44,7 @@ class Job(NamedTuple):
 
     look: Callable[[], Awaitable[object]]
     poll_s: float
+    looks_while_paused: bool = False  # The step itself leaves out what a pause stops.
 
 
 class JobState:
@@ -92,7 +93,7 @@ class JobState:
         async def repeat() -> None:
             job = build()
             while job is not None:
-                if not self.is_paused():
+                if job.looks_while_paused or not self.is_paused():
                     await job.look()
                 await asyncio.sleep(job.poll_s)
 

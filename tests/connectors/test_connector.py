@@ -228,6 +228,20 @@ async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:
     assert await rig.state(1) == pb.STATE_ACCEPTED
 
 
+@pytest.mark.parametrize("provider", ["reloadly", "vtpass"])
+async def test_reversal_is_booked_although_the_leader_dies_after_its_callback(rig: Rig, provider: str) -> None:
+    rig.network.script = lambda _: (Fate.REVERSE, Reply.NORMAL)
+    await rig.buy(provider, 1)
+    for _ in range(2):
+        await rig.work()
+        await rig.network.advance()
+    await rig.connector.request_queries()
+    rig.exchange.new_leader()
+    assert await rig.state(1) == pb.STATE_SETTLED
+    await rig.run_to_the_end()
+    assert await rig.state(1) == pb.STATE_REVERSED
+
+
 async def test_bad_and_excess_callbacks_are_refused(rig: Rig) -> None:
     assert await rig.post_callback("gamma", b"requestId=1") == 404
     assert await rig.post_callback("alpha", b"\xff") == 400

@@ -48,6 +48,12 @@ async def test_every_refusal_refunds_and_only_a_fault_opens_the_breaker(rig, pro
     assert wrong == []
 
 
+@pytest.mark.parametrize("message", ["Internal Server Error", "The request timed out"])
+async def test_failure_of_the_provider_itself_is_not_a_refusal(rig, message, monkeypatch):
+    monkeypatch.setitem(codes.CODES, "africastalking", [*codes.CODES["africastalking"], message])
+    assert (await answered(rig, "africastalking", message, [1]))[0] == pb.OUTCOME_UNKNOWN
+
+
 @pytest.mark.parametrize(("provider", "code"), [("reloadly", "NEW_CODE"), ("vtpass", "018"), ("bank", "AM04")])
 async def test_one_payer_cannot_open_the_breaker_with_an_unknown_code_or_a_large_amount(
     rig, provider, code, monkeypatch

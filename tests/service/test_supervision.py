@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import closing
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import lmdb
 import pytest
@@ -15,13 +16,14 @@ from node.service import sources, supervision
 from node.service.accounts.sub_accounts import SubAccounts, opening
 from node.service.daily_run import DailyRun
 from node.service.products.rails import states
+from node.service.products.rails.product import PRODUCT
 from node.service.products.savings import daily
 from node.service.supervision import SET_ASIDE_MAX, SET_ASIDE_S, Job, Jobs
 from node.storage.archive.catalog import ArchiveError
 from tests.service.leader import Leader
 from tests.service.outputs.audit.bank import AMINA, Bank
 from tests.service.products.overdraft.lending import Lending
-from tests.service.products.rails.exchange import Exchange
+from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 from tests.service.products.savings.bank import Bank as SavingsBank
 from tests.service.town import KES, Town
 
@@ -86,7 +88,7 @@ def test_oldest_item_is_forgotten_when_too_many_are_set_aside(node, clock, caplo
 @pytest.mark.parametrize(
     ("rules", "key", "body", "message"),
     [
-        (5, "saving", b"paused = true", "key: must be a job that can be paused: callbacks, overdraft"),
+        (5, "saving", b"paused = true", "key: must be a job that can be paused: callbacks, .*overdraft"),
         (5, "operations", b"paused = true", "key: must be a job"),
         (5, "savings", b"paused = 1", "paused: must be true or false"),
         (5, "savings", b"", "paused: must be true or false"),
@@ -195,6 +197,24 @@ async def test_paused_partner_payments_are_not_sent_but_answers_are_booked(node)
     assert await exchange.report(1, rails_pb2.OUTCOME_SETTLED) == rails_pb2.STATE_SETTLED
     pause(node, "partner-payments", is_paused=False)
     assert await exchange.claim() == [(2, SEND)]
+
+
+async def test_paused_partner_payments_book_a_resolution_but_do_not_time_out(node):
+    exchange = Exchange(node)
+    await exchange.buy(1)
+    await exchange.claim()
+    await exchange.wait(901)
+    await exchange.buy(2)
+    pause(node, "partner-payments")
+    engine = AsyncMock()
+    job = PRODUCT.jobs["partner-payments"](SimpleNamespace(shared=lambda _: engine))
+    running = asyncio.create_task(Jobs(node.store)["partner-payments"].run(lambda: job))
+    await asyncio.sleep(0)
+    running.cancel()
+    engine.look.assert_awaited_once()
+    await exchange.approve(await exchange.propose(1, rails_pb2.RESOLUTION_REFUND))
+    await exchange.wait(901)
+    assert exchange.money() == (PRICE_MINOR, 0)
 
 
 async def test_debts_are_charged_and_repaid_across_pages_of_the_index(tmp_path, monkeypatch):

@@ -108,6 +108,8 @@ class ProposalPolicy(Policy):
     # Returns the effects of an approval if they depend on its moment. They keep the proposal's request IDs, and form
     # one atomic group. It may raise InvalidRequestError.
     complete: Callable[[LedgerStore, raft_pb2.Proposed], raft_pb2.Proposed] | None = None
+    # Whether each command stands alone, so that the approval has succeeded if the ledger accepts any of them.
+    is_batch: Callable[[raft_pb2.Proposed], bool] = lambda proposed: False
     maker_may_reject = True
 
     def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
@@ -288,7 +290,7 @@ class Proposals:
             proposal_id=request.request_id, state=STATES[request.state_at(self._time_ns())], what=texts.what,
             digest=request.digest, maker=request.maker, propose_time_ns=request.create_time_ns, checker=request.checker,
             decide_time_ns=stored.decision.timestamp_ns if stored.decision is not None else 0,
-            outcome=self._outcome(stored.proposed) if request.state is State.APPROVED else "",
+            outcome=self._outcome(policy, stored.proposed) if request.state is State.APPROVED else "",
             kind=texts.kind, subject=texts.subject,
             float_movement=float_movement(self._store, np.frombuffer(stored.proposed.transfers, TRANSFER)),
         )  # fmt: skip
@@ -300,12 +302,12 @@ class Proposals:
             shown.rejection_reason = rejection_reason(self._store, request)
         return shown
 
-    def _outcome(self, proposed: raft_pb2.Proposed) -> str:
+    def _outcome(self, policy: ProposalPolicy, proposed: raft_pb2.Proposed) -> str:
         """Return the first ledger rule that the approved changes broke, or "ok"."""
-        for command in proposed.commands:
-            done = self._store.remembered(command.request_id)
-            if done is not None and done.outcome.status is not CommandStatus.OK:
-                return CommandStatus(done.outcome.status).name.lower()
+        done = (self._store.remembered(command.request_id) for command in proposed.commands)
+        broken = [one.outcome.status for one in done if one is not None and one.outcome.status is not CommandStatus.OK]
+        if broken and (len(broken) == len(proposed.commands) or not policy.is_batch(proposed)):
+            return CommandStatus(broken[0]).name.lower()
         for record in np.frombuffer(proposed.transfers, TRANSFER):
             found = self._store.lookup_transfer(int(record["id_hi"]) << 64 | int(record["id_lo"]))
             if found is not None and reply_status(found.outcome):

@@ -72,7 +72,7 @@ def test_finance_cancels_resolves_in_bulk_and_enters_tokens(served, invite, call
     assert "2 outgoing payments" in amina.post("/outgoing", **form, **ticks)
     approve(caller, amina)
     assert "Prepaid tokens" in amina.get(bill)
-    assert "Token: 12 34" in amina.post(bill, tokens="12 34, 56", **form)
+    assert "Token: ****4" in amina.post(bill, tokens="12 34, 56", **form)
     approve(caller, amina)
     assert (caller.run(hub.in_review()), hub.events()[-1].token.tokens) == ([], ["12 34", "56"])
 

@@ -30,6 +30,13 @@ from node.storage.books.ledger_store import LedgerStore
 NO_POSITION = 1 << 47  # No log gets this far. A request from here on asks only for the log's current position.
 
 
+def _hide_vouchers(response: feed_pb2.FollowResponse) -> None:
+    """Remove the codes of airtime vouchers. Anybody can redeem one, whereas a biller's token fits only one meter."""
+    for event in response.events:
+        if event.HasField("token") and not event.token.institution_name:
+            event.token.ClearField("tokens")
+
+
 class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
     def __init__(
         self, store: LedgerStore, reader: FeedReader, signal: AppliedSignal, consensus: Consensus, guard: Guard
@@ -71,6 +78,8 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
             self._followers[role] += 1
             try:
                 async for response in self._pages(request):
+                    if request.notices and role == "auditor":
+                        _hide_vouchers(response)
                     yield response
             finally:
                 self._followers[role] -= 1

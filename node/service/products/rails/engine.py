@@ -72,6 +72,7 @@ class OutgoingEngine:
         self._term = 0  # the term for which the schedule was built
         self._has_read_follow_ups = False
         self._decided: list[int] = []  # payments whose records an approval has written since the last look
+        self._doubts: dict[int, int] = {}  # those of earlier leaders that are not in the schedule yet
         self._overdue_check_ns = 0
 
     # --- following the log --------------------------------------------------------------------------------------------
@@ -82,12 +83,12 @@ class OutgoingEngine:
         if not self._term:
             return
         try:
-            await self._review_overdue()
+            if not self._job.is_paused():
+                await self._review_overdue()
             await self._book()
+            await self._doubt(self._search.step())
         except ServiceError as error:
             _log.warning("outgoing payments could not be updated, and will be retried: %s", type(error).__name__)
-        for payment in self._search.step():
-            self.schedule.request_query(self._standing(payment), self._view.time_ns())
 
     async def catch_up(self) -> None:
         """Bring the schedule up to date with the applied log, even if the caller gives up."""
@@ -115,6 +116,8 @@ class OutgoingEngine:
         if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
             self._has_read_follow_ups = True
             news += [(one, 0) for one in await asyncio.to_thread(self._open_follow_ups)]
+            self._doubts = await asyncio.to_thread(references.recent_doubts, self._view)
+            news += [(one, 0) for one in self._doubts]
         news, self._decided = news + [(one, 0) for one in self._decided], []
         if self._unread and sources.monotonic() >= self._retry_at:
             news, self._unread = news + self._unread, []
@@ -131,7 +134,9 @@ class OutgoingEngine:
                     states.outgoing_of(view, store.payment_at(reference)) if reference else states.find(view, number)
                 )
                 if payment is not None:
-                    self.schedule.update(states.standing_of(store, payment), now_ns)
+                    self.schedule.update(standing := states.standing_of(store, payment), now_ns)
+                    if number in self._doubts:
+                        self.schedule.request_query(standing, now_ns, self._doubts.pop(number))
             except Exception as error:
                 self._job.set_aside(f"payment {number:032x}", error)
                 self._retry_at = self._retry_at if self._unread else sources.monotonic() + SET_ASIDE_S
@@ -328,18 +333,28 @@ class OutgoingEngine:
         """Make the payments due for a query, and return how many were found."""
         await self._barrier()
         await self.catch_up()
-        count = 0
+        count, doubted = 0, []
         for one in requests:
             reference = states.provider_reference_of(one.provider_reference)
             payment = self.schedule.with_reference(one.partner, reference) or references.find_refunded(
                 self._view, one.partner, reference
             )
             if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
-                self.schedule.request_query(self._standing(payment), self._view.time_ns())
+                self.schedule.request_query(standing := self._standing(payment), self._view.time_ns())
                 count += 1
+                if references.is_doubted(standing.progress, denies_delivery=one.denies_delivery):
+                    doubted.append(payment)
             elif reference and one.denies_delivery:
                 self._search.want(one.partner, reference)
+        await self._doubt(doubted)
         return count
+
+    async def _doubt(self, payments: Sequence[Outgoing]) -> None:
+        """Request queries that outlast this leader and an outage of the partner. Raises a ServiceError."""
+        now_ns = self._view.time_ns()
+        for payment in payments:
+            self.schedule.request_query(self._standing(payment), now_ns, now_ns + references.DOUBT_NS)
+        await self._write(_CONNECTOR, payments, references.keep_doubt)
 
     def _sent_payment(self, partner: str, raw_id: bytes) -> Outgoing | None:
         """Return the payment if this partner may have received it."""
@@ -358,12 +373,15 @@ class OutgoingEngine:
         """Refund a payment, unless a connector's claim comes first in the log. Raises a ServiceError."""
 
         def end(transaction: Transaction, payment: Outgoing) -> None:
-            if (standing := self._read(transaction, payment)).may_be_sent:
+            standing = self._read(transaction, payment)
+            if standing.may_be_sent and not settling.stop_repeat(self._view, transaction, standing):
                 transaction.put(
                     PROGRESS, payment.key, replace(standing.progress, state=OutgoingState.FAILED, detail=reason)
                 )
 
         await self.catch_up()
+        if self._awaits_statement(payment.partner):  # It may repeat a lost payment that was delivered.
+            raise InvalidRequestError("payment_id: cannot be cancelled until the restore's lost period is reconciled")
         await self._write(person, [payment], end)
         if (after := states.standing_of(self._store, payment)).progress.state is not OutgoingState.FAILED:
             raise InvalidRequestError("payment_id: cannot be cancelled, because the partner may have received it")

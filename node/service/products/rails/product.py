@@ -99,7 +99,7 @@ PRODUCT = Product(
     },
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.
     jobs={
-        JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).look, POLL_S),
+        JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).look, POLL_S, looks_while_paused=True),
         incoming.JOB: lambda parts, *_: Job(parts.shared(incoming.IncomingPayments).look, incoming.POLL_S),
     },
     paused_by_restore={JOB: routes.RAILS.name},

@@ -2,6 +2,8 @@
 
 A refunded payment gets an index record, so a late delivery finds it at any time. Settled payments are too many for
 that. If a callback denies a delivery, the leader searches the partner's recent payments instead.
+
+A callback that contradicts how a payment ended is stored, so that a new leader also asks the partner about it.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import product
 
 from kibubu_client.currencies import CURRENCIES
+from node.ledger.tiers import DAY_S, NS
 from node.service.payments.view import LedgerView
 from node.service.products.rails import routes, states
 from node.service.products.rails.states import PROGRESS, Outgoing, OutgoingState, Progress
@@ -22,11 +25,13 @@ from node.service.records.transaction import Transaction
 SEARCHED_DAYS, WANTED_MAX, PAGE_MAX = 3, 10_000, 500
 
 
-class Refunded(JsonRecord, frozen=True, kw_only=True):
+class PaymentLink(JsonRecord, frozen=True, kw_only=True):
     payment_id: str = ""  # in hexadecimal
 
 
-REFUNDED = RecordType("outgoing-reference", TEXT_KEY, versioned_json(Refunded), is_finished=always)
+REFUNDED = RecordType("outgoing-reference", TEXT_KEY, versioned_json(PaymentLink), is_finished=always)
+DOUBTED = RecordType("outgoing-doubt", TEXT_KEY, versioned_json(PaymentLink), is_finished=always)  # by day and payment
+DOUBT_NS = 3 * DAY_S * NS  # how long the partner is asked about such a callback
 
 
 def _key_of(partner: str, reference: str) -> str:
@@ -42,12 +47,30 @@ def keep(transaction: Transaction, payment: Outgoing, final: Progress) -> None:
     if needs_index(final):
         key = _key_of(payment.partner, final.provider_reference)
         if not transaction.version(REFUNDED, key):
-            transaction.put(REFUNDED, key, Refunded(payment_id=final.payment_id))
+            transaction.put(REFUNDED, key, PaymentLink(payment_id=final.payment_id))
 
 
 def find_refunded(view: LedgerView, partner: str, reference: str) -> Outgoing | None:
     found = REFUNDED.read(view.store, _key_of(partner, reference)) if reference else None
     return states.find(view, int(found.payment_id, 16)) if found is not None else None
+
+
+def is_doubted(progress: Progress, *, denies_delivery: bool) -> bool:
+    """Return whether a callback contradicts the payment's end, or staff could end the payment before the query."""
+    opposite = OutgoingState.SETTLED if denies_delivery else OutgoingState.FAILED
+    return progress.state in (opposite, OutgoingState.NEEDS_REVIEW)
+
+
+def keep_doubt(transaction: Transaction, payment: Outgoing) -> None:
+    """Write at most one record a day for a payment, because anybody can forge a callback."""
+    link = PaymentLink(payment_id=f"{payment.payment_id:032x}")
+    transaction.put_if_changed(DOUBTED, f"{transaction.now_ns // (DAY_S * NS):06d}/{link.payment_id}", link)
+
+
+def recent_doubts(view: LedgerView) -> dict[int, int]:
+    """Return until when to ask about each doubted payment, by its ID."""
+    pages = DOUBTED.pages(view.store, f"{(view.time_ns() - DOUBT_NS) // (DAY_S * NS):06d}")
+    return {int(one.value.payment_id, 16): one.timestamp_ns + DOUBT_NS for page in pages for one in page}
 
 
 class SettledSearch:

@@ -106,9 +106,8 @@ def resolving(
     view: LedgerView, payments: Sequence[states.Outgoing], request: pb.ProposeResolutionRequest, maker: str
 ) -> list[raft_pb2.Command]:
     """Return the commands that an approval applies. Raises InvalidRequestError if any payment does not allow them."""
-    if (
-        request.tokens or len(payments) > 1
-    ) and view.store.rules < ATOMIC_GROUPS:  # It would not show them to the checker.
+    # An older node would not show tokens or further payments to the checker.
+    if (request.tokens or len(payments) > 1) and view.store.rules < ATOMIC_GROUPS:
         field = "tokens" if request.tokens else "more_payment_ids"
         raise InvalidRequestError(f"{field}: a node still runs an older release; upgrade all nodes first")
     if request.tokens and (len(payments) > 1 or request.resolution != pb.RESOLUTION_DELIVERED):
@@ -179,12 +178,17 @@ def _named(store: LedgerStore, stored: StoredPayment) -> str:
     return f"{receipt_text(store, stored)}, airtime of {_total([stored])} for {reference_text(stored)}"
 
 
+def _masked(token: str) -> str:
+    """Show only a token's end, because every approver can read a proposal, and anybody can redeem a voucher."""
+    return token[len(token) - min(4, len(token) // 3) :].rjust(len(token), "*")
+
+
 def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     puts = [one.put_document for one in proposed.commands if one.put_document.kind != tokens.TOKENS.name]
     if puts[0].kind == PROGRESS.name:
         progress, version_of = PROGRESS.decode(puts[0].body), PROGRESS.version
         action = "Charge the payer for" if progress.state is OutgoingState.SETTLED else "Refund"
-        notes = [*(f"Token: {one}" for one in progress.tokens), f"Evidence: {progress.detail}"]
+        notes = [*(f"Token: {_masked(one)}" for one in progress.tokens), f"Evidence: {progress.detail}"]
     else:
         action, version_of = "Close the review of", FOLLOW_UP.version
         notes = [f"Evidence: {FOLLOW_UP.decode(puts[0].body).detail}"]
@@ -205,4 +209,6 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     return Summary(what, now, "\n".join([*(f"{line}." for line in lines), *notes]))
 
 
-RESOLUTION = ProposalPolicy("outgoing", _summarise, APPROVERS, _check_approval)
+RESOLUTION = ProposalPolicy(
+    "outgoing", _summarise, APPROVERS, _check_approval, is_batch=lambda one: not _only_enters_tokens(one)
+)

@@ -24,6 +24,7 @@ class Entry:
     is_leased: bool = False
     is_in_backlog: bool = False
     is_query_requested: bool = False  # keeps a payment that has ended in the index until a connector has asked
+    query_until_ns: int = 0  # A requested query without an answer is repeated at least until then.
     book_time_ns: int = 0  # the earliest time for the next attempt to book
 
     @property
@@ -94,14 +95,15 @@ class OutgoingSchedule:
         if (entry := self.entries.get(payment_id)) is None:
             return
         has_new_callback = not entry.query_pause_ns  # It arrived during the lease.
-        entry.is_query_requested &= has_new_callback or (not is_answered and entry.query_pause_ns < QUERY_PAUSE_NS_MAX)
+        may_repeat = entry.query_pause_ns < QUERY_PAUSE_NS_MAX or now_ns < entry.query_until_ns
+        entry.is_query_requested &= has_new_callback or (not is_answered and may_repeat)
         self._plan_query(entry, now_ns + entry.query_pause_ns, is_leased=False)
         entry.query_pause_ns = min(max(2 * entry.query_pause_ns, QUERY_PAUSE_NS_MIN), QUERY_PAUSE_NS_MAX)
 
-    def request_query(self, standing: Standing, now_ns: int) -> None:
+    def request_query(self, standing: Standing, now_ns: int, until_ns: int = 0) -> None:
         """Make a payment due now, or at the end of its current lease."""
         entry = self.entries.setdefault(standing.payment.payment_id, Entry(standing))
-        entry.is_query_requested = True
+        entry.is_query_requested, entry.query_until_ns = True, max(entry.query_until_ns, until_ns)
         if entry.is_leased:
             entry.query_pause_ns = 0
         elif not 0 < entry.query_time_ns <= now_ns:

@@ -12,6 +12,7 @@ from kibubu_admin.reconciliation.statement import Line
 from kibubu_client.errors import InvalidRequestError
 from node.ledger.columns import AccountFlag
 from node.service.products.rails import books
+from tests.service.one_node import raw
 from tests.service.products.rails.finance import DAY_S, Finance
 from tests.service.products.rails.hub import BANK
 from tests.service.street import AbortedError
@@ -177,6 +178,17 @@ async def test_payment_that_is_repeated_after_a_restore_is_charged_once_and_not_
     assert await pay(hub, 1) == []
     await hub.run_jobs()
     assert {name: hub.available(name) for name in balances} == balances
+    assert ((await hub.shown(1)).state, await hub.differences()) == (pb.STATE_SETTLED, [])
+
+
+async def test_repeat_of_a_lost_payment_cannot_be_cancelled(hub):
+    hub.restore(hub.backup())
+    await pay(hub, 1)
+    for reason in ("lost period", "may have received it"):
+        with pytest.raises(AbortedError, match=reason):
+            await hub.call("CancelOutgoingPayment", payment_id=raw(1), reason="The payer called")
+        await hub.reconcile([line(hub, 1)])
+    await hub.run_jobs()
     assert ((await hub.shown(1)).state, await hub.differences()) == (pb.STATE_SETTLED, [])
 
 

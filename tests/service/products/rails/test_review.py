@@ -1,16 +1,20 @@
 """Late news from a partner, and what staff can do with an outgoing payment."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
+from kibubu.feed.v1 import feed_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger import ruleset
+from node.service.outputs.feed.events import FeedReader
+from node.service.outputs.feed.servicer import FeedServicer
 from node.service.products.rails import references
 from tests.service.one_node import raw
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 from tests.service.products.rails.hub import BILL, Hub
-from tests.service.street import AbortedError
+from tests.service.street import AbortedError, Context
 
 OVERDUE_S, TOKEN = 901, "1234 5678 9012 3456 7890"
 
@@ -43,11 +47,30 @@ async def test_delivery_after_a_refund_reopens_the_payment_on_a_new_leader(node,
     await exchange.wait(30 * 86_400)
     queries = [{"partner": name, "provider_reference": "AT-1"} for name in ("alpha", "beta")]
     assert (await exchange.call("RequestQueries", queries=queries)).found == 1
+    exchange.new_leader()
     for outcome, is_incomplete in ((pb.OUTCOME_ACCEPTED, False), news):  # The status can lag behind the callback.
         assert (await exchange.in_review(), await exchange.claim()) == ([], [(1, pb.ACTION_QUERY)])
         await exchange.report(1, outcome, is_incomplete=is_incomplete)
         await exchange.wait(10)
     assert (exchange.money(), await exchange.in_review()) == ((0, 0), [1])
+
+
+@pytest.mark.parametrize("is_denied", [False, True])
+async def test_only_a_contradicting_callback_is_stored_and_outlasts_an_outage(node, is_denied):
+    exchange = await sent(node)
+    await exchange.report(1, pb.OUTCOME_SETTLED)
+    before, query = node.proposed, {"partner": "alpha", "payment_id": raw(1), "denies_delivery": is_denied}
+    for _ in range(2):
+        await exchange.call("RequestQueries", queries=[query, query])
+    assert node.proposed - before == is_denied
+    for hours in (*[1] * 12, 96):
+        last = await exchange.claim()
+        await exchange.wait(hours * 3_600)
+        await exchange.report(1, pb.OUTCOME_UNKNOWN)
+        await exchange.wait(600)
+    assert (bool(last), await exchange.claim()) == (is_denied, [])
+    exchange.new_leader()
+    assert await exchange.claim() == []
 
 
 async def test_denied_delivery_is_found_a_page_at_a_time_without_an_index_record(node, monkeypatch):
@@ -100,7 +123,7 @@ async def test_bulk_resolution_skips_a_payment_that_the_partner_has_answered(nod
     shown = (await exchange.call("GetProposal", proposal_id=proposal_id)).proposal
     assert shown.what == "Refund 3 outgoing payments, KES 150.00 in total"
     assert shown.now.endswith(f": {(await exchange.shown(2)).receipt}.")
-    await exchange.approve(proposal_id)
+    assert (await exchange.approve(proposal_id)).outcome == "ok"
     assert (exchange.money(), await exchange.in_review()) == ((PRICE_MINOR, PRICE_MINOR), [])
 
 
@@ -109,14 +132,25 @@ async def test_entered_token_reaches_the_payer_and_can_be_corrected_until_a_reve
     await hub.buy(1, **BILL)
     await hub.claims()
     assert await hub.report(1, pb.OUTCOME_ACCEPTED, partner="hub", is_incomplete=True) == pb.STATE_NEEDS_REVIEW
-    for token in ("1111", TOKEN):
-        assert f"Token: {token}" in (await hub.approve(await propose(hub, 1, tokens=[token]))).asked
+    for token, shown in (("1111", "***1"), (TOKEN, "*" * 20 + "7890")):
+        assert f"Token: {shown}" in (await hub.approve(await propose(hub, 1, tokens=[token]))).asked
     assert [one.token.tokens for one in hub.events() if one.HasField("token")] == [["1111"], [TOKEN]]
     assert hub.available("hub") == PRICE_MINOR
     proposal_id = await propose(hub, 1, tokens=["2222"])
     await hub.report(1, pb.OUTCOME_REVERSED, partner="hub")
     with pytest.raises(AbortedError, match="gets no token"):
         await hub.approve(proposal_id)
+
+
+async def test_auditors_feed_has_no_voucher(node):
+    exchange = await sent(node)
+    await exchange.report(1, pb.OUTCOME_SETTLED, tokens=[TOKEN])
+    parts = exchange.parts
+    feed = FeedServicer(node.store, FeedReader(node.store, parts.view), Mock(), node, parts.guard)
+    for who, tokens in (("auditor/a", []), ("outbox/a", [TOKEN])):
+        pages = feed.Follow(feed_pb2.FollowRequest(notices=True, only_stored=True), Context(who))
+        assert [one.token.tokens async for page in pages for one in page.events if one.HasField("token")] == [tokens]
+    feed.close()
 
 
 async def test_bad_tokens_are_refused(node):
