@@ -7,12 +7,13 @@ from types import SimpleNamespace
 
 from kibubu_client.country_clock import HOME
 from kibubu_client.currencies import CURRENCIES
+from node.ledger.columns import AccountFlag
 from node.service.outputs.feed.events import FeedReader
 from node.service.products.savings.daily import daily_run
 from tests.service.one_node import PIN
 from tests.service.products.savings.bank import offer
 from tests.ussd_edge.sms.events import STYLE, WORDS_OF
-from tests.ussd_edge.wires import Arkesel
+from tests.ussd_edge.wires import AfricasTalking, Arkesel
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu.savings import _balances
 from ussd_edge.sms.formatting import SmsFormatters
@@ -77,6 +78,16 @@ async def test_customer_saves_locks_and_withdraws(streets):
         "locked. Locked in all: Ksh700.00", "no longer earn", "released early", "Ksh700.00 is now in your savings",
     )  # fmt: skip
     assert [(part, text) for part, text in zip(expected, texts, strict=True) if part not in text] == []
+
+
+async def test_frozen_recipient_can_dispute_a_reversal(streets):
+    async with streets.edge() as edge:
+        for session, keys in enumerate([("1", "0712000002", "500", PIN), ("9", "2", "1", PIN)]):
+            await AfricasTalking(session=str(session)).journey(edge, *keys)
+        freeze = {"account_number": streets.town.people["otieno"], "add": AccountFlag.FROZEN}
+        streets.town.node.command(change_flags=freeze)
+        shown = await AfricasTalking(msisdn="254712000002").journey(edge, "9", "2", "1", "2")
+    assert shown.text.startswith("You disputed the reversal.")
 
 
 def test_a_hold_does_not_hide_that_interest_was_declined():

@@ -62,10 +62,10 @@ def take(at: MenuState, order: Order, text: str) -> Asking[None]:
         yield from _take_after_pin(at, order, text)
     elif text in offer.choices:
         _choose(at, order, offer.choices[text])
-    elif offer.refusal:
-        _correct(at, offer.field_index, text)
     elif offer.disputable and text == quoting.DISPUTE:
         yield from at.settle(text, _dispute(at, offer.disputable))
+    elif offer.refusal:
+        _correct(at, offer.field_index, text)
     elif fields.PIN.accepts(text, at.words.currency) and not offer.asks_again:
         yield from at.settle(text, _pay(at, order, text))
     else:

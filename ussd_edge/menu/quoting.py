@@ -118,6 +118,8 @@ def _go_on(at: MenuState, offer: Offer) -> None:
 
 
 def _correcting(at: MenuState, offer: Offer) -> View:
+    if offer.disputable:
+        return at.view(offer.text, outcome=offer.refusal)
     if offer.choices:
         return at.view(offer.text, at.words(N_("Or enter another number")), outcome=offer.refusal)
     is_rejected = at.screen < len(at.path) and at.notice
@@ -140,13 +142,21 @@ def to_pay(at: MenuState, order: Order, quote: Answer, question: View | None = N
         return replace(offer, asked_name=words.name(quote.asked_name, quote.payee_number))
     if order.kind is not Kind.REVERSAL or at.place.is_agreed:
         return offer
+    give = f"{INSTEAD} " + words(N_("Return the money"))
+    asking = replace(offer, choices={INSTEAD: (*at.accepted, INSTEAD)})
+    return (yield from _with_dispute(at, order, asking, give)) or offer
+
+
+def _with_dispute(at: MenuState, order: Order, offer: Offer, line: str) -> Asking[Offer | None]:
+    """Return the offer with the other party's claim and the key that disputes it, or None if there is no claim."""
+    words = at.words
     for one in (yield AskReturnable()).waiting:
         if one.is_requested and one.until_ns and order.original in (one.receipt, str(one.number)):
-            claim = payment_texts.about(words, _ASKED_BACK, order, quote, day=words.day(one.until_ns))
-            give, keep = words(N_("Return the money")), words(N_("No, it is mine"))
-            text = f"{claim}\n{INSTEAD} {give}\n{DISPUTE} {keep}"
-            return replace(offer, text=text, choices={INSTEAD: (*at.accepted, INSTEAD)}, disputable=one.receipt)
-    return offer
+            asked = Answer("ok", payee_name=one.name, payee_number=one.other_number, amount_minor=one.amount_minor)
+            claim = payment_texts.about(words, _ASKED_BACK, order, asked, day=words.day(one.until_ns))
+            keep = words(N_("No, it is mine"))
+            return replace(offer, text=f"{claim}\n{line}\n{DISPUTE} {keep}", disputable=one.receipt)
+    return None
 
 
 def to_correct(at: MenuState, order: Order, quote: Answer) -> Asking[Offer | None]:
@@ -154,6 +164,8 @@ def to_correct(at: MenuState, order: Order, quote: Answer) -> Asking[Offer | Non
     status, form = quote.status, at.place.form
     if (provider := (yield from partner_abroad(at, status))) is not None:
         return Offer(goes_on=_to_provider(at, provider))
+    if status == "payer_frozen" and order.kind is Kind.REVERSAL:  # A frozen recipient cannot accept, but can dispute.
+        return (yield from _with_dispute(at, order, Offer(refusal=status), refused(at.words, quote)))
     if status not in OF_AMOUNT and status not in _OF_FIRST_FIELD:
         return None
     if status == "payee_not_found" and order.kind is Kind.REDEEM_VOUCHER and not order.payee:
