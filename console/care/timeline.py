@@ -96,6 +96,10 @@ class Facts:
     deliveries: list[callbacks_pb2.Delivery] = field(default_factory=list)
     outgoing: rails_pb2.GetOutgoingPaymentResponse | None = None  # set if the payment goes through a partner
 
+    @property
+    def moves_to_payer(self) -> bool:
+        return self.found.payment.kind == pb.PAYMENT_KIND_WITHDRAW_SAVINGS
+
 
 def state_of(found: pb.LookupPaymentResponse) -> int:
     if found.end in _ENDED:
@@ -116,6 +120,8 @@ def steps_of(facts: Facts, told: str) -> list[TimelineEvent]:
 def _of_the_ledger(facts: Facts, told: str) -> Iterator[TimelineEvent]:
     payment, outcome = facts.found.payment, facts.found.outcome
     fields = {"payer": facts.payer, "payee": facts.payee, "amount": money(payment.currency, payment.amount_minor)}
+    if facts.moves_to_payer:
+        fields |= {"payer": facts.payee, "payee": facts.payer}
     paid = fields | (
         {"amount": money(outcome.payee_currency, outcome.payee_amount_minor)} if outcome.payee_currency else {}
     )

@@ -13,6 +13,7 @@ from typing import Any
 
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_WITHDRAW_SAVINGS
 
 from console.database.columns import among, total
 from console.errors import RefusedError
@@ -153,8 +154,13 @@ def _newest(*conditions: sa.ColumnElement[bool]) -> sa.Select[Any]:
     return tables.payments.select().where(*conditions).order_by(_p.time_ns.desc(), _p.place.desc())
 
 
-def _named(db: sa.Connection, query: sa.Select[Any]) -> Rows:
+def _named(db: sa.Connection, query: sa.Select[Any], *, as_ordered: bool = False) -> Rows:
+    """Add the parties' names. The wallet orders a withdrawal from savings, but is its payee unless `as_ordered`."""
     found = query.subquery()
+    if not as_ordered:
+        is_inward, other = found.c.kind == PAYMENT_KIND_WITHDRAW_SAVINGS, {"payer": "payee", "payee": "payer"}
+        sides = (sa.case((is_inward, found.c[other[one]]), else_=found.c[one]).label(one) for one in other)
+        found = sa.select(*sides, *(one for one in found.c if one.name not in other)).subquery()
     names = (
         party.c[column].label(f"{side}_{column}")
         for side, party in (("payer", _payer), ("payee", _payee))
@@ -195,10 +201,14 @@ def events_of(db: sa.Connection, payment_id: bytes, position: int, *, was_asked:
     position.
     """
     own = tables.payments.select().where(_p.id == payment_id)
-    rows = _named(db, own.where(_p.place >= place_of(position, 0), _p.place < place_of(position + 1, 0)))
+    rows = _named(
+        db, own.where(_p.place >= place_of(position, 0), _p.place < place_of(position + 1, 0)), as_ordered=True
+    )
     if rows and was_asked:
         payer, time_ns = rows[0]["payer"], rows[0]["time_ns"]
-        rows = _named(db, own.where(_p.payer == payer, _p.time_ns.between(time_ns - _ASKED_NS_MAX, time_ns)))
+        rows = _named(
+            db, own.where(_p.payer == payer, _p.time_ns.between(time_ns - _ASKED_NS_MAX, time_ns)), as_ordered=True
+        )
     return rows[::-1]
 
 

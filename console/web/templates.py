@@ -16,7 +16,7 @@ from console import labels, languages, limits, navigation
 from kibubu_admin.money import money
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of, currency_of_ledger
-from kibubu_client.phones import national
+from kibubu_client.phones import national, normalised
 
 STATIC = {path.name: path.read_bytes() for path in (Path(__file__).parents[1] / "static").iterdir()}
 _VERSION = hashlib.sha256(b"".join(STATIC[name] for name in sorted(STATIC))).hexdigest()[:12]
@@ -41,7 +41,7 @@ def _environment(language: str) -> Environment:
         amount=lambda amount_minor, letters: currency_of(letters).plain(amount_minor),
         letters=lambda ledger: currency_of_ledger(ledger).letters,
         count=lambda number: f"{number:,.0f}",
-        phone=national,
+        phone=_phone,
         time=time_text,
         labelled=_labelled,
     )
@@ -65,3 +65,9 @@ def _labelled(cells: Markup, titles: Sequence[str], numbers: Collection[int]) ->
         return Markup('<td data-label="{}"{}>').format(titles[at], Markup(' class="number"') if at in numbers else "")
 
     return Markup(re.sub("<td>", label, str(cells)))
+
+
+def _phone(number: str, letters: str) -> str:
+    """Format a phone number. A meter or a bank account that only begins like a foreign number stays as it is."""
+    shown = national(number, letters)
+    return number if shown.startswith("+") and not normalised(shown, letters) else shown

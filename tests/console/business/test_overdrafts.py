@@ -43,7 +43,7 @@ def test_care_and_finance_see_the_overdue_debt(office, world):
     care, wallet = office.user("neema", "care"), f"/accounts/{world.me.account}"
     care.get(wallet)
     assert f"{wallet}/overdraft" in care.last.text
-    assert all(text in care.get(f"{wallet}/overdraft") for text in ("50.50", "Overdue", "Opted in"))
+    assert all(text in care.get(f"{wallet}/overdraft") for text in ("50.50", "Overdue", "Opted in", "Repaid KES 0.00"))
     assert "Overdraft used" in care.get(wallet)
     assert "no overdraft" in care.get(f"/accounts/{world.lender.account}/overdraft")
 

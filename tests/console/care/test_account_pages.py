@@ -7,6 +7,7 @@ from decimal import Decimal
 
 import pytest
 
+from console.web.templates import _phone
 from kibubu_admin.ids import new_id
 from node.ledger.columns import AccountKind
 from tests.console.conftest import database_table
@@ -99,6 +100,11 @@ def test_new_phone_number_needs_a_second_approver(office, care, account):
     office.user("juma", "finance").approve(care.last.url.path)
     assert "SIM swapped" in care.get("/search", q="0799000077")
     assert care.last.url.path == account
+
+
+def test_a_meter_is_not_shown_as_a_foreign_phone():
+    shown = [_phone(one, "KES") for one in ("54401234567", "256772000001", "254712000001")]
+    assert shown == ["54401234567", "+256772000001", "0712000001"]
 
 
 def test_every_pending_proposal_can_be_reached(office):

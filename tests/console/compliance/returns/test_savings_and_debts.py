@@ -5,10 +5,11 @@ from datetime import date
 
 import pytest
 from click.testing import CliRunner
-from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_SAVE
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_SAVE, PAYMENT_KIND_WITHDRAW_SAVINGS
 
 from cluster.commands import books
 from console.finance.interest import Terms, shares_of
+from console.index import queries
 from kibubu_client.currencies import currency_of
 from node.ledger.columns import AccountKind
 from node.service.accounts.sub_accounts import opening
@@ -48,6 +49,23 @@ def test_only_e_money_shares_the_trust_accounts_interest(office, world):
     with office.served.parts.index.reading() as db:
         shares = shares_of(db, Terms(currency_of("KES"), date(2026, 11, 1), date(2026, 11, 30), 10**6, 90))
     assert {world.view.parties.kind_of(one) for one in shares.rows[:, 0].tolist()} == set(HOLDERS)
+
+
+def test_a_withdrawal_is_shown_as_money_from_savings(office):
+    world, bank = Lending(office.bank), office.bank
+
+    async def play():
+        offer(bank.town.node)
+        bank.town.commands([opening(bank.store, bank.me.account, AccountKind.SAVINGS, "Savings")])
+        await world.pay(bank.me, 500, kind=PAYMENT_KIND_SAVE, payee="")
+        return await world.pay(bank.me, 100, kind=PAYMENT_KIND_WITHDRAW_SAVINGS, payee="")
+
+    paid = office.run(play())
+    index_until_now(office)
+    assert "KES 1.00 from Savings to" in office.user("neema", "care").get("/search", q=paid.receipt)
+    with office.served.parts.index.reading() as db:
+        row, *_ = queries.payments_of(db, [office.bank.me.account], queries.Span())
+    assert (row["payer_name"], row["payee"]) == ("Savings", office.bank.me.account)
 
 
 def test_trial_balances_and_the_return_show_both_sides(office, world, monkeypatch):
