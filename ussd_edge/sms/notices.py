@@ -29,6 +29,9 @@ _TOKEN = N_("Token: {token} for {name} {reference}.")
 _ONE_OF_SEVERAL = N_("Token {index} of {count}: {token} for {name} {reference}. Enter them in order.")
 _CHANGES = {
     feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED: N_("Your {brand} PIN was changed on {date} at {time}. Not you? {help}"),
+    feed_pb2.ACCOUNT_CHANGE_NUMBER_CHANGED: N_(
+        "The phone number of your {brand} account was changed on {date} at {time}. Not you? {help}"
+    ),
     feed_pb2.ACCOUNT_CHANGE_PIN_RESET: N_(
         "You have a temporary {brand} PIN. Dial {menu} to choose your own. Did not request it? {help}"
     ),

@@ -78,14 +78,17 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     action: Any = getattr(command, kind)
     if kind == "put_document":
         return _of_document(store, action)
-    return _of_new_account(store, action) if kind == "create_account" else _of_update(store, kind, action)
+    if kind == "create_account":
+        return _of_new_account(store, action)
+    return _of_update(store, kind, action, [one.change_flags.account_number for one in proposed.commands[1:]])
 
 
-def _of_update(store: LedgerStore, kind: str, action: Any) -> Summary:
+def _of_update(store: LedgerStore, kind: str, action: Any, other_wallets: list[int]) -> Summary:
     row, subject = store.columns[action.account_number].copy(), _party(store, action.account_number)
     ledger, what = int(row[Column.LEDGER]), f"{account_text(store, action.account_number)}: "
     balance = money_text(ledger, int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED]))
     facts = [Fact("Account", subject), Fact("Balance", balance)]
+    facts += (Fact("Same person", _party(store, one)) for one in other_wallets)
     if (freeze := freeze_of(store, action.account_number)) is not None:
         facts.append(Fact("Frozen by", f"{freeze.person} ({freeze.role})" if freeze.role else "Not recorded"))
         facts += [Fact("Reason for the freeze", freeze.reason)] if freeze.reason else []

@@ -22,6 +22,7 @@ from node.ledger.records import asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.ledger.usage import LAST_OUT
+from node.service.accounts.sub_accounts import OWN_MOVE
 from node.service.limits import NAMES_REMEMBERED_MAX, REPEAT_WALK_MAX, REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX
 from node.service.payments.history import PaymentHistory, id_of, receipt_text
 from node.service.payments.long_references import whole_reference
@@ -127,7 +128,7 @@ class Repeats:
         if (
             self._store.columns.item(order.payer_account, LAST_OUT) < first_ns
             and order.terms.kind is not _REFUND
-            and not order.terms.moves_to_payer
+            and order.terms.code is not OWN_MOVE
         ):
             return
         newest = self._index.newest(order.payer_account, order.payee_account, order.amount_minor, since_ns)

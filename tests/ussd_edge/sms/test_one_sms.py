@@ -81,6 +81,10 @@ def every_event() -> Iterator[feed_pb2.Event]:
     yield payment(19, "CANCELLED", is_reversed=True)
     yield disputed(payment(12, "HELD"))
     yield feed_pb2.Event(manual_debit=payment(0).payment)
+    yield feed_pb2.Event(manual_debit=payment(0, is_reversed=True).payment)
+    from_savings = payment(12, "RELEASED", from_savings_minor=2_500_00, payer_available_minor=0)
+    from_savings.payment.outcome.fee_minor = 0  # A reversal is free, and empties the wallet before it takes savings.
+    yield from_savings
     credited_voucher = payment(11)  # collected into the receiver's own account, not at an agent
     credited_voucher.payment.payment.payee = ""
     yield credited_voucher

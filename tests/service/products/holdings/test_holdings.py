@@ -105,12 +105,12 @@ class Saver:
             self.bank.wait(DAY_S)
             await run.look()
 
-    def texts(self):
+    def texts(self, phone=None):
         events = self.bank.feed.read(
             1, 0, self.bank.store.applied_position, payments=True, transfers=False, notices=True
         ).events
         every = (sms for event in events for sms in messages_of(event, SmsFormatters(WORDS_OF, STYLE)))
-        return [sms.text for sms in every if sms.msisdn == self.party.phone]
+        return [sms.text for sms in every if sms.msisdn == (phone or self.party.phone)]
 
     def mini_statement(self, count):
         lines = recent_payments(self.lending.view, self.party.account, count, with_reserved=True)
@@ -339,7 +339,7 @@ async def test_freeze_covers_the_persons_other_wallet_but_not_a_stranger_who_typ
     await saver.update(change_flags={"add": AccountFlag.FROZEN})
     proposed = await saver.update(CARE, change_flags={"remove": AccountFlag.FROZEN})
     assert frozen() == [True, True, False]
-    await bank.second(proposed.proposal_id)
+    assert "Same person" in [one.name for one in (await bank.second(proposed.proposal_id)).facts]
     assert not any(frozen())
     await bank.call("SetLegalFreeze", AMINA, account_number=bank.me.account, is_frozen=True)
     for change in ("add", "remove"):
@@ -383,6 +383,8 @@ async def test_new_number_keeps_the_holdings_and_counts_as_a_sim_swap(saver):
             await saver.propose_number(msisdn)
     first, outdated = [await saver.propose_number(one) for one in ("0799 000 077", "0799000078")]
     assert (await bank.second(first)).outcome == "ok"
+    for phone in (saver.party.phone, "254799000077"):
+        assert sum("phone number of your Kibubu account was changed" in one for one in saver.texts(phone)) == 1
     with pytest.raises(AbortedError, match="changed meanwhile"):
         await bank.second(outdated)
     assert (await saver.listed(), await saver.move("SAVE", 1)) == (before, "payer_not_found")
@@ -391,9 +393,11 @@ async def test_new_number_keeps_the_holdings_and_counts_as_a_sim_swap(saver):
     assert (await bank.call("ListReversals", CARE)).reversals[0].receiver.handle == "254799000077"
 
 
-async def test_repeated_withdrawal_is_a_duplicate_but_a_deposit_before_it_is_not(saver):
+async def test_move_of_savings_duplicates_only_one_in_the_same_direction(saver):
     payments = (saver.payment("WITHDRAW_SAVINGS", 10_000, refuse_repeat=True) for _ in range(2))
+    saver.bank.wait(3_600)
     await saver.move("SAVE", 10_000)
+    assert quote_of(saver.lending.view, Payment(**saver.payment("SAVE", 10_000))).HasField("earlier")
     assert [(await saver.lending.make(one)).status_name for one in payments] == ["ok", "same_payment_was_just_made"]
     assert quote_of(saver.lending.view, Payment(**saver.payment("WITHDRAW_SAVINGS", 10_000))).HasField("earlier")
 

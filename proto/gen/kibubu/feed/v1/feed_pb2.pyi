@@ -49,6 +49,8 @@ class _AccountChangeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Account
     """another phone tried to block it with a wrong PIN; at most once a day"""
     ACCOUNT_CHANGE_PIN_LOCKED: _AccountChange.ValueType  # 15
     """by the third wrong PIN"""
+    ACCOUNT_CHANGE_NUMBER_CHANGED: _AccountChange.ValueType  # 16
+    """one event for the new number, and one without an account for each old number"""
     ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: _AccountChange.ValueType  # 20
     """three wrong secrets were entered for a voucher that this account sent"""
     ACCOUNT_CHANGE_VOUCHER_LOCKED: _AccountChange.ValueType  # 21
@@ -74,6 +76,8 @@ ACCOUNT_CHANGE_BLOCK_TRIED: AccountChange.ValueType  # 14
 """another phone tried to block it with a wrong PIN; at most once a day"""
 ACCOUNT_CHANGE_PIN_LOCKED: AccountChange.ValueType  # 15
 """by the third wrong PIN"""
+ACCOUNT_CHANGE_NUMBER_CHANGED: AccountChange.ValueType  # 16
+"""one event for the new number, and one without an account for each old number"""
 ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: AccountChange.ValueType  # 20
 """three wrong secrets were entered for a voucher that this account sent"""
 ACCOUNT_CHANGE_VOUCHER_LOCKED: AccountChange.ValueType  # 21
