@@ -79,6 +79,7 @@ class Matcher:
         self._ones, self._twos = (
             _bits(at for at, name in enumerate(self._names) if len(name.words) == count) for count in (1, 2)
         )
+        self._repeating = _bits(at for at, name in enumerate(self._names) if len({*name.words}) < len(name.words))
         self._alike = lru_cache(_CACHED_WORDS_MAX)(self._find_alike)
         self._born = cache(self._find_born)
         self._scorer = Scorer({word: len(names) for word, names in self._by_word.items()}, len(self._names))
@@ -157,8 +158,19 @@ class Matcher:
     def _find_alike(self, word: str) -> Word:
         near = {other for key in _keys(word) for other in self._by_key.get(key, ())}
         scores = {other: score for other in near if (score := similarity(word, other))}
-        names = reduce(or_, (self._common.get(one) or _bits(self._by_word[one]) for one in scores), 0)
+        names = reduce(or_, map(self._with_word, scores), 0)
         return Word(word, scores, names, self._common.keys().isdisjoint(scores))
+
+    def _with_word(self, word: str) -> Bits:
+        return self._common.get(word) or _bits(self._by_word[word])
+
+    def _with_two_of(self, words: set[str]) -> Bits:
+        """Return the names that may have these words in two places."""
+        once, twice = 0, self._repeating
+        for names in map(self._with_word, words):
+            twice |= once & names
+            once |= names
+        return twice
 
     def _find_born(self, year: int) -> tuple[Bits, Bits]:
         """Return the names that may be born in or beside this year, and those whose listed range includes it."""
@@ -177,6 +189,10 @@ class Matcher:
             once |= names
             if is_rare:
                 rare |= names
+        listed = [word for one in alike for word in one.scores]
+        if len(distinct := set(listed)) < len(listed):  # Otieno and Atieno cannot both pair with one listed Otieno.
+            twice &= self._with_two_of(distinct)
+            thrice &= twice
         found = once & self._ones | (twice if len(alike) == 2 else twice & self._twos | thrice)
         if birth_date:
             near, within = self._born(int(birth_date[:4]))

@@ -10,6 +10,7 @@ import math
 from collections.abc import Mapping, Sequence
 from enum import Enum
 from itertools import pairwise
+from operator import itemgetter
 from typing import NamedTuple
 
 from rapidfuzz.distance import OSA, Indel
@@ -140,15 +141,17 @@ class Scorer:
 def _pairs(words: Sequence[Word], name: ListedName) -> list[Pair]:
     """Pair each word with the most similar word of the listed name, and return the pairs in the subject's order."""
     close = [
-        (-score, at, place)
+        (at, place, one.scores[word])
         for at, one in enumerate(words)
         for place, word in enumerate(name.words)
-        if (score := one.scores.get(word))
+        if word in one.scores
     ]
+    if len(close) < 2:
+        return close
     pairs, own, listed = list[Pair](), set[int](), set[int]()
-    for score, at, place in sorted(close):
+    for at, place, score in sorted(close, key=itemgetter(2), reverse=True):
         if at not in own and place not in listed:
-            pairs.append((at, place, -score))
+            pairs.append((at, place, score))
             own.add(at)
             listed.add(place)
     return sorted(pairs)
