@@ -117,10 +117,13 @@ class SubmitBatchKind(OrderKind):
             progress.has_begun, operation.expire_time_ns = True, 0
             draft.append(API_BATCH, operation.operation_id, progress)
         # Only the rows that the approver saw are paid, even if a later slice has stored more.
-        is_due = progress.paid_rows + progress.rejected_rows < batch.accepted_rows
+        is_due = progress.paid_rows + progress.rejected_rows + progress.held_rows < batch.accepted_rows
         if is_due and (part := api_rows.read_part(draft, operation, progress.parts_done)) is not None:
             keep_references(draft, part)
             return Next(work=partial(self._payer.pay, operation, progress.parts_done, part))
+        if progress.held_parts:
+            operation.wait = pb.WAIT_RESERVED
+            return self._payer.follow_held(draft, operation, progress)
         operation.state, operation.spending.amount_minor = pb.STATE_COMPLETED, progress.paid_minor
         return None
 

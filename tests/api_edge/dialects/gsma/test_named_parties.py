@@ -32,7 +32,7 @@ def screened(api):
     return [(one.name, one.account_number, bool(one.receipt)) for one in page.content.screening.outside_payments]
 
 
-async def lift_and_release(api):
+async def lift_and_decide(api, verdict="release"):
     parts = api.business.parts
     store = parts.view.store
     assert FRAUD.count(store, 0) == 0
@@ -44,7 +44,7 @@ async def lift_and_release(api):
     with pytest.raises(InvalidRequestError, match="cannot be decided"):
         await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", "refuse", ""), waits=True)
     await block(parts)
-    await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", "release", ""), waits=True)
+    await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", verdict, ""), waits=True)
 
 
 async def test_a_sender_is_screened_under_each_name_and_pays_nobody_once_blocked(api, gsma, partner):  # noqa: F811
@@ -66,12 +66,13 @@ async def test_a_sender_is_screened_under_each_name_and_pays_nobody_once_blocked
     had_minor, held = api.town.available(customer), await gsma.begin(PATH, body | {"amount": "600.00"})
     await api.until(lambda: spent_minor(api) >= before_minor + 60_000)
     assert api.town.available(customer) == had_minor
-    await lift_and_release(api)
+    await lift_and_decide(api)
     await gsma.end(held)
     assert api.town.available(customer) == had_minor + 60_000
 
 
-async def test_a_batch_is_screened_before_its_approval_and_only_the_blocked_row_is_held(api, gsma, monkeypatch):  # noqa: F811
+@pytest.mark.parametrize(("verdict", "paid"), [("release", 4), ("refuse", 3)])
+async def test_a_batch_is_screened_before_approval_and_a_blocked_row_waits(api, gsma, monkeypatch, verdict, paid):  # noqa: F811
     monkeypatch.setattr(api_rows, "PART_ROWS_MAX", 2)
     rows = [to(api, ids(api.customer), type="disbursement", amount=f"{at}00.00") for at in (1, 2, 4, 8)]
     rows[3] |= SENDER
@@ -81,10 +82,19 @@ async def test_a_batch_is_screened_before_its_approval_and_only_the_blocked_row_
     await block(api.business.parts, name_marks(NAME))
     second = auth_of(api.key(holder="baraka", rights=[RIGHT_APPROVE]))
     await api.http.post(f"/kibubu/v1/operations/{first['objectReference']}/approve", auth=second)
+    store, path = api.business.parts.view.store, f"/batchtransactions/{first['objectReference']}"
+
+    async def shown():
+        batch, completions = await gsma.get(path), await gsma.get(f"{path}/completions")
+        assert batch["completedCount"] == len({one["transactionReference"] for one in completions} - {""})
+        assert api.town.available(api.customer.account) - before_minor == {3: 70_000, 4: 150_000}[len(completions)]
+        return batch["batchStatus"], len(completions), batch["rejectionCount"]
+
+    await api.until(lambda: any(one.value.parts_done == 2 for page in api_rows.API_BATCH.pages(store) for one in page))
+    assert await shown() == ("approved", 3, 0)
+    await lift_and_decide(api, verdict)
     await gsma.end(first)
-    assert api.town.available(api.customer.account) - before_minor == 70_000
-    await lift_and_release(api)
-    assert api.town.available(api.customer.account) - before_minor == 150_000
+    assert await shown() == ("completed", paid, 4 - paid)
 
 
 async def test_names_do_not_count_towards_the_size_of_a_batch_and_are_all_kept(api, gsma, monkeypatch):  # noqa: F811

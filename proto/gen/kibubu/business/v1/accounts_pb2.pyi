@@ -1758,6 +1758,8 @@ class StoredBatch(_message.Message):
     PAID_ROWS_FIELD_NUMBER: _builtins.int
     REJECTED_ROWS_FIELD_NUMBER: _builtins.int
     PAID_MINOR_FIELD_NUMBER: _builtins.int
+    HELD_ROWS_FIELD_NUMBER: _builtins.int
+    HELD_PARTS_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     parts_done: _builtins.int
     has_begun: _builtins.bool
@@ -1765,6 +1767,12 @@ class StoredBatch(_message.Message):
     rejected_rows: _builtins.int
     """counts only rows that were accepted at submission"""
     paid_minor: _builtins.int
+    held_rows: _builtins.int
+    """rows whose money is reserved because they name a blocked sender"""
+    @_builtins.property
+    def held_parts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the parts with such rows"""
+
     def __init__(
         self,
         *,
@@ -1774,10 +1782,12 @@ class StoredBatch(_message.Message):
         paid_rows: _builtins.int = ...,
         rejected_rows: _builtins.int = ...,
         paid_minor: _builtins.int = ...,
+        held_rows: _builtins.int = ...,
+        held_parts: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "has_begun", b"has_begun", "paid_minor", b"paid_minor", "paid_rows", b"paid_rows", "parts_done", b"parts_done", "rejected_rows", b"rejected_rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "has_begun", b"has_begun", "held_parts", b"held_parts", "held_rows", b"held_rows", "paid_minor", b"paid_minor", "paid_rows", b"paid_rows", "parts_done", b"parts_done", "rejected_rows", b"rejected_rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
