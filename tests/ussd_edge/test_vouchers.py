@@ -56,6 +56,7 @@ async def test_new_account_collects_a_voucher_only_with_its_secret(streets: Stre
 
 async def test_voucher_over_the_balance_limit_says_where_to_get_it(streets: Streets) -> None:
     node = streets.town.node
+    node.put_rules()
     async with streets.edge() as edge:
         receipt, secret = await send(edge)
         node.command(put_document=raft_pb2.PutDocument(kind=tiers.KIND, key=tiers.KEY, body=TIER, author="a"))

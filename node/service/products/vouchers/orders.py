@@ -25,6 +25,7 @@ from kibubu_client.phones import normalised
 from node.ledger import layout
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.ledger.tiers import NS
 from node.payments.kinds import KindTerms
@@ -123,8 +124,11 @@ def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
     if voucher is None or not _is_voucher(voucher):
         return PaymentStatus.VOUCHER_NOT_FOUND
     lacks_number = is_agent and normalised(payment.payee, payment.currency) != reference_text(voucher)
-    first_try = _FIRST_TRY_WITHOUT_NUMBER if lacks_number else 0
-    needs_number = view.voucher_needs_number or _tries(view, id_of(voucher), first_try) >= SECRET_TRIES_MAX
+    is_hidden = lacks_number and view.store.rules >= ATOMIC_GROUPS  # An older edge would show the amount as 0.
+    first_try = _FIRST_TRY_WITHOUT_NUMBER if is_hidden else 0
+    needs_number = view.voucher_needs_number or (
+        is_hidden and _tries(view, id_of(voucher), first_try) >= SECRET_TRIES_MAX
+    )
     if is_new_at_agent and lacks_number and needs_number:
         return PaymentStatus.VOUCHER_NOT_FOUND if payment.payee else PaymentStatus.PAYEE_NOT_FOUND
     if int(voucher.record["ledger"]) != view.tariffs.ledger_of(payment.currency):
@@ -139,8 +143,8 @@ def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
     differs = OK if payment.amount_minor in (0, order.amount_minor) else PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST
     # The secret and the phone replace the PIN if the money can only go to that phone's account.
     signing = replace(order.signing, is_authorised=is_own, refusal=differs)
-    order = replace(order, signing=signing, promise=Promise(hides_amount=lacks_number))
-    return _with_secret(view, order if lacks_number else order.refused(differs), voucher, request.secret, first_try)
+    order = replace(order, signing=signing, promise=Promise(hides_amount=is_hidden))
+    return _with_secret(view, order if is_hidden else order.refused(differs), voucher, request.secret, first_try)
 
 
 def _is_voucher(stored: StoredPayment) -> bool:

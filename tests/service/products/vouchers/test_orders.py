@@ -116,6 +116,7 @@ async def test_wrong_secrets_are_counted_wherever_the_leader_is(office: Office) 
 
 
 async def test_agents_with_only_the_receipt_neither_learn_the_amount_nor_lock_the_voucher(office: Office) -> None:
+    office.node.put_rules()
     secret = (await office.send(1)).voucher_secret
     told = [await office.redeem(2, 1, secret, pin="1357")]
     for at in (0, 0, 1, 2, 3, 4):
@@ -126,6 +127,12 @@ async def test_agents_with_only_the_receipt_neither_learn_the_amount_nor_lock_th
     assert {(one.amount_minor, one.commission_minor) for one in told} == {(0, 0)}
     assert office.notices() == [feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG]
     assert (await office.redeem(21, 1, secret, payer="20002", payee=STRANGER)).status_name == "ok"
+
+
+async def test_the_amount_is_shown_during_a_rolling_upgrade(office: Office) -> None:
+    office.node.put_rules(4)
+    await office.send(1)
+    assert (await office.redeem(2, 1, "x")).amount_minor == 300_000
 
 
 async def test_a_wrong_pin_tells_nothing_about_the_secret(office: Office) -> None:
