@@ -46,6 +46,7 @@ from kibubu_tables.table import ReadOptions
 
 _TAG = "kibubu-console"
 _ON_HOST = "(host)"  # the person in the audit log; no user can have this name
+_CURRENT_S = 86_400
 _KEPT = ("--keep-hourly=48", "--keep-daily=35", "--keep-monthly=120")
 
 
@@ -105,8 +106,15 @@ def take_in(config: ConsoleConfig, path: Path) -> dict[str, Any]:
     if isinstance(place := _place(config), Path):
         place.mkdir(parents=True, exist_ok=True, mode=0o700)
     with closing(Records(place)) as records:
-        counts = import_file(path, records)
-    return {"was_imported_before": counts is None, "rows": counts or {}}
+        counts = import_file(path, records, is_current=_is_current(config, path))
+        is_locked = disabled_users.are_unconfirmed(records)
+    return {"was_imported_before": counts is None, "rows": counts or {}, "is_locked": is_locked}
+
+
+def _is_current(config: ConsoleConfig, path: Path) -> bool:
+    """Return whether this is the console's own file, and not one that an earlier move to PostgreSQL left behind."""
+    is_own = config.file.data_dir is not None and path.resolve() == (config.file.data_dir / FILE_NAME).resolve()
+    return is_own and path.exists() and time.time() - path.stat().st_mtime < _CURRENT_S
 
 
 def lock(config: ConsoleConfig) -> dict[str, Any]:

@@ -46,7 +46,8 @@ def import_records(file: Path, config: Path | None) -> None:
     """
     done = call_console(config, "import", str(file.absolute()))
     repeated = f"{file} was imported before, so nothing was changed."
-    output.result(repeated if done["was_imported_before"] else f"Imported {_describe(done['rows'])}. {_LOCKED}", **done)
+    text = repeated if done["was_imported_before"] else f"Imported {_describe(done['rows'])}."
+    output.result(f"{text} {_LOCKED}" if done["is_locked"] else text, **done)
 
 
 @click.command(short_help="Stop all sessions and logins until users are confirmed.")

@@ -41,15 +41,16 @@ def export_file(records: Database, path: Path) -> Counts:
             migrate(copy)
             with records.reading() as source, copy.transaction() as target:
                 counts = _copy(source, target)
+                lock_users(target)  # Somebody may put the file in place without importing it.
         partial.rename(path)
     return counts
 
 
-def import_file(path: Path, records: Database) -> Counts | None:
+def import_file(path: Path, records: Database, *, is_current: bool = False) -> Counts | None:
     """Copy a file of this or an earlier release into unused records, completely or not at all.
 
     The file stays as it is. Returns None if it was imported before. Raises UnusableDatabaseError if the records have
-    other content.
+    other content. Unless the file is current, it may lack dismissals, so the users must be confirmed.
     """
     with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
         _duplicate(path, duplicate := Path(folder) / "console.sqlite")
@@ -66,7 +67,10 @@ def import_file(path: Path, records: Database) -> Counts | None:
                     )
                 for table in (*_REPLACED, *_TRANSIENT):
                     target.execute(table.delete())
-                return _copy(source, target)
+                counts = _copy(source, target)
+                if not is_current:
+                    lock_users(target)
+                return counts
 
 
 def lock_users(db: sa.Connection) -> None:
@@ -119,5 +123,4 @@ def _copy(source: sa.Connection, target: sa.Connection) -> Counts:
         if is_postgres(target) and (numbered := table.autoincrement_column) is not None and copied:
             sequence = sa.func.pg_get_serial_sequence(table.name, numbered.name)
             target.execute(sa.select(sa.func.setval(sequence, sa.func.max(numbered))))
-    lock_users(target)  # in a backup too, because somebody may put that file in place without importing it
     return {name: count for name, count in counts.items() if not name.startswith(_SECRET)}

@@ -1,6 +1,7 @@
 """Moving the records to PostgreSQL, backing them up and restoring them."""
 
 import json
+import os
 import shutil
 import subprocess
 from contextlib import closing
@@ -63,6 +64,16 @@ def test_a_released_file_is_imported_whole_and_stays_as_it_is(run, released, pla
     assert released.read_bytes() == before
     assert contents(place) == (migrated := contents(released.parent)) | LOCKED
     assert counts["trail"] == len(migrated["trail"]) >= 2
+
+
+@pytest.mark.parametrize("is_stale", [False, True])
+def test_a_move_to_postgresql_locks_nobody_out_unless_the_file_is_stale(config_file, postgres_place, is_stale):
+    (file := config_file.with_name("moved.toml")).write_text(config_file.read_text() + database_table(postgres_place))
+    (folder := (config := maintenance.load_config(file)).file.data_dir).mkdir(exist_ok=True)
+    released_file(folder)
+    if is_stale:
+        os.utime(folder / "console.sqlite", (0, 0))
+    assert maintenance.take_in(config, folder / "console.sqlite")["is_locked"] == is_stale
 
 
 def test_new_rows_follow_the_imported_ones_and_a_repeated_import_changes_nothing(run, released, place):

@@ -82,7 +82,6 @@ def move_to(layout, database):
     with layout.config_file(REVIEW).open("a", encoding="utf-8") as file:
         file.write(f"\n{database_table(database)}")
     assert "Imported" in kibubu(layout, "console", "import", str(layout.data_dir(REVIEW) / "console.sqlite"))
-    kibubu(layout, "console", "confirm-users", "--yes")
     start_service(layout, REVIEW)
     wait_for(lambda: answers_http(f"http://{layout.review_address}/healthz"), 120)
 
