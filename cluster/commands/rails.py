@@ -137,8 +137,9 @@ def incoming(currency: str) -> None:
 @click.argument("incoming_id", metavar="ID")
 @click.argument("resolution", type=click.Choice(["release", "cancel", "recover", "write-off", "close"]))
 @click.option("--evidence", required=True, help="What the decision is based on, such as the partner's statement.")
+@click.option("--deposit", default="", help="To recover a debit on the trust account: the deposit's bank reference.")
 @AS
-def resolve_incoming(incoming_id: str, resolution: str, evidence: str, person: str) -> None:
+def resolve_incoming(incoming_id: str, resolution: str, evidence: str, deposit: str, person: str) -> None:
     """Propose how an incoming payment in review ends.
 
     ID comes from `rails incoming`. `release` and `cancel` end a provisional credit. `recover` takes a shortfall from
@@ -146,7 +147,7 @@ def resolve_incoming(incoming_id: str, resolution: str, evidence: str, person: s
     from cluster.operations import rails as operations
 
     with caller_as(person) as caller:
-        output.result(operations.resolve_incoming(caller, incoming_id, resolution, evidence))
+        output.result(operations.resolve_incoming(caller, incoming_id, resolution, evidence, deposit))
 
 
 @rails.command("bank-account")

@@ -147,11 +147,12 @@ def incoming_in_review(caller: Caller, currency: str) -> Report:
     return Report(table if payments else "No incoming payment needs review.", payments=payments)
 
 
-def resolve_incoming(caller: Caller, incoming_id: str, name: str, evidence: str) -> Report:
+def resolve_incoming(caller: Caller, incoming_id: str, name: str, evidence: str, deposit: str) -> Report:
     resolution = pb.IncomingResolution.Value(f"INCOMING_RESOLUTION_{name.upper().replace('-', '_')}")
-    return _proposed(
-        caller, pb.ProposeIncomingResolutionRequest(incoming_id=incoming_id, resolution=resolution, reason=evidence)
+    request = pb.ProposeIncomingResolutionRequest(
+        incoming_id=incoming_id, resolution=resolution, reason=evidence, deposit_reference=deposit
     )
+    return _proposed(caller, request)
 
 
 def bank_account(caller: Caller, name: str) -> Report:

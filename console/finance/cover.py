@@ -62,21 +62,20 @@ class Queues:
 
     def parts(self) -> list[Part]:
         """Return why the partners hold more or less than the ledger says."""
-        differences = [one for one in self.differences if not one.is_pending]
+        differences = [one for one in self.differences if one.mismatch.is_incoming or not one.is_pending]
         ids = {one.mismatch.payment_id for one in differences}
-        references = {
-            (one.partner, one.mismatch.reference)
-            for one in differences
-            if one.mismatch.is_incoming and not one.mismatch.payment_id
-        }
+        lacking = {  # A shortfall counts only as far as it exceeds this.
+            (one.partner, one.mismatch.reference): min(one.open_minor, 0)
+            for one in differences if one.mismatch.is_incoming
+        }  # fmt: skip
         effects = {
             (N_("Differences from partners' statements"), "/reconciliation"): [
                 (one.partner, one.open_minor if one.mismatch.is_incoming else -one.open_minor) for one in differences
             ],
             (N_("Taken back by partners, and not recovered"), "/incoming"): [
-                (one.incoming.partner, -one.shortfall_minor) for one in self.incoming
-                if one.shortfall_minor and not one.incoming.is_trust_deposit and one.incoming_id not in ids
-                and (one.incoming.partner, one.incoming.reference) not in references
+                (one.incoming.partner, -rest) for one in self.incoming
+                if one.shortfall_minor and not one.incoming.is_trust_deposit
+                if (rest := one.shortfall_minor + lacking.pop((one.incoming.partner, one.incoming.reference), 0)) > 0
             ],
             (N_("Ended payments that a partner contradicts"), "/outgoing"): [
                 (one.partner, _SIGNS[one.state] * (one.amount_minor - one.discount_minor)) for one in self.outgoing
@@ -106,10 +105,13 @@ def cover_of(
 ) -> Cover:
     """`rows` are today's balances, and `entries` the unmatched ledger entries."""
     owed, of_partners, (count, lines_minor) = obligation_of(rows), queues.parts(), matches.open_lines_total()
-    held_minor = position.total_minor + owed.partners_minor + sum(one.amount_minor for one in of_partners)
+    # Without this, a prepayment would count both at the bank and at the partner, and could hide a shortage.
+    leaving = _part(N_("Redeemed or prepaid, and not yet debited by the bank"), "", matches.not_debited(entries))
+    held_minor = position.total_minor + owed.partners_minor + sum(one.amount_minor for one in (leaving, *of_partners))
     parts = [
         Part(N_("Unmatched bank lines"), "", lines_minor, count),
         _part(N_("Unmatched ledger entries"), "", [-one.amount_minor for one in entries]),
+        leaving,
         Part(N_("Written off so far"), "/trust/adjustments", matches.totals()[0]),
         Part(N_("Expenses not covered by fees"), "/books", -owed.overdrawn_minor),
         Part(N_("Owed by the savings bank"), "", min(owed.to_savings_bank_minor, 0)),

@@ -46,7 +46,9 @@ def _propose(ctx: RequestContext) -> Response:
     if (resolution := next((one for one in _RESOLUTIONS if str(one) == chosen), None)) is None:
         raise RefusedError(N_("Choose an option from the list."), field="choice")
     reason = ctx.needed("reason", EVIDENCE_BYTES_MAX)
-    request = pb.ProposeIncomingResolutionRequest(incoming_id=incoming_id, resolution=resolution, reason=reason)
+    request = pb.ProposeIncomingResolutionRequest(
+        incoming_id=incoming_id, resolution=resolution, reason=reason, deposit_reference=ctx.short("deposit_reference")
+    )
     there = f"/proposals/{ctx.ask(request).proposal_id}"
     ctx.record("proposed", there, reason)
     return ctx.done(there, N_("The request is pending approval."))

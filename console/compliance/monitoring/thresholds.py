@@ -17,6 +17,7 @@ from msgspec import Meta
 
 from console.database.tables.monitoring import monitoring_thresholds
 from kibubu_client.currencies import Currency
+from kibubu_client.default_amounts import minor_like
 
 ENTRIES_MAX = 100  # the payments of one person or agent that a rule remembers
 _Amount = Annotated[int, Meta(ge=1, le=10**15)]
@@ -54,19 +55,13 @@ class Thresholds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     large_cash_total_minor: _Amount = 1_900_000_00
 
 
-# Only the order of magnitude matters: the samples of other currencies are the Kenyan amounts times this, per thousand.
-_PER_THOUSAND_KES = {
-    "KES": 1_000, "UGX": 30_000, "TZS": 20_000, "NGN": 10_000, "ZAR": 140, "USD": 8, "GHS": 100, "RWF": 10_000,
-    "ZMW": 200, "MWK": 14_000, "MZN": 500, "LSL": 140, "SZL": 140, "EUR": 7,
-}  # fmt: skip
 _LARGE_CASH_MINOR = {"NGN": 5_000_000_00}
 
 
 @cache
 def sample_for(currency: Currency) -> Thresholds:
-    scale = _PER_THOUSAND_KES.get(currency.letters, 1_000) * currency.minor_per_unit
     kenyan = msgspec.structs.asdict(Thresholds())
-    amounts = {name: value * scale // 100_000 for name, value in kenyan.items() if name.endswith("_minor")}
+    amounts = {name: minor_like(value, currency) for name, value in kenyan.items() if name.endswith("_minor")}
     if currency.letters in _LARGE_CASH_MINOR:
         amounts["large_cash_total_minor"] = _LARGE_CASH_MINOR[currency.letters]
     return Thresholds(**amounts)

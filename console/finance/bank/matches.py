@@ -6,6 +6,7 @@ A match is stored as a "settlement". An undone match is kept, with both of its s
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import date, timedelta
@@ -94,6 +95,17 @@ class Matches:
         with self._scope.records.reading() as db:
             count, sum_minor = db.execute(query).one()
         return count, sum_minor
+
+    def not_debited(self, entries: Sequence[Item]) -> list[int]:
+        """Return the amounts of the redemptions among unmatched entries that no equal line or issue accounts for."""
+        amounts = Counter(one.amount_minor for one in entries if one.amount_minor < 0)
+        amounts -= Counter(-one.amount_minor for one in entries)
+        with self._scope.records.reading() as db:
+            c = bank_lines.c
+            amounts -= Counter(
+                db.scalars(sa.select(c.amount_minor).where(self._is_open, among(db, c.amount_minor, {*amounts})))
+            )
+        return [*amounts.elements()]
 
     def _lines(self, condition: sa.ColumnElement[bool], skip: int = 0, count: int | None = None) -> list[Item]:
         query = bank_lines.select().where(condition).order_by(bank_lines.c.day.desc(), bank_lines.c.number.desc())

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from kibubu_client.bank_references import normalise
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.default_amounts import minor_like
 from node.ledger.columns import Column
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import BUSINESS_KEYS
@@ -24,7 +25,6 @@ from node.service.payments.blocked_parties import BlockedParties
 from node.service.product import NodeParts
 from node.service.products.rails import amendments, routes
 from node.service.products.rails.incoming_states import INCOMING, Deposit, Facts, facts_of_attempt, standing_of
-from node.service.products.rails.plan import DEPOSIT_MAX_MINOR_DEFAULT
 from node.service.products.rails.take_backs import REVIEW
 from node.service.products.treasury.public import (
     DEBIT,
@@ -40,6 +40,7 @@ from node.service.products.treasury.public import (
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 
 _AUTHOR = "connector"
+_CEILING_KES_MINOR = 1_000_000_00
 # The whole text must name the account. A number within other words could be an invoice number or a date.
 _DEPOSIT_TEXT = re.compile(r"(?:(agent|till|pay ?bill)[ .:#-]*(?:no[ .:]*)?)?([0-9]{3,10})", re.ASCII)
 _DOUBTS = {number: name.removeprefix("DOUBT_").lower() for name, number in staff_pb2.Doubt.items() if number}
@@ -71,7 +72,9 @@ class TrustDeposits:
         ceiling_minor = routes.routes_of(self._view).partner(new.currency, new.partner, new.time_ns).deposit_max_minor
         if value_day > CURRENCIES[new.currency].clock.day_number(new.time_ns):
             hold = hold or "future_value_date"
-        if new.amount_minor > (DEPOSIT_MAX_MINOR_DEFAULT if ceiling_minor is None else ceiling_minor):
+        if ceiling_minor is None:
+            ceiling_minor = minor_like(_CEILING_KES_MINOR, CURRENCIES[new.currency])
+        if new.amount_minor > ceiling_minor:
             hold = hold or "above_ceiling"
         own = f"{derived_id(0, repr((line, new.payee))):032x}"  # A debit selects its deposit by this.
         return replace(new, deposit=Deposit(line, value_day, hold), identifiers=(("line", own),))

@@ -15,13 +15,20 @@ from node.ledger.records import TRANSFER
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.payments.view import LedgerView
-from node.service.products.rails import routes, suspense, take_backs
-from node.service.products.rails.incoming_states import CANCELLED, INCOMING, Facts
+from node.service.products.rails import amendments, routes, suspense, take_backs
+from node.service.products.rails.incoming_states import CANCELLED, INCOMING, Facts, standing_of
 from node.service.products.rails.review import checked_reason
 from node.service.products.rails.take_backs import REVIEW, Review
+from node.service.products.treasury.public import DEBIT, FloatLine, enter, near
+from node.service.records.transaction import Transaction
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore
+
+
+def _is_debit(facts: Facts, review: Review) -> bool:
+    """Return whether this is one debit on the trust account, which matches no deposit."""
+    return facts.is_trust_deposit and facts.is_awaited and len(review.claims) == 1 and not review.doubts
 
 
 def _described(view: LedgerView, facts: Facts, review: Review) -> pb.IncomingPayment:
@@ -33,7 +40,7 @@ def _described(view: LedgerView, facts: Facts, review: Review) -> pb.IncomingPay
     possible = {
         pb.INCOMING_RESOLUTION_RELEASE: (facts.is_provisional or facts.refusal) and not facts.is_awaited,
         pb.INCOMING_RESOLUTION_CANCEL: payment.received.result == pb.INCOMING_RESULT_RESERVED,
-        pb.INCOMING_RESOLUTION_RECOVER: is_credited and review.owed_minor(facts),
+        pb.INCOMING_RESOLUTION_RECOVER: _is_debit(facts, review) or (is_credited and review.owed_minor(facts)),
         pb.INCOMING_RESOLUTION_WRITE_OFF: is_credited and is_short,
         pb.INCOMING_RESOLUTION_CLOSE: review.is_open,
     }
@@ -64,6 +71,11 @@ def resolving(
     if resolution not in (payment := _described(view, facts, review)).resolutions:
         names = [pb.IncomingResolution.Name(one).split("_", 2)[2].lower() for one in payment.resolutions]
         raise InvalidRequestError(f"resolution: this payment allows {', '.join(names) or 'none'}")
+    if resolution == pb.INCOMING_RESOLUTION_RECOVER and _is_debit(facts, review):
+        closed = REVIEW.command(number, replace(review, is_open=False, detail=reason), maker, review_version)
+        return [closed, *_assigning(view, facts, review, request.deposit_reference, maker)], b""
+    if request.deposit_reference:
+        raise InvalidRequestError("deposit_reference: must be empty, except to recover a debit on the trust account")
     commands, transfers = [], b""
     if resolution == pb.INCOMING_RESOLUTION_RECOVER:
         review, transfers = take_backs.recovering(view, facts, review)
@@ -86,6 +98,31 @@ def resolving(
     return [REVIEW.command(number, review, maker, review_version), *commands], transfers
 
 
+def _assigning(view: LedgerView, debit: Facts, review: Review, reference: str, maker: str) -> list[raft_pb2.Command]:
+    """Return the commands that make a debit the reversal of a deposit, which the job of incoming.py then recovers."""
+    transaction = Transaction(view.store, view.time_ns(), maker)
+    found = [
+        one for one in amendments.namesakes(view.store, replace(debit, reference=reference))
+        if (one.amount_minor, one.currency) == (review.claimed_minor(debit), review.currency)
+        and standing_of(view, one).received.result in (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE)
+        and transaction.read(REVIEW, one.incoming_id) is None
+    ]  # fmt: skip
+    if len(found) != 1:
+        raise InvalidRequestError("deposit_reference: must name one notified, unreversed deposit of the debit's amount")
+    transaction.put(REVIEW, found[0].incoming_id, review)
+    enter(transaction, debit.incoming_id, _line_of(debit, review))  # to warn whoever redeems it from a statement
+    commands = transaction.commands()
+    for command in commands:
+        command.request_id = b""  # so that a retry is the same proposal
+    return commands
+
+
+def _line_of(debit: Facts, review: Review) -> FloatLine:
+    currency, (name, minor) = CURRENCIES[review.currency], review.claims[0]
+    day = currency.clock.day_number(debit.time_ns)
+    return FloatLine(ledger=currency.number, amount_minor=-minor, reference=name, source=DEBIT, day=day)
+
+
 def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
     puts = [one.put_document for one in proposed.commands]
     if any(store.document_version(one.kind, one.key) != one.replaces_version for one in puts):
@@ -106,6 +143,15 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
         what = f"{'Release' if after.is_overdue else 'Cancel'} {named}"
     amount, shortfall = (money_text(ledger, one) for one in (facts.amount_minor, before.shortfall_minor(facts)))
     now = f'{amount} for "{facts.payee}". The shortfall is {shortfall}.'
+    if len(proposed.commands) > 1 and _is_debit(facts, before):
+        deposit, line = (
+            INCOMING.read_or_empty(store, int(proposed.commands[1].put_document.key, 16)),
+            _line_of(facts, before),
+        )
+        what = f'Take back the deposit {deposit.reference} of {shortfall} for "{deposit.payee}"'
+        now = f"The bank has debited {shortfall} under the reference {line.reference}."
+        if rivals := [str(one) for _, one in near(store, line) if line.may_repeat(one)]:
+            now += f" Warning: e-money may already have been redeemed for it, under {', '.join(rivals)}."
     return Summary(what, now, f"{what}.\nEvidence: {after.detail}")
 
 

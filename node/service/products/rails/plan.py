@@ -16,7 +16,6 @@ from node.service.settings.dated import Dated, DatedSetting
 NAME = re.compile(r"[a-z][a-z0-9-]{0,19}", re.ASCII)  # of a partner or an institution
 INSTITUTION_TABLES = ("billers", "wallets", "banks")
 BACKLOG_MAX_DEFAULT = 10_000  # payments that are reserved for one partner
-DEPOSIT_MAX_MINOR_DEFAULT = 10**8
 _PREFIX = re.compile(r"[1-9][0-9]{0,14}", re.ASCII)
 _NUBAN_CODE = re.compile(r"([0-9]{3}|[0-9]{5,6})?", re.ASCII)
 _Minor = Annotated[int, Meta(ge=0, le=10**15)]

@@ -2,7 +2,7 @@
 
 from node.service.products.treasury.interest import check_interest_approval
 from node.service.products.treasury.references import PENDING, USED, BankReferences, Conflict
-from node.service.products.treasury.register import DEBIT, ISO, LINES, FloatLine, day_in, line_of
+from node.service.products.treasury.register import DEBIT, ISO, LINES, FloatLine, day_in, enter, line_of, near
 
 __all__ = [
     "DEBIT",
@@ -15,5 +15,7 @@ __all__ = [
     "FloatLine",
     "check_interest_approval",
     "day_in",
+    "enter",
     "line_of",
+    "near",
 ]

@@ -12,6 +12,9 @@ from connectors.simulator.bank import TRUST_ACCOUNT
 from kibubu_client.country_clock import HOME
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
+from node.service.products.rails.deposits import TrustDeposits
+from node.service.products.rails.incoming import IncomingPayments
+from node.service.products.rails.incoming_states import Facts
 from node.service.servicers.staff import StaffServicer
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from tests.connectors.test_iso20022 import detail, entry, notification
@@ -122,6 +125,39 @@ async def test_a_reversal_that_staff_have_redeemed_takes_nothing_more(trust, ref
     await trust.move(reference, -5_000)
     await trust.notify(trust.entry("D1", **REVERSAL))
     assert await trust.state() == (0, [], shortfalls)
+
+
+@pytest.mark.parametrize("debit", [REVERSAL, {"side": "DBIT"}])
+@pytest.mark.parametrize("more", ["", CODE.format("CCHQ")], ids=["float", "cheque"])
+async def test_staff_recover_a_debit_from_the_deposit_that_they_name(trust, more, debit):
+    async def recover(reference):
+        fields = {"incoming_id": item.incoming_id, "resolution": pb.INCOMING_RESOLUTION_RECOVER, "reason": "Advice"}
+        return (await trust.call("ProposeIncomingResolution", **fields, deposit_reference=reference)).proposal_id
+
+    entries = trust.entry("D1", more=more), trust.entry("D2", amount="70"), trust.entry("R1", **debit)
+    await trust.notify(*entries)
+    (item,) = (await trust.call("ListIncomingPayments", currency="KES", only_review=True)).payments
+    for wrong in ("", "D2", "R1"):
+        with pytest.raises(AbortedError, match="deposit_reference: must name"):
+            await recover(wrong)
+    proposal_id = await recover("D1")
+    assert await recover("D1") == proposal_id
+    await trust.move("LINE2", -5_000, doubt=staff_pb2.DOUBT_REVERSAL)  # It waits for approval.
+    assert "redeemed for it, under LINE2" in str(await trust.call("GetProposal", proposal_id=proposal_id))
+    await trust.approve(proposal_id)
+    await trust.parts.shared(IncomingPayments).look()
+    assert await trust.state() == (7_000, [], [0])
+    await trust.notify(*entries)
+    again = (await trust.move("LINE1", -5_000)).proposal_id
+    assert "R1" in (await trust.call("GetProposal", proposal_id=again)).proposal.asked
+    assert await trust.state() == (7_000, [], [0])
+
+
+@pytest.mark.parametrize(("letters", "ceiling_minor"), [("USD", 8_000_00), ("UGX", 30_000_000)])
+async def test_the_default_ceiling_suits_the_currency(trust, letters, ceiling_minor):
+    deposits = TrustDeposits(trust.parts, None)
+    both = [Facts(currency=letters, amount_minor=ceiling_minor + more) for more in (0, 1)]
+    assert [deposits.with_line(one, staff_pb2.BankLine()).deposit.hold for one in both] == ["", "above_ceiling"]
 
 
 async def test_a_debit_that_only_shares_a_reference_moves_no_money(trust):

@@ -2351,20 +2351,24 @@ class ProposeIncomingResolutionRequest(_message.Message):
     INCOMING_ID_FIELD_NUMBER: _builtins.int
     RESOLUTION_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    DEPOSIT_REFERENCE_FIELD_NUMBER: _builtins.int
     incoming_id: _builtins.str
     resolution: Global___IncomingResolution.ValueType
     reason: _builtins.str
     """the evidence; 1 to 200 printable characters"""
+    deposit_reference: _builtins.str
+    """to recover an unmatched debit on the trust account: the deposit that it takes back"""
     def __init__(
         self,
         *,
         incoming_id: _builtins.str = ...,
         resolution: Global___IncomingResolution.ValueType = ...,
         reason: _builtins.str = ...,
+        deposit_reference: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["incoming_id", b"incoming_id", "reason", b"reason", "resolution", b"resolution"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deposit_reference", b"deposit_reference", "incoming_id", b"incoming_id", "reason", b"reason", "resolution", b"resolution"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
