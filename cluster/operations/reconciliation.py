@@ -64,7 +64,10 @@ def approval_hint(proposal_id: str) -> str:
 def import_lost_days(caller: Caller, partner: pb.PartnerDays, path: Path | None) -> None:
     """Reconcile the days that a restore affected. Without a file, the partner has booked nothing on them."""
     lines, source = read(path, partner.currency, Choices()) if path else ([], "no payments, as the operator declared")
-    days = {*map(date.fromisoformat, partner.lost_days), *(one.day for one in lines)}
+    lost, listed = {*map(date.fromisoformat, partner.lost_days)}, {one.day for one in lines}
+    if listed and not listed & lost:
+        raise InvalidRequestError(f"{path}: has no payment from {min(lost)} to {max(lost)}; if so, answer `none`")
+    days = lost | listed
     matching.reconcile(caller, partner.partner, partner.currency, lines, source, min(days), max(days))
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 
 import click
 from kibubu.admin.v1 import admin_pb2
+from kibubu.config.v1 import config_pb2
 from kibubu.rails.v1 import reconciliation_pb2 as pb
 
 from cluster import confirmation, output
@@ -34,12 +36,23 @@ def recover(caller: Caller, statements: Mapping[str, str], *, write_off: bool, l
     if any(found.values()) and not leave_open:
         return _book(caller, found, write_off=write_off, yes=yes)
     paused = [one.name for one in ask_leader(caller, admin_pb2.ListJobsRequest()).jobs if one.is_paused]
+    kept = [name for name in paused if _is_paused_by_operator(caller, name)]
+    paused = [name for name in paused if name not in kept]
     if paused:
         confirmation.confirm(f"{_BEFORE_RESUMING}\nThese jobs will be resumed: {', '.join(paused)}.", yes=yes)
     reports = [jobs.change(caller, name, is_paused=False) for name in paused]
     proposals = [one.fields["proposal_id"] for one in reports if "proposal_id" in one.fields]
-    text = "\n".join(str(one.text) for one in reports) or "No partner waits for a statement, and no job is paused."
+    notes = [f"An operator paused {name}. Resume it with `{command_name()} job resume {name}`." for name in kept]
+    text = (
+        "\n".join([str(one.text) for one in reports] + notes)
+        or "No partner waits for a statement, and no job is paused."
+    )
     return Report(text, next_step="approve" if proposals else "", proposal_ids=proposals)
+
+
+def _is_paused_by_operator(caller: Caller, job: str) -> bool:
+    body = ask_leader(caller, config_pb2.GetDocumentRequest(kind="job", key=job)).document.body
+    return bool(tomllib.loads(body.decode("utf-8-sig")).get("paused"))
 
 
 def _name(partner: pb.PartnerDays, partners: list[pb.PartnerDays]) -> str:
@@ -71,12 +84,17 @@ def _import_statements(
     return missing
 
 
+def _is_lost(one: pb.Difference) -> bool:
+    """Return whether the ledger lacks a payment, its end or its reversal. A second booking needs a decision."""
+    has_ended = bool(one.receipt) and not one.is_pending
+    return one.kind == pb.DIFFERENCE_KIND_ONLY_THEIRS and has_ended == (one.open_minor < 0)
+
+
 def _book(caller: Caller, found: dict[str, list[pb.Difference]], *, write_off: bool, yes: bool) -> Report:
-    """Propose to book what only the partners have. A restore causes no other kind of difference."""
     settlements, differing = [], [one for each in found.values() for one in each]
     for currency in found if not output.is_json() else ():
         output.console(pipe_width=200).print(reconciliation.table(found[currency], currency))
-    for one in (one for one in differing if one.kind == pb.DIFFERENCE_KIND_ONLY_THEIRS):
+    for one in filter(_is_lost, differing):
         if (is_known := one.customer_account or one.mismatch.is_incoming) or write_off:
             by = pb.SETTLED_BY_CUSTOMER if is_known else pb.SETTLED_BY_OPERATOR
             settlements.append(pb.Settlement(difference_id=one.difference_id, by=by))

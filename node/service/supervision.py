@@ -17,9 +17,10 @@ from kibubu.admin.v1 import admin_pb2
 from kibubu.raft.v1 import raft_pb2
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from node.ledger import generation
+from node.ledger import generation, ruleset
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import ATOMIC_GROUPS
+from node.ledger.tiers import DAY_S, NS
 from node.payments.document_rules import parse_toml
 from node.payments.tariff_changes import Changes
 from node.service import sources
@@ -52,13 +53,14 @@ class JobState:
 
     def __init__(self, store: LedgerStore, name: str) -> None:
         self.name, self.failures, self._last_error = name, 0, ""
-        self._store, self._seen, self._was_paused = store, (-1, -1), False
+        self._store, self._seen, self._was_paused = store, (-1, -1, -1), False
         self._retry_at: dict[str, float] = {}  # by item, oldest first
         self.due_ns: dict[str, int] = {}  # of a daily job, by currency: when its first unfinished run should start
 
     def is_paused(self) -> bool:
         store = self._store
-        if self._seen != (seen := (store.kind_version(KIND), store.kind_version(generation.KIND))):
+        time_ns = store.last_timestamp_ns if store.rules < ATOMIC_GROUPS else 0  # See `needs_recovery`.
+        if self._seen != (seen := (store.kind_version(KIND), store.kind_version(generation.KIND), time_ns)):
             self._seen, self._was_paused = seen, _is_paused_in(store, self.name)
         return self._was_paused
 
@@ -160,6 +162,13 @@ class Jobs:
         yield from (failures, paused, due)
 
 
+def needs_recovery(store: LedgerStore, restore: generation.Generation) -> bool:
+    """Return False if release 0.3.0 or earlier ran for a day after this restore. An upgrade must pause nothing then."""
+    versions = store.document_versions(ruleset.KIND, ruleset.KEY)
+    upgrades_ns = (one.timestamp_ns for one in versions if ruleset.parse_version(one.body) >= ATOMIC_GROUPS)
+    return min(upgrades_ns, default=store.last_timestamp_ns) < (restore.restored_at_s + DAY_S) * NS
+
+
 def _is_paused_in(store: LedgerStore, job: str) -> bool:
     """A restore pauses some jobs until an operator resumes them, because it revives what was cancelled or done."""
     document = store.document(KIND, job)
@@ -168,7 +177,7 @@ def _is_paused_in(store: LedgerStore, job: str) -> bool:
         kind = PAUSED_BY_RESTORE[job]
         firsts = (store.document_versions(kind, one.key, 2, 1)[0] for one in store.documents(kind))
         was_in_use = any(one.position < restore.position for one in firsts)
-        if was_in_use and store.rules_at(restore.position) >= ATOMIC_GROUPS:  # Older rules cannot resume a job.
+        if was_in_use and needs_recovery(store, generation.generation_in(restore.body)):
             return True
     return document is not None and _is_paused(document.body)
 

@@ -370,6 +370,8 @@ class Crossing(real_cluster.RealPeople):
     async def _resolve(self):
         """A day passes. Standing orders wait for an operator after the restore, and nothing leaves a frozen person."""
         restored, stopped = (self._customers[control]["standing_orders"] for control in ("restore", "export"))
+        for job in ("savings", "overdraft"):
+            await self._town.put("job", "paused = false", job)
         self._pass_time(24)
         await self._settle()
         assert not restored.paid()

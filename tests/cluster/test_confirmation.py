@@ -131,7 +131,8 @@ WITHOUT_A_QUESTION = {
     "host ca": "begin hosts staff",
     "overdraft": "loan-book opt-out report show write-off",
     "proposal": "list show",
-    "rails": "allocate bank-account incoming pending report resolve resolve-incoming show suspense",
+    "rails": "allocate bank-account cancel differences incoming pending reconcile report resolve resolve-incoming "
+    "settle show suspense",
     "job": "list pause resume",
     "sanctions": "import status",
     "savings": "open-accounts",

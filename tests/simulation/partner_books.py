@@ -19,6 +19,8 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from kibubu_admin.reconciliation.statement import Line
 from node.ledger.records import TransferFlag
+from node.service.products.rails.states import PROGRESS
+from node.service.products.rails.take_backs import REVIEW
 from tests.service.one_node import raw
 from tests.service.products.rails.finance import DAY_S, Finance
 from tests.service.products.rails.hub import BANK
@@ -30,6 +32,7 @@ PRIMES = [one for one in range(503, 1_500) if all(one % each for each in range(2
 FATES = [
     *[(UNITS, "ACCEPTED SETTLED SETTLED")] * 4, (0, "FAILED"), (UNITS, ""), (0, "UNKNOWN"), (UNITS, "FAILED SETTLED"),
     (0, "SETTLED FAILED"), (UNITS, "FAILED"), (0, "SETTLED"), (UNITS - 3, "SETTLED"), (2 * UNITS, "SETTLED"),
+    *[(0, "SETTLED SETTLED REVERSED")] * 2,
 ]  # fmt: skip
 
 
@@ -38,6 +41,7 @@ class Simulation:
         self.hub, self.rng, self.events = hub, random.Random(seed), Counter()
         self.first_day, self.backups, self.primes = hub.today, [], iter(PRIMES)
         self.lines, self.messages = [], []
+        self.shows_ids = seed % 4 != 3  # Otherwise it is like an airtime seller, to which no business can resend.
         self.orders, self.received, self.unfinished, self.credits = [], set(), [], {}
         self.phones = {f"2547130000{at:02}": 0 for at in range(8)}
         for phone in self.phones:
@@ -47,7 +51,7 @@ class Simulation:
 
     def book(self, prime, units):
         phone = self.credits.get(prime, "")
-        number = "" if phone else f"{prime:032x}"
+        number = f"{prime:032x}" if self.shows_ids and not phone else ""
         self.lines.append(Line(2, self.hub.today, bool(phone), number, str(prime), prime * units, phone))
 
     def report(self, prime, outcome):
@@ -153,6 +157,9 @@ class Simulation:
         for day in map(date.fromisoformat, (await self.hub.call("ListReconciledDays")).partners[0].lost_days):
             if self.rng.random() < 0.8:
                 await self.import_days(day, day)
+        if self.shows_ids and (unsure := sorted(self.received)):
+            await self.hub.buy(prime := self.rng.choice(unsure), amount_minor=prime * UNITS, **BANK)
+            await self.claim()
 
     # Time and faults
 
@@ -167,6 +174,7 @@ class Simulation:
         if self.backups and self.rng.random() < 0.6:
             self.hub.restore(self.rng.choice(self.backups))
             self.events["older backup restored"] += 1
+            self.orders = self.orders if self.shows_ids else []
         else:
             self.backups.append(self.hub.backup())
 
@@ -228,9 +236,15 @@ class Simulation:
         items = sorted(
             (int(one.mismatch.reference or int(one.mismatch.payment_id, 16)), one.open_minor) for one in found
         )
+        if not self.shows_ids:  # If we never learnt a payment's reference, each side's entry is an item of its own.
+            sums = {prime: sum(minor for each, minor in items if each == prime) for prime, _ in items}
+            items = [one for one in sums.items() if one[1]]
         wanted = sorted(one for one in expected.items() if one[1])
         assert items == wanted, f"the open items are {items} instead of {wanted}"
         hub.node.assert_balanced()
+        store = hub.node.store
+        self.events["resend stopped"] += sum("not sent again" in one.value.detail for one in PROGRESS.page(store))
+        self.events["credit taken back"] += sum(one.value.recovered_minor > 0 for one in REVIEW.page(store))
         self.events.update({"open item": len(items), "payment that agrees": len(expected) - len(items)})
 
 

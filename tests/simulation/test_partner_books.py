@@ -12,6 +12,7 @@ from tests.simulation.partner_books import run_seed
 async def test_books_differ_only_by_the_open_items(seeds):
     events = sum([await run_seed(seed) for seed in seeds], Counter())
     assert events.keys() >= {"older backup restored", "entry in doubt", "settlement ok", "open item"}
+    assert not seeds.start or events.keys() >= {"resend stopped", "credit taken back"}
 
 
 @pytest.mark.long

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from cluster.cli import main
+from cluster.operations import jobs
 from kibubu_client.country_clock import HOME
 from node.service.products.rails import staff_servicer
 from node.service.products.rails.incoming import IncomingPayments
@@ -104,6 +105,22 @@ def test_recovery_asks_for_statements_and_approvals_before_it_resumes(caller, tm
     assert (hub.available("otieno"), recover()["next_step"]) == (FUNDS_MINOR + 700, "settle")
     job = hub.leader.view.cached(Jobs)["partner-payments"]
     assert (job.is_paused(), recover("--leave-open")["next_step"], job.is_paused()) == (True, "", False)
+
+
+def test_recovery_leaves_alone_what_the_restore_did_not_cause(caller, tmp_path):
+    hub, file, day = caller.hub, tmp_path / "hub.csv", HOME.date_of(caller.hub.leader.now_ns)
+    caller.run(hub.buy(1, **BANK))
+    caller.run(hub.claims())
+    caller.run(hub.report(1, pb.OUTCOME_FAILED, partner="hub", provider_reference="A"))
+    jobs.change(caller, "partner-payments", is_paused=True)
+    restored(hub.node)
+    words = "recover", "--yes", "--statement", "silent=none", "--statement", f"hub={file}"
+    file.write_text("date,reference,amount\n2026-01-31,A,7.00\n")
+    assert "has no payment from" in rails(*words, exit_code=1)
+    file.write_text(f"date,reference,amount\n{day},A,7.00\n")
+    assert "need a decision: 1" in rails(*words)
+    assert "An operator paused partner-payments" in rails(*words, "--leave-open")
+    assert hub.leader.view.cached(Jobs)["partner-payments"].is_paused()
 
 
 def test_payment_in_suspense_is_listed_and_allocated(caller):

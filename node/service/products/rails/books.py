@@ -11,11 +11,12 @@ from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import TransferFlag, reference_of
-from node.ledger.statuses import PaymentKind, TransferCode
+from node.ledger.statuses import TransferCode
 from node.ledger.tiers import DAY_S, NS
-from node.service.payments.history import original_of, receipt_text
+from node.service.payments.history import receipt_text
 from node.service.payments.view import LedgerView
 from node.service.products.rails import booking, incoming_states, states, suspense, take_backs
+from node.service.products.rails.amendments import namesakes
 from node.service.products.rails.differences import DAY, Difference, account_of
 from node.service.products.rails.incoming_states import INCOMING, Facts
 from node.service.products.rails.routes import ACCOUNT_PREFIX
@@ -59,12 +60,6 @@ def _entry(view: LedgerView, account: int, move: Move) -> pb.PartnerEntry | None
         )  # fmt: skip
     if (payment := booking.refunded_by(view, move.leg)) is not None:
         return _outgoing_entry(view, move, payment, -1, receipt_text(view.store, booking.stored_of(view, payment)))
-    if paid is not None and int(paid.record["kind"]) == PaymentKind.REVERSAL:  # by staff
-        payment = states.find(view, int.from_bytes(original_of(view.store, paid.record["reference"])))
-        if payment is not None:
-            entry = _outgoing_entry(view, move, payment, 0, receipt_text(view.store, paid))
-            entry.amount_minor = gain_minor
-            return entry
     return pb.PartnerEntry(is_incoming=gain_minor < 0, amount_minor=abs(gain_minor))
 
 
@@ -79,19 +74,20 @@ def _outgoing_entry(view: LedgerView, move: Move, payment: Outgoing, sign: int, 
     )  # fmt: skip
 
 
-class Item(NamedTuple):
+class OpenItem(NamedTuple):
     """A difference as it is now, with its payment if the ledger has it."""
 
     shown: pb.Difference
     outgoing: Standing | None = None
     incoming: Facts | None = None
+    is_outdated: bool = False  # a later entry of ours has had no statement, and does not explain the difference
 
 
 def currency_of(view: LedgerView, account: int) -> str:
     return BY_NUMBER[int(view.store.columns[account, Column.LEDGER])].letters
 
 
-def item_of(view: LedgerView, key: str, stored: Difference) -> Item:
+def item_of(view: LedgerView, key: str, stored: Difference) -> OpenItem:
     account = account_of(key)
     days = [pb.DayAmounts(day=one.day, ours_minor=one.ours_minor, theirs_minor=one.theirs_minor) for one in stored.days]
     mismatch = pb.Mismatch(
@@ -105,9 +101,13 @@ def item_of(view: LedgerView, key: str, stored: Difference) -> Item:
     item, postings = (_incoming_item if stored.is_incoming else _outgoing_item)(view, account, shown)
     # Without this, staff could charge a customer for a payment that we booked just after the statement's end.
     for time_ns, minor in postings:
-        if abs(shown.open_minor - minor) < abs(shown.open_minor) and _awaits_statement(view, account, stored, time_ns):
+        if not _awaits_statement(view, account, stored, time_ns):
+            continue
+        if abs(shown.open_minor - minor) < abs(shown.open_minor):
             shown.ours_minor += minor
             shown.open_minor -= minor
+        elif time_ns >= stored.days[0].read_time_ns:
+            item = item._replace(is_outdated=True)
     if shown.open_minor and shown.ours_minor and shown.theirs_minor:
         shown.kind = pb.DIFFERENCE_KIND_AMOUNTS_DIFFER
     elif shown.open_minor:
@@ -115,10 +115,10 @@ def item_of(view: LedgerView, key: str, stored: Difference) -> Item:
     return item
 
 
-def _outgoing_item(view: LedgerView, account: int, shown: pb.Difference) -> tuple[Item, list[tuple[int, int]]]:
+def _outgoing_item(view: LedgerView, account: int, shown: pb.Difference) -> tuple[OpenItem, list[tuple[int, int]]]:
     payment = states.find(view, int(shown.mismatch.payment_id or "0", 16))
     if payment is None or payment.partner_account != account:
-        return Item(shown), []
+        return OpenItem(shown), []
     standing, stored = states.standing_of(view.store, payment), booking.stored_of(view, payment)
     shown.customer_account, shown.receipt = payment.payer_account, receipt_text(view.store, stored)
     shown.is_pending = standing.is_reserved or standing.is_refund_automatic
@@ -127,26 +127,27 @@ def _outgoing_item(view: LedgerView, account: int, shown: pb.Difference) -> tupl
         (booking.find_refund(view, payment)[1], -1),
     )
     postings = [(one.timestamp_ns, sign * payment.amount_minor) for one, sign in booked if one is not None]
-    reversals = filter(view.past.moved, view.past.reversals_of(stored))
-    return Item(shown, standing), postings + [(one.timestamp_ns, -int(one.record["amount_minor"])) for one in reversals]
+    return OpenItem(shown, standing), postings
 
 
-def _incoming_item(view: LedgerView, account: int, shown: pb.Difference) -> tuple[Item, list[tuple[int, int]]]:
+def _incoming_item(view: LedgerView, account: int, shown: pb.Difference) -> tuple[OpenItem, list[tuple[int, int]]]:
     mismatch, currency = shown.mismatch, currency_of(view, account)
     number = int(mismatch.payment_id or "0", 16) or incoming_states.incoming_id(shown.partner, mismatch.reference)
     shown.customer_account = view.parties.customer(currency, mismatch.party)
     facts = INCOMING.read(view.store, number)
     if facts is None or (facts.partner, facts.reference) != (shown.partner, mismatch.reference):
-        return Item(shown), []
+        return OpenItem(shown), []
     payment = suspense.described(view, facts)
     payee = payment.payee_account or facts.payee_account
-    if payee and view.parties.kind_of(payee) not in (AccountKind.SUSPENSE, AccountKind.LIQUIDITY):
+    if shown.customer_account not in (0, payee, facts.payee_account) or len(namesakes(view.store, facts)) > 1:
+        shown.customer_account = 0  # Sending banks can share a reference, so staff must name the payee.
+    elif payee and view.parties.kind_of(payee) not in (AccountKind.SUSPENSE, AccountKind.LIQUIDITY):
         shown.customer_account = payee
     review, shown.receipt = take_backs.REVIEW.read_or_empty(view.store, number), payment.received.receipt
     shown.is_pending = (
         payment.shortfall_minor > 0 or payment.is_in_suspense or (review.is_overdue and not facts.is_provisional)
     )
-    return Item(shown, incoming=facts), take_backs.postings_of(view, facts)
+    return OpenItem(shown, incoming=facts), take_backs.postings_of(view, facts)
 
 
 def _awaits_statement(view: LedgerView, account: int, stored: Difference, time_ns: int) -> bool:

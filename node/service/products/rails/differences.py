@@ -12,10 +12,10 @@ from msgspec import Struct
 
 from kibubu_client.country_clock import clock_of, date_of_day
 from node.ledger import generation
-from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.plan import derived_id
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, never
+from node.service.supervision import needs_recovery
 from node.storage.books.ledger_store import LedgerStore
 
 
@@ -76,7 +76,7 @@ def lost_days(store: LedgerStore, currency: str, account: int) -> Iterator[str]:
     for document in store.document_versions(generation.KIND, generation.KEY):
         restore = generation.generation_in(document.body)
         backup_ns = store.timestamp_at(restore.behind)
-        if store.rules_at(restore.position) < ATOMIC_GROUPS or store.created_ns(account) > backup_ns:
+        if not needs_recovery(store, restore) or store.created_ns(account) > backup_ns:
             continue
         last = clock.day_number(max(backup_ns, restore.restored_at_s * 10**9))
         for day in map(date_of_day, range(clock.day_number(backup_ns), last + 1)):

@@ -16,6 +16,7 @@ from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.tiers import DAY_S, NS
+from node.service.approvals.maker_checker import State
 from node.service.approvals.proposals import Proposals
 from node.service.product import NodeParts
 from node.service.products.rails import books, differences, routes, settling
@@ -103,6 +104,8 @@ class ReconciliationServicer(reconciliation_pb2_grpc.ReconciliationServiceServic
             await self._barrier()
             effects = settling.settling(self._view, request, maker)
             proposal = await self._proposals.propose(settling.SETTLEMENT, maker, effects.commands, effects.transfers)
+            if proposal.state is State.REJECTED:
+                raise InvalidRequestError(f"reason: the same proposal, {proposal.request_id}, was rejected")
             return pb.ProposeSettlementResponse(proposal_id=proposal.request_id)
 
     async def ListReconciledDays(

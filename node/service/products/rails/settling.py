@@ -24,13 +24,15 @@ from node.payments.plan import Leg, derived_id, pack_chain
 from node.service.accounts.blocks import SHUT
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
+from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.view import LedgerView
 from node.service.products.rails import booking, books
 from node.service.products.rails.differences import DAY, DIFFERENCE, Difference, account_of, key_of_payment
-from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts
+from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, incoming_id
 from node.service.products.rails.kinds import BUSINESS_KINDS
 from node.service.products.rails.review import checked_reason
-from node.service.products.rails.states import FOLLOW_UP, PROGRESS, OutgoingState, Standing
+from node.service.products.rails.routes import routes_of
+from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
 from node.service.products.rails.take_backs import REVIEW, Review
 from node.service.records.transaction import Transaction
 from node.service.rpc.audit_records import MANUAL_CODE
@@ -41,6 +43,7 @@ from node.storage.books.ledger_store import LedgerStore
 SETTLEMENTS_MAX = 100
 DIFFERENCE_ID = re.compile(r"[0-9]{1,12}-[pr][0-9a-f]{32}", re.ASCII)
 _REPEATED = "not sent again: the partner received it before the restore"
+_CHARGED = f"{_REPEATED}, and staff have already charged an account for it"
 
 
 def settling(view: LedgerView, request: pb.ProposeSettlementRequest, maker: str) -> raft_pb2.Proposed:
@@ -67,6 +70,10 @@ def _settle(view: LedgerView, transaction: Transaction, asked: pb.Settlement, re
         raise InvalidRequestError(f"amount_minor: must be between 0 and the open amount, {item.shown.open_minor}")
     is_missed = stored.is_incoming and minor > 0 and not item.shown.receipt and asked.by == pb.SETTLED_BY_CUSTOMER
     account = 0 if is_missed and not asked.account_number else _account(view, asked, item.shown)
+    if account and item.is_outdated:
+        raise InvalidRequestError(f"difference_id: the payment of {key} has changed; import a newer statement first")
+    if asked.by == pb.SETTLED_BY_CUSTOMER and not is_missed and stored.is_incoming == (minor > 0):
+        _check_credit(view, item, account)
     if is_missed or (item.shown.is_pending and account):  # The payment's own entry then explains the difference.
         (_receive if is_missed else _end_as_delivered)(view, transaction, item, (account, minor), reason)
         transaction.put(DIFFERENCE, key, replace(stored, reason=reason))
@@ -87,8 +94,17 @@ def _settle(view: LedgerView, transaction: Transaction, asked: pb.Settlement, re
         transaction.put(REVIEW, item.incoming.incoming_id, replace(review, settled_minor=review.settled_minor - minor))
 
 
+def _check_credit(view: LedgerView, item: books.OpenItem, account: int) -> None:
+    """A credit must not get around a freeze or a block. The message must not reveal a compliance case."""
+    own = item.shown.customer_account
+    if own not in (0, account) and not view.store.columns[own, Column.FLAGS] & AccountFlag.CLOSED:
+        raise InvalidRequestError(f"account_number: this money belongs to {account_text(view.store, own)}")
+    if item.incoming is not None and item.incoming.is_from(view.cached(BlockedParties)):
+        raise InvalidRequestError(f"difference_id: {item.shown.difference_id} cannot be credited at present")
+
+
 def _receive(
-    view: LedgerView, transaction: Transaction, item: books.Item, credit: tuple[int, int], reason: str
+    view: LedgerView, transaction: Transaction, item: books.OpenItem, credit: tuple[int, int], reason: str
 ) -> None:
     """Have the job of incoming.py credit the payment, so that the partner's own report of it is only a repeat."""
     (account, minor), shown, facts = credit, item.shown, item.incoming
@@ -98,10 +114,15 @@ def _receive(
         raise InvalidRequestError("account_number: must have a phone number; without one, the money goes to suspense")
     if facts is None or facts.is_awaited:
         currency = books.currency_of(view, partner_account)
+        if not routes_of(view).partner(currency, shown.partner, transaction.now_ns).receives:
+            raise InvalidRequestError(f"by: {shown.partner} must have `receives = true` to credit a customer")
+        if INCOMING.version(view.store, incoming_id(shown.partner, shown.mismatch.reference, is_trust_deposit=True)):
+            raise InvalidRequestError(f"by: must be nobody, because {shown.mismatch.reference} is a trust deposit")
+        recorded = DIFFERENCE.at(view.store, shown.difference_id, 1)  # With its time, a retry is the same proposal.
         facts = Facts(
             partner=shown.partner, partner_name=shown.partner, reference=shown.mismatch.reference, amount_minor=minor,
             currency=currency, payee=payee, payee_account=view.parties.customer(currency, payee),
-            time_ns=transaction.now_ns, is_from_statement=True,
+            time_ns=recorded.timestamp_ns, is_from_statement=True,
         )  # fmt: skip
         transaction.put(INDEX, facts.index_key(partner_account), f"{facts.incoming_id:032x}")
     elif shown.is_pending or minor != facts.amount_minor or account not in (0, facts.payee_account):
@@ -135,19 +156,22 @@ def _account(view: LedgerView, asked: pb.Settlement, shown: pb.Difference) -> in
 
 
 def _end_as_delivered(
-    view: LedgerView, transaction: Transaction, item: books.Item, charge: tuple[int, int], reason: str
+    view: LedgerView, transaction: Transaction, item: books.OpenItem, charge: tuple[int, int], reason: str
 ) -> None:
     standing = item.outgoing
     if (
         standing is None
         or standing.progress.is_final
-        or not standing.may_have_left
+        or not (standing.may_have_left or is_repeat(view.store, standing.payment))
         or charge != (standing.payment.payer_account, standing.payment.amount_minor)
     ):
         raise InvalidRequestError(f"difference_id: the payment of {item.shown.difference_id} must be resolved first")
     _require_same(transaction.read(PROGRESS, standing.payment.key) in (None, standing.progress))
     reference = standing.progress.provider_reference or item.shown.mismatch.reference
-    final = replace(standing.progress, state=OutgoingState.SETTLED, detail=reason, provider_reference=reference)
+    final = replace(
+        standing.progress, state=OutgoingState.SETTLED, detail=reason, provider_reference=reference,
+        send_time_ns=standing.progress.send_time_ns or standing.payment.create_time_ns,
+    )  # fmt: skip
     transaction.put(PROGRESS, standing.payment.key, final)
     transaction.transfers += booking.pack_end(view, standing.payment, final)
 
@@ -169,23 +193,31 @@ def _move(
     transaction.transfers += pack_chain(legs[0].transfer_id, legs)
 
 
+def is_repeat(store: LedgerStore, unsent: Outgoing) -> bool:
+    """Return whether a statement shows that the partner received this payment before a restore."""
+    key = key_of_payment(unsent.partner_account, unsent.payment_id)
+    return bool(store.generation.position and DIFFERENCE.version(store, key))
+
+
 def stop_repeat(view: LedgerView, transaction: Transaction, standing: Standing) -> bool:
     """Keep an unsent payment from a partner that received it before a restore, and return whether it was one.
 
     The payer is charged through the repeated payment, so whoever staff have charged meanwhile gets that money back.
     """
     payment = standing.payment
-    key = key_of_payment(payment.partner_account, payment.payment_id)
-    if not view.store.generation.position or (stored := transaction.read(DIFFERENCE, key)) is None:
+    if not is_repeat(view.store, payment):
         return False
-    dismissed = tuple(one for one in stored.settled if not one[0])
+    stored = transaction.read_or_empty(DIFFERENCE, key := key_of_payment(payment.partner_account, payment.payment_id))
+    kept, detail = tuple(one for one in stored.settled if not one[0]), _REPEATED
     if booked := [(account, -minor) for account, minor in stored.settled if account]:
         _move(view, transaction, key, booked, is_incoming=False)
-    transaction.put(DIFFERENCE, key, replace(stored, settled=dismissed))
-    is_delivered = stored.theirs_minor == payment.amount_minor and not dismissed
+        if _obstacle(view.store, transaction.transfers):  # Otherwise every claim would log a refused group.
+            kept, detail, transaction.transfers = stored.settled, _CHARGED, b""
+    transaction.put(DIFFERENCE, key, replace(stored, settled=kept))
+    is_delivered = stored.theirs_minor == payment.amount_minor and not kept
     progress = replace(
         standing.progress, state=OutgoingState.SETTLED if is_delivered else OutgoingState.NEEDS_REVIEW,
-        send_time_ns=transaction.now_ns, provider_reference=stored.reference, detail=_REPEATED,
+        send_time_ns=transaction.now_ns, provider_reference=stored.reference, detail=detail,
     )  # fmt: skip
     transaction.put(PROGRESS, payment.key, progress)
     return True
@@ -197,21 +229,27 @@ def _require_same(is_same: bool) -> None:
 
 
 def _checked(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
-    """Name the usual reasons for which the ledger would refuse the whole group."""
     for put in (one.put_document for one in proposed.commands):
         _require_same(store.document_version(put.kind, put.key) == put.replaces_version)
-    taken, transfers = Counter[int](), np.frombuffer(proposed.transfers, TRANSFER)
+    if obstacle := _obstacle(store, proposed.transfers):
+        raise InvalidRequestError(f"settlements: {obstacle}")
+    return proposed
+
+
+def _obstacle(store: LedgerStore, packed: bytes) -> str:
+    """Name the usual reasons for which the ledger would refuse the whole group."""
+    taken, transfers = Counter[int](), np.frombuffer(packed, TRANSFER)
     moves = transfers[np.isin(transfers["code"], (MANUAL_CODE, TransferCode.PRINCIPAL))]
     for debit, credit, minor in moves[["debit_account", "credit_account", "amount_minor"]].tolist():
         taken.update({debit: minor, credit: -minor})
         for account in (debit, credit):
             row, name = store.applied_row(account).tolist(), account_text(store, account)
             if row[Column.FLAGS] & SHUT:
-                raise InvalidRequestError(f"settlements: {name} is frozen or closed")
+                return f"{name} is frozen or closed"
             if row[Column.FLAGS] & AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS and taken[account] > available_minor(row):
                 has = money_text(row[Column.LEDGER], available_minor(row))
-                raise InvalidRequestError(f"settlements: {name} has only {has}; settle a part, or use another account")
-    return proposed
+                return f"{name} has only {has}; settle a part, or use another account"
+    return ""
 
 
 def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
@@ -219,8 +257,9 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     lines, sources = [], set[str]()
     received = iter(filter(None, map(INCOMING.written_by, proposed.commands)))
     for put in puts:
-        after, before = DIFFERENCE.decode(put.body), DIFFERENCE.at(store, put.key, put.replaces_version).value
-        lines.append(_line(store, account_of(put.key), before, after, received))
+        after, before = DIFFERENCE.decode(put.body), DIFFERENCE.at(store, put.key, put.replaces_version)
+        lines.append(_line(store, account_of(put.key), before.value, after, received))
+        sources.add(f"Recorded by {before.author}")  # An unfinished import changes differences, but not the day's file.
         days = (DAY.newest(store, f"{account_of(put.key)}/{one.day}") for one in after.days)
         sources.update(f"{one.value.source}, imported by {one.author}" for one in days if one is not None)
     what = "Settle a difference with a partner" if len(puts) == 1 else f"Settle {len(puts)} differences with partners"

@@ -51,7 +51,7 @@ class HubCaller(ScriptedCaller):
             return ledger_pb2.LookupAccountsResponse(accounts=accounts)
         if name == "ListJobs":
             return admin_pb2.ListJobsResponse(jobs=view.cached(Jobs).described())
-        if name == "PutDocument":
+        if name in ("GetDocument", "PutDocument"):
             return self.run(
                 self.hub.call(name, "operator/amina", **{one.name: value for one, value in request.ListFields()})
             )

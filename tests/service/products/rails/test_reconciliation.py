@@ -1,5 +1,6 @@
 """Statements are matched with the books, differences are settled once, and a restore sends nothing twice."""
 
+from contextlib import closing
 from datetime import timedelta
 
 import pytest
@@ -10,11 +11,15 @@ from kibubu_admin.partner_days import entry_pages
 from kibubu_admin.reconciliation import matching
 from kibubu_admin.reconciliation.statement import Line
 from kibubu_client.errors import InvalidRequestError
+from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
+from node.service.payments.blocked_parties import name_marks
 from node.service.products.rails import books
-from tests.service.one_node import raw
+from node.service.supervision import Jobs
+from tests.service.one_node import OneNode, raw
 from tests.service.products.rails.finance import DAY_S, Finance
-from tests.service.products.rails.hub import BANK
+from tests.service.products.rails.hub import BANK, PLAN
+from tests.service.products.rails.test_blocks import block
 from tests.service.street import AbortedError
 
 PRICE, FUNDS = 5_000, 1_000_000
@@ -116,6 +121,53 @@ async def test_news_after_the_approval_moves_no_money_again(hub):
     assert [*map(hub.available, ("wanjiku", "otieno", "hub"))] == [before, FUNDS, 0]
 
 
+async def test_refund_goes_only_to_the_payer_and_only_once(hub):
+    await pay(hub, 1, pb.OUTCOME_SETTLED)
+    found = await hub.reconcile([line(hub, 1, PRICE - 100)])
+    with pytest.raises(AbortedError, match="belongs to"):
+        await hub.propose_settlement(found, account_number=hub.accounts["otieno"])
+    await hub.wait(1)
+    await hub.report(1, pb.OUTCOME_REVERSED, partner="hub")
+    with pytest.raises(AbortedError, match="newer statement"):
+        await hub.propose_settlement(found)
+
+
+async def test_shared_reference_names_no_customer_and_a_blocked_sender_credits_nobody(hub):
+    await hub.receive(amount_minor=700, identifiers={"sender": "A"})
+    assert (await hub.reconcile([credit(hub, "0712000001")]))[0].customer_account == 0
+    found = await hub.reconcile([credit(hub)])
+    assert found[0].customer_account == hub.accounts["otieno"]
+    await hub.receive(amount_minor=800, payee="0712000001", identifiers={"sender": "B"})
+    assert (await hub.differences())[0].customer_account == 0
+    await block(hub.parts, name_marks("Ada Obi"))
+    with pytest.raises(AbortedError, match="at present"):
+        await hub.propose_settlement(found, account_number=hub.accounts["otieno"])
+
+
+async def test_trust_deposit_on_a_statement_is_not_credited_as_a_payment(hub):
+    await hub.receive(amount_minor=PRICE, is_trust_deposit=True)
+    with pytest.raises(AbortedError, match="trust deposit"):
+        await hub.propose_settlement(found := await hub.reconcile([credit(hub)]))
+    hub.load(PLAN.replace("2021", "2022").replace("receives = true", ""))
+    with pytest.raises(AbortedError, match="receives = true"):
+        await hub.propose_settlement(found)
+
+
+async def test_retried_proposal_is_the_same_one_until_it_is_rejected(hub):
+    proposal = await hub.propose_settlement(found := await hub.reconcile([credit(hub)]))
+    await hub.wait(1)
+    assert await hub.propose_settlement(found) == proposal
+    digest = (await hub.call("GetProposal", proposal_id=proposal)).proposal.digest
+    await hub.call("DecideProposal", "operations/baraka", proposal_id=proposal, digest=digest)
+    with pytest.raises(AbortedError, match="was rejected"):
+        await hub.propose_settlement(found)
+
+
+async def test_largest_proposal_is_applied(hub):
+    await hub.settle(await hub.reconcile([Line(2, hub.today, True, "", f"R{at}", 100, "") for at in range(100)]))
+    assert hub.available("suspense") == 100 * 100
+
+
 async def test_customer_pays_a_part_and_the_operator_the_rest(hub):
     found, account = await hub.reconcile([line(hub, 9, FUNDS + 1)]), hub.accounts["otieno"]
     for fields, error in [
@@ -190,6 +242,40 @@ async def test_repeat_of_a_lost_payment_cannot_be_cancelled(hub):
         await hub.reconcile([line(hub, 1)])
     await hub.run_jobs()
     assert ((await hub.shown(1)).state, await hub.differences()) == (pb.STATE_SETTLED, [])
+
+
+async def test_repeat_that_precedes_the_statement_can_be_settled(hub):
+    hub.restore(hub.backup())
+    await pay(hub, 1)
+    found = await hub.reconcile([line(hub, 1)])
+    await hub.settle(found)
+    hub.resume()
+    assert (await hub.claims(), hub.available("hub"), await hub.differences()) == ([], PRICE, [])
+    await hub.report(1, pb.OUTCOME_REVERSED, partner="hub")
+    assert hub.available("wanjiku") == FUNDS
+
+
+async def test_repeat_goes_to_review_if_its_settlement_cannot_be_undone(hub):
+    hub.restore(hub.backup())
+    await hub.settle(await hub.reconcile([line(hub, 1)]), account_number=hub.accounts["otieno"])
+    hub.node.set_flags(hub.accounts["otieno"], AccountFlag.FROZEN | AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
+    hub.resume()
+    assert (await pay(hub, 1), await hub.in_review()) == ([], [1])
+
+
+@pytest.mark.parametrize(("after_s", "is_paused"), [(60, True), (DAY_S, False)])
+async def test_backup_of_an_older_release_pauses_unless_that_release_ran_on(tmp_path, monkeypatch, after_s, is_paused):
+    monkeypatch.setattr(OneNode.put_rules, "__defaults__", (ruleset.SAFEGUARDS,))
+    with closing(Finance(tmp_path)) as hub:
+        hub.restore(hub.backup())
+        assert (job := hub.leader.view.cached(Jobs)["partner-payments"]).is_paused()
+        await hub.wait(after_s)
+        await hub.buy(1, **BANK)
+        assert job.is_paused() == is_paused
+        hub.node.put_rules(ruleset.NEWEST)
+        assert job.is_paused() == is_paused
+        hub.resume()
+        assert bool(await hub.claims()) != is_paused
 
 
 async def test_repeat_of_a_lost_payment_that_the_partner_has_not_finished_goes_to_review(hub):

@@ -59,8 +59,9 @@ class Operators(Workload):
         """Resume after each restore. These restores lose nothing, so the partners' statements have no mismatch."""
         town = self.town
         if self._restores != (restores := len(self.journal.documents["generation", "generation"])):
-            if int(self.journal.documents["rules", "rules"][-1][1]) >= ATOMIC_GROUPS:
-                await asyncio.gather(*(town.put("job", "paused = false", job) for job in sorted(PAUSED_BY_RESTORE)))
+            if int(self.journal.documents["rules", "rules"][-1][1]) < ATOMIC_GROUPS:
+                return
+            await asyncio.gather(*(town.put("job", "paused = false", job) for job in sorted(PAUSED_BY_RESTORE)))
             for one in (await town.ask("ListReconciledDays", MAKER)).partners:
                 for day in one.lost_days:
                     period = {"partner": one.partner, "currency": one.currency, "first_day": day, "last_day": day}
