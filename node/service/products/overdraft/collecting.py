@@ -24,7 +24,7 @@ from node.ledger.tiers import NS
 from node.payments.kinds import KindTerms, Signer, new_kind
 from node.payments.plan import Leg, content_hash, derived_id, pack_chain
 from node.service.accounts.sub_accounts import SubAccounts, owner_of
-from node.service.daily_run import DailyRun
+from node.service.daily_run import LAST_DAY, DailyRun
 from node.service.payments.order import Order, Posting
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.validation import dry_run
@@ -36,6 +36,7 @@ from node.service.products.overdraft.terms import CONTROL, TERMS, TermsVersions,
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
 from node.storage.archive.catalog import ArchiveError
+from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
 JOB, POLL_S = "overdraft", 0.5
@@ -49,6 +50,11 @@ REPAYMENT = KindTerms(
     new_kind("OVERDRAFT_REPAYMENT", 26), "", signer=Signer.NOBODY, code=TransferCode.OVERDRAFT_REPAYMENT,
     is_priced=False, only_in_batch=True,
 )  # fmt: skip
+
+
+def has_charged_yesterday(store: LedgerStore, currency: str, now_ns: int) -> bool:
+    charged_to = LAST_DAY.read(store, f"{JOB}/{currency}")
+    return charged_to is None or charged_to >= clock_of(currency).day_number(now_ns) - 1
 
 
 class Collector:

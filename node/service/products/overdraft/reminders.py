@@ -12,6 +12,7 @@ from node.service.accounts.blocks import SHUT
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.daily_run import DailyRun
 from node.service.payments.view import LedgerView
+from node.service.products.overdraft.collecting import has_charged_yesterday
 from node.service.products.overdraft.customers import overdraft_of
 from node.service.products.overdraft.debts import each_owed_minor
 from node.service.products.overdraft.notices import REMINDER, Reminder
@@ -33,8 +34,9 @@ class Reminders:
         self.look = self._daily.look
 
     def _currencies(self) -> set[str]:
-        """Return none during an upgrade, because the feed of a node of release 0.3.0 would omit the reminders."""
-        return self._view.cached(TERMS).currencies if self._store.rules >= ATOMIC_GROUPS else set()
+        """Return those whose fees are up to date, and none while the feed of a 0.3.0 node would omit the reminders."""
+        offered = self._view.cached(TERMS).currencies if self._store.rules >= ATOMIC_GROUPS else ()
+        return {one for one in offered if has_charged_yesterday(self._store, one, self._view.time_ns())}
 
     async def _remind(self, currency: str, day: int) -> None:
         if day < self._daily.newest_day(currency):

@@ -13,9 +13,8 @@ from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, derived_id, pack_chain
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
-from node.service.daily_run import LAST_DAY
 from node.service.payments.holdings import funds_minor
-from node.service.products.overdraft.collecting import JOB
+from node.service.products.overdraft.collecting import JOB, has_charged_yesterday
 from node.service.products.overdraft.customers import LIMIT, WRITE_OFF, CustomerOverdraft, Limit, WriteOff
 from node.service.products.overdraft.debts import owed_minor, read_debt
 from node.service.products.overdraft.drawing import SHUT
@@ -73,8 +72,7 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
 def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
     """Wait for the daily run, because a fee that is on its way would begin a new debt."""
     currency = BY_NUMBER[store.columns.item(int(proposed.commands[0].put_document.key), Column.LEDGER)]
-    charged_to = LAST_DAY.read(store, f"{JOB}/{currency.letters}")
-    if charged_to is not None and charged_to < currency.clock.day_number(now_ns) - 1:
+    if not has_charged_yesterday(store, currency.letters, now_ns):
         raise InvalidRequestError(f"proposal_id: the job {JOB} has not yet charged yesterday's fees; try again later")
 
 
