@@ -40,6 +40,10 @@ from ussd_edge.menu.texts import Sentences
 from ussd_edge.menu.words import Words
 
 pages = Pages()
+_FINAL = (
+    *RETURNS, payments_pb2.PAYMENT_KIND_SAVE, payments_pb2.PAYMENT_KIND_WITHDRAW_SAVINGS,
+    payments_pb2.PAYMENT_KIND_LOCK_SAVINGS, payments_pb2.PAYMENT_KIND_OVERDRAFT_REPAYMENT,
+)  # fmt: skip
 
 
 @pages.get("/stories/{id}", READERS)
@@ -60,7 +64,7 @@ def _story(ctx: RequestContext) -> Response:
     return ctx.page(
         "care/story.html", facts=facts, payment=payment, outcome=outcome, state=state, row=last,
         steps=steps_of(facts, told(ctx, outcome, payment.currency)), has_outboxes=has_outboxes,
-        may_reverse=ctx.role == CARE and state in PAID and payment.kind not in RETURNS and not is_through_partner,
+        may_reverse=ctx.role == CARE and state in PAID and payment.kind not in _FINAL and not is_through_partner,
         to_text=_parties_to_text(facts) if ctx.role == CARE else [],
         is_held=outcome.status == PaymentStatus.HELD_FOR_REVIEW,
         waits_as_reversal=outcome.status == PaymentStatus.REVERSAL_IS_RESERVED and state == feed_pb2.PAYMENT_STATE_HELD,

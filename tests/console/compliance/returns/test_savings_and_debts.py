@@ -62,7 +62,8 @@ def test_a_withdrawal_is_shown_as_money_from_savings(office):
 
     paid = office.run(play())
     index_until_now(office)
-    assert "KES 1.00 from Savings to" in office.user("neema", "care").get("/search", q=paid.receipt)
+    page = office.user("neema", "care").get("/search", q=paid.receipt)
+    assert ("KES 1.00 from Savings to" in page, "Request a reversal" in page) == (True, False)
     with office.served.parts.index.reading() as db:
         row, *_ = queries.payments_of(db, [office.bank.me.account], queries.Span())
     assert (row["payer_name"], row["payee"]) == ("Savings", office.bank.me.account)
