@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
-from node.ledger.statuses import PaymentStatus, TransferCode
+from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.service import sources
 from node.service.approvals.proposals import PROPOSAL
 from node.service.payments import named_parties
@@ -310,6 +310,14 @@ class OutgoingEngine:
     def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report, *, with_booking: bool) -> None:
         """Write what a report changes. `with_booking` adds the transfers and tokens of a final state."""
         progress = transaction.read(PROGRESS, payment.key) or states.Progress(payment_id=f"{payment.payment_id:032x}")
+        if self._store.generation.position and payment.kind == PaymentKind.SEND_TO_WALLET:
+            # The connector reports the transfer ID first, and sends only if the payment stays in its state.
+            is_unsent = report.outcome == pb.OUTCOME_UNKNOWN and not (progress.provider_reference or progress.is_final)
+            reference = report.provider_reference if is_unsent else ""
+            if reference and settling.stop_repeat(self._view, transaction, self._read(transaction, payment), reference):
+                return
+            if settling.is_stopped_repeat(progress) and report.detail.startswith("not sent:"):
+                return  # This says nothing about the transfer before the restore.
         if not progress.is_final:
             progress = states.after_report(payment, progress, report)
             transaction.put_if_changed(PROGRESS, payment.key, progress)

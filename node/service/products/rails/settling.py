@@ -27,12 +27,19 @@ from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.view import LedgerView
 from node.service.products.rails import booking, books
-from node.service.products.rails.differences import DAY, DIFFERENCE, Difference, account_of, key_of_payment
+from node.service.products.rails.differences import (
+    DAY,
+    DIFFERENCE,
+    Difference,
+    account_of,
+    key_of_payment,
+    key_of_reference,
+)
 from node.service.products.rails.incoming_states import INCOMING, INDEX, Facts, incoming_id
 from node.service.products.rails.kinds import BUSINESS_KINDS
 from node.service.products.rails.review import checked_reason
 from node.service.products.rails.routes import routes_of
-from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
+from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Progress, Standing
 from node.service.products.rails.take_backs import REVIEW, Review
 from node.service.records.transaction import Transaction
 from node.service.rpc.audit_records import MANUAL_CODE
@@ -199,21 +206,24 @@ def is_repeat(store: LedgerStore, unsent: Outgoing) -> bool:
     return bool(store.generation.position and DIFFERENCE.version(store, key))
 
 
-def stop_repeat(view: LedgerView, transaction: Transaction, standing: Standing) -> bool:
+def stop_repeat(view: LedgerView, transaction: Transaction, standing: Standing, reference: str = "") -> bool:
     """Keep an unsent payment from a partner that received it before a restore, and return whether it was one.
 
     The payer is charged through the repeated payment, so whoever staff have charged meanwhile gets that money back.
+    `reference` is an ID that the connector derives from ours, and that the statement shows in its place.
     """
     payment = standing.payment
-    if not is_repeat(view.store, payment):
+    key = key_of_payment(payment.partner_account, payment.payment_id)
+    if reference:
+        key = key_of_reference(payment.partner_account, reference, is_incoming=False)
+    if not view.store.generation.position or (stored := transaction.read(DIFFERENCE, key)) is None:
         return False
-    stored = transaction.read_or_empty(DIFFERENCE, key := key_of_payment(payment.partner_account, payment.payment_id))
     kept, detail = tuple(one for one in stored.settled if not one[0]), _REPEATED
     if booked := [(account, -minor) for account, minor in stored.settled if account]:
         _move(view, transaction, key, booked, is_incoming=False)
         if _obstacle(view.store, transaction.transfers):  # Otherwise every claim would log a refused group.
             kept, detail, transaction.transfers = stored.settled, _CHARGED, b""
-    transaction.put(DIFFERENCE, key, replace(stored, settled=kept))
+    transaction.put(DIFFERENCE, key, replace(stored, settled=kept, payment_id=f"{payment.payment_id:032x}"))
     is_delivered = stored.theirs_minor == payment.amount_minor and not kept
     progress = replace(
         standing.progress, state=OutgoingState.SETTLED if is_delivered else OutgoingState.NEEDS_REVIEW,
@@ -221,6 +231,10 @@ def stop_repeat(view: LedgerView, transaction: Transaction, standing: Standing) 
     )  # fmt: skip
     transaction.put(PROGRESS, payment.key, progress)
     return True
+
+
+def is_stopped_repeat(progress: Progress) -> bool:
+    return progress.detail.startswith(_REPEATED)
 
 
 def _require_same(is_same: bool) -> None:
