@@ -56,6 +56,9 @@ class FspiopTable(ListeningTable, frozen=True, kw_only=True, tag="fspiop"):
         one_of(("switch", "always", "never")),
         "Which incoming transfers get `RESERVED`, and are credited on `PATCH`. `switch` means those through a switch.",
     ] = "switch"
+    allow_unsigned_parties: Annotated[
+        bool, "Accept unsigned results of party look-ups through a switch. A direct partner never needs to sign them."
+    ] = False
     verify_signatures: Annotated[
         bool, "Turn it off only for a test tool. Then `url` and `inbound.listen` must be on loopback."
     ] = True
@@ -86,6 +89,7 @@ class FspiopTable(ListeningTable, frozen=True, kw_only=True, tag="fspiop"):
             other_connectors=tuple(map(URL, self.other_connectors)),
             verifies_signatures=self.verify_signatures,
             version=self.version,
+            allows_unsigned_parties=self.allow_unsigned_parties,
         )
 
 

@@ -46,6 +46,12 @@ class LinkSettings:
     verifies_signatures: bool = True
     path_prefix: str = ""  # of our own routes; a signature does not cover it
     version: str = "1.1"  # of our own requests
+    allows_unsigned_parties: bool = False
+
+    @property
+    def is_direct(self) -> bool:
+        """True if the partner is no switch, so that every message is its own."""
+        return len(self.public_keys) == 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +62,7 @@ class Inbound:
     path: str
     body: bytes
     date_ns: int  # when the source says that it signed the message; 0 if it has not signed a date
-    version: str = ""  # in which to answer
+    version: str = ""  # of a callback, or in which to answer a request
 
     @property
     def error(self) -> ErrorInformation | None:
@@ -136,8 +142,14 @@ class Link:
             raise refusal(Code.INVALID_SIGNATURE, "FSPIOP-Source must be a provider whose key is configured")
         if headers.get("FSPIOP-Destination", "") not in ("", self.settings.fsp_id):
             raise refusal(Code.INVALID, f"FSPIOP-Destination must be {self.settings.fsp_id}")
-        version = _version_of(headers) if request.method in ("GET", "POST") else ""
-        if request.method == "GET" or not self.settings.verifies_signatures:
+        version = _version_of(headers, is_request=request.method in ("GET", "POST"))
+        # By default, Mojaloop's scheme adapter signs no party results.
+        is_exempt = path.startswith("/parties/") and (self.settings.is_direct or self.settings.allows_unsigned_parties)
+        if (
+            request.method == "GET"
+            or (is_exempt and "FSPIOP-Signature" not in headers)
+            or not self.settings.verifies_signatures
+        ):
             return Inbound(source, path, body, 0, version)
         signed = jws.verify(self.settings.public_keys[source], headers.get("FSPIOP-Signature", ""), body)
         if signed is None:
@@ -250,11 +262,11 @@ class Link:
         await asyncio.gather(*self.tasks, return_exceptions=True)
 
 
-def _version_of(headers: Mapping[str, str]) -> str:
+def _version_of(headers: Mapping[str, str], *, is_request: bool) -> str:
     """Return a version that the request accepts, preferably its own, or raise HTTP 406."""
     own, accepted = (re.findall(r"version *= *([0-9]+)", headers.get(name, "")) for name in ("Content-Type", "Accept"))
     for major in (*own, *VERSIONS):
-        if major in VERSIONS and major in (accepted or VERSIONS):
+        if major in VERSIONS and (not is_request or major in (accepted or VERSIONS)):
             return VERSIONS[major]
     raise refusal(Code.UNACCEPTABLE_VERSION, "Accept must allow version 1 or 2", web.HTTPNotAcceptable)
 

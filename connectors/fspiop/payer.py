@@ -153,9 +153,11 @@ class Payer:
     async def _result_of(self, claim: pb.Claim, callback: Inbound, condition: str) -> Result:
         """Without a switch, we commit a transfer that the payee's provider has reserved, after charging the payer."""
         found = callback.result(TransferResult)
-        is_reserved = found is not None and found.transfer_state == "RESERVED"
-        is_direct = {*self._settings.public_keys} == {callback.source}
-        if not (found and is_reserved and is_direct and ilp.condition_of(found.fulfilment or "") == condition):
+        # Mojaloop's scheme adapter for 2.0 awaits a PATCH even after COMMITTED. Without one it asks us for the status,
+        # and takes our "not found" for a failure.
+        states = ("RESERVED", "COMMITTED") if callback.version == "2.0" else ("RESERVED",)
+        needs_patch = self._settings.is_direct and found is not None and found.transfer_state in states
+        if not (found and needs_patch and ilp.condition_of(found.fulfilment or "") == condition):
             return result_of(callback, condition)
         settled = Result(pb.OUTCOME_SETTLED, "COMMITTED")
         try:

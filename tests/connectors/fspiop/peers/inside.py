@@ -220,10 +220,11 @@ async def test_current_sdk(node: OneNode, modules: Path, tmp_path: Path, state: 
     }  # fmt: skip
     command = ["node", str(Path(__file__).with_name("current.js")), str(PEER_PORT), str(OUR_PORT)]
     async with started(command, tmp_path, PEER_PORT, NODE_PATH=modules, STATE=state), ours.connected(tmp_path, table):
+        assert (await ours.look_up("254733000007")).result == pb.LOOKUP_RESULT_FOUND
         assert await ours.send(1, "0733000007") == (pb.STATE_SETTLED, "COMMITTED")
         async with aiohttp.request("GET", f"http://127.0.0.1:{PEER_PORT}/pay/254712000002") as response:
             assert await response.text() == state
-    assert (tmp_path / "patches").read_text() == ("COMMITTED" if changes else "")
+    assert (tmp_path / "patches").read_text() == "COMMITTED"
     assert ours.available("hub") == 10_050 - 25_050
 
 
