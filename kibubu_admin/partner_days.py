@@ -61,8 +61,10 @@ def outgoing_state(state: pb.State.ValueType) -> str:
 
 
 def incoming_state(payment: pb.IncomingPayment) -> str:
-    """Return credited, refused, in_suspense, allocated (out of suspense), differs or unfinished."""
+    """Return the result's name, or else taken_back, partly_taken_back, allocated (out of suspense) or unfinished."""
     result = payment.received.result
+    if payment.payee_account and payment.taken_back_minor:
+        return "partly_taken_back" if payment.taken_back_minor < payment.incoming.amount_minor else "taken_back"
     if result == pb.INCOMING_RESULT_IN_SUSPENSE and not payment.is_in_suspense:
         return "allocated"
     name = pb.IncomingResult.Name(result).removeprefix("INCOMING_RESULT_").lower()

@@ -60,6 +60,7 @@ class Iso20022Table(ListeningTable, frozen=True, kw_only=True, tag="iso20022"):
     ] = True
     provisional_status: Annotated[
         Annotated[str, one_of(_ACCEPTING)] | None,
+        Meta(title=one_of(_ACCEPTING).title),
         "Set it if the scheme confirms incoming transfers: you answer this status, and credit on its confirmation.",
     ] = None
     trust_accounts: Annotated[
@@ -247,6 +248,8 @@ class Iso20022(Adapter):
         return self._writer.status_report(await _all(map(status, reading.read_status_requests(document))), _now())
 
     def _status_of(self, original: Original, received: pb.Received) -> Status:
+        if received.is_rejected:
+            return Status(original, "RJCT", "MS03")
         match received.result:
             case pb.INCOMING_RESULT_CREDITED:
                 return Status(original, self._table.settled_statuses[0], reference=received.receipt)

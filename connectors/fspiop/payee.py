@@ -162,7 +162,7 @@ class Payee:
         # The seal changes with the signing key, so only the hash of the request tells whether a repeat differs.
         if received.digest[ilp.SEAL_BYTES :] != incoming.digest[ilp.SEAL_BYTES :]:
             answer = _MODIFIED
-        elif received.result in _ACCEPTED:
+        elif received.result in _ACCEPTED and not received.is_rejected:
             answer = _fulfilled(received)
         elif received.digest.startswith(_NO_SEAL):
             answer = _NOT_QUOTED
@@ -218,9 +218,9 @@ class Payee:
         answer: Message = TransferResult("RECEIVED")
         if received.result == pb.INCOMING_RESULT_UNSPECIFIED:
             answer = Error.of(Code.TRANSFER_NOT_FOUND, "There is no such transfer")
-        elif received.result in _ACCEPTED:
+        elif received.result in _ACCEPTED and not received.is_rejected:
             answer = _fulfilled(received)
-        elif received.result == pb.INCOMING_RESULT_REFUSED:
+        elif received.result == pb.INCOMING_RESULT_REFUSED or received.is_rejected:
             answer = TransferResult("ABORTED", completed_timestamp=time_text(received.receive_time_ns))
         await self._link.answer(request, answer, date_ns=asked_ns)
 

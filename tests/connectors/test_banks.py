@@ -16,6 +16,7 @@ from connectors.serving import serving
 from connectors.simulator import bank
 from connectors.simulator.bank import BANK, BANK_ID, HOLDER, KIBUBU_ID, TRUST_ACCOUNT
 from connectors.simulator.network import Fate, Reply
+from node.ledger import ruleset
 from tests.connectors.rig import LOOPBACK, Rig
 from tests.connectors.test_iso20022 import detail, entry, notification, reversal_of
 from tests.service.one_node import raw
@@ -180,6 +181,18 @@ async def test_a_reversal_and_a_late_rejection_take_a_credit_back(rig: Rig) -> N
     assert await post_status(rig, original_of(raw(7)), "RJCT", "AM05") == 300
     assert await post_status(rig, original_of(raw(7))._replace(end_to_end_id="other"), "RJCT", "AB05") == 300
     assert await post_status(rig, original_of(raw(7)), "RJCT", "AB05") == 0
+    for message in (WRITER.status_request(original_of(raw(7)), NOW), bank.transfer(raw(7), OTIENO, 500, "KES")):
+        assert await status_of(rig, message) == "RJCT MS03"
+
+
+async def test_a_reversal_during_an_upgrade_must_be_repeated_after_it(rig: Rig) -> None:
+    rig.exchange.node.put_rules(ruleset.SAFEGUARDS)
+    await rig.post_as_bank(bank.transfer(raw(7), OTIENO, 500, "KES"))
+    reversal = reversal_of(raw(7).hex(), "KES 5")
+    assert (await rig.post_as_bank(reversal)).status == 503
+    assert await post_status(rig, original_of(raw(7)), "ACSC") == 500
+    rig.exchange.node.put_rules()
+    assert ((await rig.post_as_bank(reversal)).status, rig.balance_minor("otieno")) == (204, FUNDS_MINOR)
 
 
 async def test_a_provisional_transfer_is_credited_on_the_schemes_confirmation(rig: Rig) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import uuid
 from typing import Any
@@ -245,11 +246,13 @@ async def notify(scheme: Scheme, message: Any, source: str = SWITCH, method: str
 
 
 async def test_a_credit_that_the_switch_aborts_is_taken_back(scheme: Scheme) -> None:
-    await transfer(scheme, await quoted(scheme))
+    await transfer(scheme, message := await quoted(scheme))
     assert await notify(scheme, Error.of(Code.UNAVAILABLE, "Not final")) == 10_050
     assert await notify(scheme, Error.of(Code.TRANSFER_EXPIRED, "Expired"), HOME) == 10_050
     assert await notify(scheme, Error.of(Code.TRANSFER_EXPIRED, "Expired")) == 0
     assert await scheme.exchange.reviews() == [("taken_back", 0)]
+    assert (await scheme.ask("GET", PATH)).result(TransferResult).transfer_state == "ABORTED"
+    assert code_of(await transfer(scheme, message)) == Code.REJECTED
 
 
 @pytest.mark.parametrize(("state", "gained_minor"), [("COMMITTED", 10_050), ("ABORTED", 0)])
@@ -313,6 +316,18 @@ async def test_a_message_that_its_source_has_not_signed_for_us_changes_nothing(s
     assert (await scheme.post(signed(good, spaced))).status == 202
     await scheme.settle_down()
     assert gained(scheme) == 10_050
+
+
+async def test_only_a_party_result_may_be_unsigned_and_only_if_allowed(scheme: Scheme) -> None:
+    async def status(path: str) -> int:
+        request = scheme.wallets.links[HOME].request("PUT", path, KIBUBU, Error.of(Code.UNAVAILABLE, "Busy"))
+        del request.headers["FSPIOP-Signature"]
+        return (await scheme.post(request)).status
+
+    (adapter,), party = scheme.adapters.values(), f"/parties/MSISDN/{CUSTOMER}"
+    assert await status(party) == 400
+    adapter.link.settings = dataclasses.replace(adapter.link.settings, allows_unsigned_parties=True)
+    assert [await status(one) for one in (party, f"/quotes/{ID}", PATH)] == [200, 400, 400]
 
 
 async def test_oversized_nested_and_malformed_requests_are_refused(

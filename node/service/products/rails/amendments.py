@@ -22,6 +22,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 SLOTS_MAX, AMENDMENTS_MAX = 256, 100  # for one reference, and for one payment
 IDENTIFIERS_MAX, IDENTIFIER_LENGTH_MAX = 8, 40
+REJECTION = ("rejection", 0)  # the claim that rejects a whole payment
 
 
 def checked_identifiers(given: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
@@ -94,14 +95,14 @@ def record(view: LedgerView, transaction: Transaction, named: Facts, amendment: 
     review = earlier = transaction.read(REVIEW, facts.incoming_id) or Review(currency=facts.currency)
     result, minor = standing_of(view, facts).received.result, amendment.amount_minor
     is_reserved, is_refused = result == pb.INCOMING_RESULT_RESERVED, result == pb.INCOMING_RESULT_REFUSED
-    item = ("commit", 0) if amendment.is_commit else (amendment.amendment_id, minor) if minor else ("rejection", 0)
+    item = ("commit", 0) if amendment.is_commit else (amendment.amendment_id, minor) if minor else REJECTION
     if item in review.claims or (len(found) > 1 and amendment.is_commit):  # An uncommitted credit becomes overdue.
         return facts
     if len(found) > 1 or (minor and (named.currency != facts.currency or item[0] in dict(review.claims))):
         review = _doubted(review, item, minor if named.currency == facts.currency else 0)
     elif amendment.is_commit:
         facts = facts.committed() if is_reserved else facts
-        review = _doubted(review, item, 0) if is_refused or ("rejection", 0) in review.claims else review
+        review = _doubted(review, item, 0) if is_refused or REJECTION in review.claims else review
     elif not minor and (is_reserved or is_refused or facts.is_awaited):
         facts = facts if is_refused else replace(facts, refusal=CANCELLED)
         if not found and currency and stored:  # Another payment has this reference, and may be meant.

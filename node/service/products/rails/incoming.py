@@ -264,6 +264,7 @@ class IncomingPayments:
             transaction = Transaction(self._store, self._view.time_ns(), JOB)
             if (review := transaction.read(REVIEW, facts.incoming_id)) is None:
                 return
+            standing.received.is_rejected = amendments.REJECTION in review.claims
             if review.is_overdue and INCOMING.read(self._store, facts.incoming_id) == facts:  # Staff may release it.
                 review = replace(review, is_overdue=False)
             if standing.account and (claimed_minor := review.claimed_minor(facts)) > review.tried_minor:

@@ -54,6 +54,7 @@ def described(view: LedgerView, facts: Facts) -> pb.IncomingPayment:
         incoming_id=f"{facts.incoming_id:032x}", incoming=incoming, received=standing.received,
         payee_account=allocated_to or standing.account, is_in_suspense=left_minor > 0 and not allocated_to,
         recovered_minor=review.recovered_minor, shortfall_minor=review.shortfall_minor(facts),
+        taken_back_minor=review.claimed_minor(facts),
     )  # fmt: skip
 
 

@@ -8,6 +8,7 @@ from itertools import permutations
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
+from kibubu_admin.partner_days import incoming_state
 from node.ledger.columns import AccountFlag, AccountKind
 from node.payments.plan import Leg, pack_chain
 from node.service.accounts import sub_accounts
@@ -134,6 +135,14 @@ async def test_shortfall_stays_open_until_it_is_recovered_or_written_off(hub):
     await hub.settle("WRITE_OFF")
     await hub.amend()
     assert (hub.sent_minor(), await hub.reviews()) == (0, [])
+
+
+async def test_reports_show_that_a_credit_was_taken_back(hub):
+    await hub.receive()
+    for fields, state in ((PART, "partly_taken_back"), ({}, "taken_back")):
+        await hub.amend(**fields)
+        listed = await hub.call("ListIncomingPayments", currency="KES", only_review=True)
+        assert incoming_state(*listed.payments) == state
 
 
 async def test_payee_never_loses_more_than_the_credit(hub):

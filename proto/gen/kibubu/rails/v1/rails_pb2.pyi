@@ -1559,6 +1559,7 @@ class Received(_message.Message):
     IS_REPEAT_FIELD_NUMBER: _builtins.int
     DETAIL_FIELD_NUMBER: _builtins.int
     DIGEST_FIELD_NUMBER: _builtins.int
+    IS_REJECTED_FIELD_NUMBER: _builtins.int
     result: Global___IncomingResult.ValueType
     status: _builtins.int
     """PaymentStatus: why the payee was not credited"""
@@ -1570,6 +1571,8 @@ class Received(_message.Message):
     detail: _builtins.str
     digest: _builtins.bytes
     """as first reported"""
+    is_rejected: _builtins.bool
+    """for connectors: the partner rejected or aborted it after the credit, so never confirm it again"""
     def __init__(
         self,
         *,
@@ -1581,10 +1584,11 @@ class Received(_message.Message):
         is_repeat: _builtins.bool = ...,
         detail: _builtins.str = ...,
         digest: _builtins.bytes = ...,
+        is_rejected: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "digest", b"digest", "is_repeat", b"is_repeat", "receipt", b"receipt", "receive_time_ns", b"receive_time_ns", "result", b"result", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "digest", b"digest", "is_rejected", b"is_rejected", "is_repeat", b"is_repeat", "receipt", b"receipt", "receive_time_ns", b"receive_time_ns", "result", b"result", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2238,6 +2242,7 @@ class IncomingPayment(_message.Message):
     SHORTFALL_MINOR_FIELD_NUMBER: _builtins.int
     REVIEW_REASON_FIELD_NUMBER: _builtins.int
     RESOLUTIONS_FIELD_NUMBER: _builtins.int
+    TAKEN_BACK_MINOR_FIELD_NUMBER: _builtins.int
     incoming_id: _builtins.str
     payee_account: _builtins.int
     """the account that was credited, or that got it from the suspense account"""
@@ -2249,6 +2254,8 @@ class IncomingPayment(_message.Message):
     """taken back by the partner, and not yet booked in the ledger"""
     review_reason: _builtins.str
     """with only_review: overdue, taken_back or unmatched"""
+    taken_back_minor: _builtins.int
+    """all that the partner has taken back, whether or not it was recovered"""
     @_builtins.property
     def incoming(self) -> Global___Incoming: ...
     @_builtins.property
@@ -2269,10 +2276,11 @@ class IncomingPayment(_message.Message):
         shortfall_minor: _builtins.int = ...,
         review_reason: _builtins.str = ...,
         resolutions: _abc.Iterable[Global___IncomingResolution.ValueType] | None = ...,
+        taken_back_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["incoming", b"incoming", "received", b"received"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["incoming", b"incoming", "incoming_id", b"incoming_id", "is_in_suspense", b"is_in_suspense", "payee_account", b"payee_account", "received", b"received", "recovered_minor", b"recovered_minor", "resolutions", b"resolutions", "review_reason", b"review_reason", "shortfall_minor", b"shortfall_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["incoming", b"incoming", "incoming_id", b"incoming_id", "is_in_suspense", b"is_in_suspense", "payee_account", b"payee_account", "received", b"received", "recovered_minor", b"recovered_minor", "resolutions", b"resolutions", "review_reason", b"review_reason", "shortfall_minor", b"shortfall_minor", "taken_back_minor", b"taken_back_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
