@@ -38,7 +38,7 @@ from node.service.records.long_reads import long_read
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size
-from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.roles import STAFF
@@ -232,6 +232,11 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         check_interest_approval(self._store, proposed)
         await self._bank_references.check_approval(proposed.transfers)
         check_legal_freezes(self._store, proposed.commands, self._admission.commands_on_their_way)
+        # If an earlier command took the new handle, the account would still lose its old one.
+        for handle in (one.add_handle.handle for one in proposed.commands if one.HasField("add_handle")):
+            unapplied = self._admission.commands_on_their_way()
+            if any(handle in (one.add_handle.handle, *one.create_account.handles) for one in unapplied):
+                raise NotAppliedError(f"another request is assigning {handle.value}; nothing was applied")
         check_unapplied_holds(proposed.commands, self._admission.commands_on_their_way)
         if any(
             legal_refusals(

@@ -1,5 +1,6 @@
 """Freezes, reversals, court holds and caps cover a person's wallet, savings and lock together."""
 
+import asyncio
 import re
 
 import pytest
@@ -350,6 +351,17 @@ async def test_freeze_covers_the_persons_other_wallet_but_not_a_stranger_who_typ
 async def raw_end(bank, pending_id, flag, end_id=None):
     end = {"id": end_id or bank.new_id(), "pending_id": pending_id, "flags": flag, "code": 1_001}
     return (await bank.call("CreateTransfers", AMINA, transfers=[end])).results[0].status_name
+
+
+async def test_loser_of_two_simultaneous_number_changes_keeps_the_old_number(saver):
+    bank, wallets = saver.bank, (saver.party.account, saver.bank.friend.account)
+    proposed = [
+        await bank.call("ProposeNumberChange", AMINA, request_id=bank.new_id(), account_number=one, msisdn="0799000077")
+        for one in wallets
+    ]
+    await asyncio.gather(*(bank.second(one.proposal_id) for one in proposed), return_exceptions=True)
+    numbers = [bank.leader.view.parties.handle_of(one, "msisdn") for one in wallets]
+    assert (all(numbers), numbers.count("254799000077")) == (True, 1)
 
 
 async def test_raw_reservation_can_be_voided_but_not_posted_during_a_legal_freeze(saver):
