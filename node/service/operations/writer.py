@@ -141,7 +141,7 @@ class OperationWriter(Writer[OperationBatch]):
             taken = self._run_queued(draft, ROUND_BYTES_MAX, ROUND_CHANGES_MAX)
             for (business, account), operation_ids in draft.created.items():
                 listing.add(draft, business, account, operation_ids)
-            page = self._open.write(draft, [*draft.opened], draft.ended) if draft.opened or draft.ended else None
+            page = self._open.write(draft, sorted(draft.opened), draft.ended) if draft.opened or draft.ended else None
             await self._commit(draft, taken)
         except NotAppliedError:
             for operation_id in draft.steps:
@@ -240,7 +240,7 @@ class OpenOperations:
 
     def write(self, draft: Draft, opened: Sequence[bytes], ended: Collection[bytes]) -> OpenOperationsPage:
         """Write and return the next page. Pass it to `apply` once it has been logged."""
-        page = OpenOperationsPage(opened_ids=opened, ended_ids=ended, first_version=self._version + 1)
+        page = OpenOperationsPage(opened_ids=opened, ended_ids=sorted(ended), first_version=self._version + 1)
         stale_before = self._ids_total - SPAN_FACTOR * len(self._named) - SPAN_MIN
         room = len(opened) + len(ended)
         for operation_id, (version, ids_total) in self._named.items():
