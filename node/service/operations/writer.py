@@ -141,7 +141,7 @@ class OperationWriter(Writer[OperationBatch]):
             taken = self._run_queued(draft, ROUND_BYTES_MAX, ROUND_CHANGES_MAX)
             for (business, account), operation_ids in draft.created.items():
                 listing.add(draft, business, account, operation_ids)
-            page = self._open.write(draft, sorted(draft.opened), draft.ended) if draft.opened or draft.ended else None
+            page = self._open.write(draft, [*draft.opened], draft.ended) if draft.opened or draft.ended else None
             await self._commit(draft, taken)
         except NotAppliedError:
             for operation_id in draft.steps:

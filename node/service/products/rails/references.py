@@ -38,6 +38,10 @@ def _key_of(partner: str, reference: str) -> str:
     return hashlib.blake2b(f"{partner}/{reference}".encode(), digest_size=16).hexdigest()
 
 
+def _utc_day(time_ns: int) -> str:
+    return f"{datetime.fromtimestamp(time_ns // NS, UTC):%Y%m%d}"
+
+
 def needs_index(progress: Progress) -> bool:
     return progress.state is OutgoingState.FAILED and bool(progress.provider_reference)
 
@@ -64,12 +68,12 @@ def is_doubted(progress: Progress, *, denies_delivery: bool) -> bool:
 def keep_doubt(transaction: Transaction, payment: Outgoing) -> None:
     """Write at most one record a day for a payment, because anybody can forge a callback."""
     link = PaymentLink(payment_id=f"{payment.payment_id:032x}")
-    transaction.put_if_changed(DOUBTED, f"{transaction.now_ns // (DAY_S * NS):06d}/{link.payment_id}", link)
+    transaction.put_if_changed(DOUBTED, f"{_utc_day(transaction.now_ns)}/{link.payment_id}", link)
 
 
 def recent_doubts(view: LedgerView) -> dict[int, int]:
     """Return until when to ask about each doubted payment, by its ID."""
-    pages = DOUBTED.pages(view.store, f"{(view.time_ns() - DOUBT_NS) // (DAY_S * NS):06d}")
+    pages = DOUBTED.pages(view.store, _utc_day(view.time_ns() - DOUBT_NS))
     return {int(one.value.payment_id, 16): one.timestamp_ns + DOUBT_NS for page in pages for one in page}
 
 
