@@ -269,7 +269,10 @@ class IncomingPayments:
                 review = replace(review, is_overdue=False)
             if standing.account and (claimed_minor := review.claimed_minor(facts)) > review.tried_minor:
                 review = replace(review, tried_minor=claimed_minor, is_open=True)
-                review, transaction.transfers = take_backs.recovering(self._view, facts, review)
+                if facts.is_from_statement and amendments.REJECTION not in review.claims:
+                    review = replace(review, detail="credited from a statement, which may already have deducted this")
+                else:
+                    review, transaction.transfers = take_backs.recovering(self._view, facts, review)
                 if transaction.transfers:
                     transaction.overwrite(take_backs.RECOVERY, facts.incoming_id, review.chains[-1])
             transaction.put_if_changed(REVIEW, facts.incoming_id, review)

@@ -285,6 +285,23 @@ async def test_repeat_of_a_lost_payment_that_the_partner_has_not_finished_goes_t
     assert (await pay(hub, 1), await hub.in_review()) == ([], [1])
 
 
+@pytest.mark.parametrize("is_early", [False, True])
+@pytest.mark.parametrize(("resolution", "kept_minor"), [("CLOSE", PRICE - 100), ("RECOVER", PRICE - 200)])
+async def test_staff_decide_on_a_take_back_that_the_statement_may_include(hub, is_early, resolution, kept_minor):
+    part = {"partner": "hub", "reference": "REF-1", "amendment_id": "R1", "amount_minor": 100, "currency": "KES"}
+    if is_early:
+        await hub.call("AmendPayments", "connector/a", amendments=[part])
+    await hub.settle(await hub.reconcile([credit(hub), Line(3, hub.today, True, "", "REF-1", -100, "")]))
+    await hub.call("AmendPayments", "connector/a", amendments=[part])
+    assert hub.available("otieno") == FUNDS + PRICE - 100
+    (one,) = (await hub.call("ListIncomingPayments", currency="KES", only_review=True)).payments
+    assert "statement" in one.received.detail
+    fields = {"incoming_id": one.incoming_id, "resolution": f"INCOMING_RESOLUTION_{resolution}", "reason": "Line 3"}
+    await hub.approve((await hub.call("ProposeIncomingResolution", **fields)).proposal_id)
+    await hub.call("AmendPayments", "connector/a", amendments=[part])
+    assert hub.available("otieno") == FUNDS + kept_minor
+
+
 @pytest.mark.parametrize(("party", "payee"), [("0712000002", "otieno"), ("", "suspense")])
 async def test_lost_credit_is_booked_once_even_if_the_partner_repeats_it(hub, party, payee):
     backup, before = hub.backup(), hub.available(payee)
