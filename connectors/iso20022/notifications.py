@@ -19,7 +19,15 @@ from kibubu.staff.v1 import staff_pb2
 
 from connectors.iso20022.documents import Document, MessageError, money_at, text_at
 from connectors.iso20022.reading import ABSENT, ENTRIES_MAX
-from kibubu_client.bank_references import CHEQUE, REVERSAL, kind_of_line, normalise, references_of_parts, terms_of_entry
+from kibubu_client.bank_references import (
+    CHEQUE,
+    REVERSAL,
+    is_same_account,
+    kind_of_line,
+    normalise,
+    references_of_parts,
+    terms_of_entry,
+)
 from kibubu_client.currencies import CURRENCIES
 
 _TEXT_LENGTH_MAX, _REFERENCE_LENGTH_MAX = 140, 35
@@ -37,7 +45,10 @@ def read_deposits(document: Document, trust_accounts: Collection[str]) -> tuple[
     accounts, deposits, debits = {*map(normalise, trust_accounts)} - {""}, list[Deposit](), list[pb.Amendment]()
     for notification in document.message.findall("Ntfctn"):
         account = text_at(notification, "Acct/Id/IBAN", "Acct/Id/Othr/Id")[:_TEXT_LENGTH_MAX]
-        for number, entry in enumerate(notification.findall("Ntry") if normalise(account) in accounts else (), 1):
+        is_listed = normalise(account) in accounts
+        if not (is_listed or any(is_same_account(account, one) for one in trust_accounts)):
+            continue
+        for number, entry in enumerate(notification.findall("Ntry"), 1):
             if text_at(entry, "Sts/Cd", "Sts") != "BOOK" or _ZERO.fullmatch(text_at(entry, "Amt")):
                 continue
             try:
@@ -46,6 +57,8 @@ def read_deposits(document: Document, trust_accounts: Collection[str]) -> tuple[
                 raise MessageError(f"Ntry {number}, {error}") from None
             if text_at(entry, "CdtDbtInd") == "CRDT":
                 deposits += found
+                for line in (one.incoming.bank_line for one in found if not is_listed):
+                    line.doubt = line.doubt or staff_pb2.DOUBT_UNLISTED_ACCOUNT
             else:
                 debits += (_debit(one.incoming) for one in found)
             if len(deposits) + len(debits) > ENTRIES_MAX:

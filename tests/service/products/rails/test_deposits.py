@@ -43,9 +43,9 @@ class Trust(Hub):
         dated = f"</Sts><BookgDt><Dt>{self.today - timedelta(ago)}</Dt></BookgDt>{more}"
         return entry(reference, amount, detail(amount, text)).replace("</Sts>", dated).replace("CRDT", side)
 
-    async def notify(self, *entries, account=TRUST_ACCOUNT):
+    async def notify(self, *entries, account=TRUST_ACCOUNT, listed=""):
         """Deliver a notification twice."""
-        deposits, debits = read_deposits(parse(notification(*entries, account=account)), [account])
+        deposits, debits = read_deposits(parse(notification(*entries, account=account)), [listed or account])
         calls = ("ReceivePayments", "payments", [one for one, _ in deposits]), ("AmendPayments", "amendments", debits)
         for method, field, items in calls * 2:
             for one in items:
@@ -80,6 +80,17 @@ async def test_another_line_with_the_same_reference_goes_to_staff(trust, other):
     await trust.notify(trust.entry("1/23"))
     await trust.notify(trust.entry(**other), account=account)
     assert await trust.state() == (5_000, ["possible_duplicate"], [])
+
+
+async def test_deposit_under_an_unlisted_spelling_of_the_account_is_held_once(trust):
+    iban = {"account": f"KE12EXMP{TRUST_ACCOUNT}", "listed": TRUST_ACCOUNT}
+    await trust.notify(trust.entry("A1"))
+    await trust.notify(trust.entry("A1"), trust.entry("A2"), **iban)
+    await trust.notify(trust.entry("A3"), account="7700123", listed=TRUST_ACCOUNT)
+    assert await trust.state() == (5_000, ["unlisted_account"], [])
+    await trust.notify(trust.entry("A2"))
+    await trust.notify(trust.entry("A1", **REVERSAL), **iban)
+    assert await trust.state() == (0, ["unlisted_account"], [0])
 
 
 async def test_a_returned_cheque_is_never_spendable(trust):

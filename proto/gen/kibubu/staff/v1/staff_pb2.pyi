@@ -31,6 +31,8 @@ class _DoubtEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Doubt.ValueType
     """it reverses another line, or may have been reversed"""
     DOUBT_POSSIBLE_DUPLICATE: _Doubt.ValueType  # 3
     DOUBT_NO_BANK_REFERENCE: _Doubt.ValueType  # 4
+    DOUBT_UNLISTED_ACCOUNT: _Doubt.ValueType  # 5
+    """only in a notification: its account resembles a trust account, but may be another"""
 
 class Doubt(_Doubt, metaclass=_DoubtEnumTypeWrapper):
     """Why a bank line must not become float until two people have checked it."""
@@ -41,6 +43,8 @@ DOUBT_REVERSAL: Doubt.ValueType  # 2
 """it reverses another line, or may have been reversed"""
 DOUBT_POSSIBLE_DUPLICATE: Doubt.ValueType  # 3
 DOUBT_NO_BANK_REFERENCE: Doubt.ValueType  # 4
+DOUBT_UNLISTED_ACCOUNT: Doubt.ValueType  # 5
+"""only in a notification: its account resembles a trust account, but may be another"""
 Global___Doubt: _TypeAlias = Doubt  # noqa: Y015
 
 @_typing.final
