@@ -152,6 +152,7 @@ def restore(copy: str | None, *, join: bool, yes: bool) -> None:
         f"{done['node']} is restored from copy {done['copy']}. Its previous data is in {done['kept']}.",
     ]
     lines.append("The node starts only with the PIN key and the master key of the cluster that was backed up.")
+    lines.append("Jobs that move money stay paused until you run `kibubu rails recover` on the workstation.")
     if not join:
         lines.append("Restore with --join at each other host, before any node starts.")
     output.result("\n".join(lines), **done)

@@ -82,9 +82,9 @@ def settle(ids: tuple[str, ...], by: str, account: str, evidence: str, person: s
     from kibubu.rails.v1 import reconciliation_pb2 as pb
 
     from cluster.operations import reconciliation as operations
-    from cluster.operations.accounts import AccountNameError, find_account
+    from cluster.operations.accounts import find_account
 
-    with caller_as(person, AccountNameError) as caller:
+    with caller_as(person) as caller:
         number = find_account(caller, account).account_number if account else 0
         who = pb.SettledBy.Value(f"SETTLED_BY_{by.upper()}")
         each = [pb.Settlement(difference_id=one, by=who, account_number=number) for one in ids]

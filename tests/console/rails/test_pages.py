@@ -67,7 +67,7 @@ def test_finance_cancels_resolves_in_bulk_and_enters_tokens(served, invite, call
         {f"payment:{n:032x}": "on" for n in (1, 3)},
     )
     assert "Select at least one" in amina.post("/outgoing", **form)
-    amina.get("/outgoing?select=1")
+    amina.post("/outgoing", **ticks)  # A refused form keeps its selection.
     assert all(f'name="{name}" checked' in amina.last.text for name in ticks)
     assert "2 outgoing payments" in amina.post("/outgoing", **form, **ticks)
     approve(caller, amina)
