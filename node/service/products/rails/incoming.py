@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+import numpy as np
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
@@ -14,10 +15,12 @@ from kibubu_client.bank_references import normalise
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import currency_of_phone, normalised
 from node.ledger.columns import AccountFlag, Column
+from node.ledger.records import TRANSFER
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus
 from node.payments.plan import content_hash
 from node.service.accounts.blocks import SHUT
+from node.service.accounts.freezes import legal_refusals
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.long_references import beginning
 from node.service.payments.order import OK, Order
@@ -272,8 +275,10 @@ class IncomingPayments:
                 if facts.is_from_statement and amendments.REJECTION not in review.claims:
                     review = replace(review, detail="credited from a statement, which may already have deducted this")
                 else:
-                    review, transaction.transfers = take_backs.recovering(self._view, facts, review)
-                if transaction.transfers:
+                    recovered, transfers = take_backs.recovering(self._view, facts, review)
+                legs = np.frombuffer(transfers, TRANSFER)
+                if transfers and not any(legal_refusals(self._store, legs, self._admission.commands_on_their_way)):
+                    review, transaction.transfers = recovered, transfers
                     transaction.overwrite(take_backs.RECOVERY, facts.incoming_id, review.chains[-1])
             transaction.put_if_changed(REVIEW, facts.incoming_id, review)
             if await transaction.commit(self._admission):

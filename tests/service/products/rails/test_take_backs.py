@@ -12,6 +12,7 @@ from kibubu_admin.partner_days import incoming_state
 from node.ledger.columns import AccountFlag, AccountKind
 from node.payments.plan import Leg, pack_chain
 from node.service.accounts import sub_accounts
+from node.service.accounts.freezes import LEGAL_FREEZE, LegalFreeze
 from node.service.products.rails import take_backs
 from node.service.products.rails.incoming import COMMIT_WAIT_NS, IncomingPayments
 from node.service.products.rails.metrics import RailsMetrics
@@ -134,6 +135,19 @@ async def test_shortfall_stays_open_until_it_is_recovered_or_written_off(hub):
     assert await hub.reviews() == [("taken_back", hub.sent_minor())] == [("taken_back", AMOUNT_MINOR - 550)]
     await hub.settle("WRITE_OFF")
     await hub.amend()
+    assert (hub.sent_minor(), await hub.reviews()) == (0, [])
+
+
+async def test_nothing_is_taken_back_during_a_legal_freeze(hub):
+    await hub.receive()
+    hub.node.set_flags(otieno := hub.accounts["otieno"], OPEN | AccountFlag.FROZEN)
+    hub.node.command(put_document=LEGAL_FREEZE.command(otieno, LegalFreeze(is_set=True), "amina", 0).put_document)
+    await hub.amend()
+    assert await hub.reviews() == [("taken_back", AMOUNT_MINOR)]
+    with pytest.raises(AbortedError, match="is frozen"):
+        await hub.settle("RECOVER")
+    hub.node.command(put_document=LEGAL_FREEZE.command(otieno, LegalFreeze(is_set=False), "amina", 1).put_document)
+    await hub.settle("RECOVER")
     assert (hub.sent_minor(), await hub.reviews()) == (0, [])
 
 
