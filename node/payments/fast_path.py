@@ -38,6 +38,7 @@ LEFT, CLEARED, CLEARED_UNLESS_REPEATED = range(3)
 
 _SAFE_MINOR = 1 << 61  # the sum of two such amounts fits in a word
 FREE = np.array([[_SAFE_MINOR, 0, 0, 0, 0, 0]], np.int64)  # the bands of a kind that has no price
+_OWN_MOVE = int(TransferCode.SAVINGS_RELEASED)  # A savings deposit has this code, which leaves LAST_OUT alone.
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _CANNOT_PAY = _SHUT | int(AccountFlag.PIN_LOCKED | AccountFlag.PIN_TEMPORARY)
 _KIND, _RIGHT, _NOT_CHECKED = int(Column.KIND), int(PinVerdict.RIGHT), int(PinVerdict.NOT_CHECKED)
@@ -92,7 +93,8 @@ def clear(
             continue
         has = accounts[i, layout.C_POSTED] - accounts[i, layout.D_POSTED] - accounts[i, layout.D_PENDING]
         rows[i, SHORTFALL] = max(amount + rows[i, FEE] - max(has, 0), 0)
-        may_repeat = rows[i, REFUSES_REPEAT] and accounts[i, usage.LAST_OUT] >= repeats_since_ns
+        is_recent = accounts[i, usage.LAST_OUT] >= repeats_since_ns or tables[table, T_CODE] == _OWN_MOVE
+        may_repeat = rows[i, REFUSES_REPEAT] and is_recent
         out[i] = CLEARED_UNLESS_REPEATED if may_repeat else CLEARED
 
 
