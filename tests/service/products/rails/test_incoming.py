@@ -343,11 +343,11 @@ async def _run_with_faults(hub: Hub, seed: int) -> None:
                 node.lose_next(but_apply=rng.random() < 0.5) if rng.random() < 0.3 else node.apply_next()
         hub.new_leader()
     node.immediate = True
-    await hub.wait(60)  # An interrupted payment of a batch holds up the others for this long.
+    await hub.wait(61)  # An interrupted payment holds up its batch for 60 s of ledger time, which is ticks ahead.
     for payment in payments:
         await report(payment)
     results = [(one, seen[one["reference"]] - {TRY_AGAIN}) for one in payments]
-    assert all(len(result) == 1 for _, result in results), results
+    assert all(len(result) == 1 for _, result in results), [one for one in results if len(one[1]) != 1]
     credited_minor = hub.available("otieno") - FUNDS_MINOR + hub.available("agent") - FLOAT_MINOR
     assert credited_minor == sum(one["amount_minor"] for one, result in results if result == {CREDITED})
     in_suspense = sorted(one["amount_minor"] for one, result in results if result == {IN_SUSPENSE})
