@@ -276,10 +276,10 @@ class IncomingPayments:
                     review = replace(review, detail="credited from a statement, which may already have deducted this")
                 else:
                     recovered, transfers = take_backs.recovering(self._view, facts, review)
-                legs = np.frombuffer(transfers, TRANSFER)
-                if transfers and not any(legal_refusals(self._store, legs, self._admission.commands_on_their_way)):
-                    review, transaction.transfers = recovered, transfers
-                    transaction.overwrite(take_backs.RECOVERY, facts.incoming_id, review.chains[-1])
+                    legs = np.frombuffer(transfers, TRANSFER)
+                    if transfers and not any(legal_refusals(self._store, legs, self._admission.commands_on_their_way)):
+                        review, transaction.transfers = recovered, transfers
+                        transaction.overwrite(take_backs.RECOVERY, facts.incoming_id, review.chains[-1])
             transaction.put_if_changed(REVIEW, facts.incoming_id, review)
             if await transaction.commit(self._admission):
                 return
