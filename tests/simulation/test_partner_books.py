@@ -8,11 +8,11 @@ from node.service.products.rails import booking, differences, settling
 from tests.simulation.partner_books import run_seed
 
 
-@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 40), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [(0, 1, 2, 3, 5751), pytest.param(range(4, 40), marks=pytest.mark.long)])
 async def test_books_differ_only_by_the_open_items(seeds):
     events = sum([await run_seed(seed) for seed in seeds], Counter())
     assert events.keys() >= {"older backup restored", "entry in doubt", "settlement ok", "open item"}
-    assert not seeds.start or events.keys() >= {"resend stopped", "credit taken back"}
+    assert not seeds[0] or events.keys() >= {"resend stopped", "credit taken back"}
 
 
 @pytest.mark.long

@@ -153,6 +153,17 @@ def _check_text(field: str, text: str, length_max: int) -> None:
         raise InvalidRequestError(f"{field}: must have at most {length_max} printable characters")
 
 
+def _joined(transaction: Transaction, reference_key: str, key: str) -> str:
+    """Move what was recorded under only the partner's reference to the payment's record, and return that one's key."""
+    earlier, own = (transaction.read_or_empty(DIFFERENCE, one) for one in (reference_key, key))
+    if earlier.days or earlier.settled:
+        transaction.put(DIFFERENCE, reference_key, replace(earlier, days=(), settled=()))
+        transaction.put(
+            DIFFERENCE, key, replace(own, days=own.days + earlier.days, settled=own.settled + earlier.settled)
+        )
+    return key
+
+
 def _record(
     transaction: Transaction, account: int, days: list[str], request: pb.RecordStatementRequest, new: pb.Mismatch
 ) -> None:
@@ -167,10 +178,7 @@ def _record(
         raise InvalidRequestError(f"days: an amount must be at most {AMOUNT_MINOR_MAX}")
     key = differences.key_of_reference(account, new.reference, is_incoming=new.is_incoming)
     if new.payment_id and not new.is_incoming:
-        own, earlier = differences.key_of_payment(account, int(new.payment_id, 16)), transaction.read(DIFFERENCE, key)
-        # An earlier statement may have named the payment only by the partner's reference.
-        if earlier is None or earlier.payment_id not in ("", new.payment_id) or transaction.version(DIFFERENCE, own):
-            key = own
+        key = _joined(transaction, key, differences.key_of_payment(account, int(new.payment_id, 16)))
     old, currency = transaction.read_or_empty(DIFFERENCE, key), request.period.currency
     amounts = [one for one in old.days if one.day not in days] + [
         DayAmounts(one.day, one.ours_minor, one.theirs_minor, min(request.read_time_ns, day_ns(one.day, currency)[1]))
