@@ -443,7 +443,7 @@ groups:
           summary: "The partner {{ $labels.partner }} has sent a message about money that the ledger could not record."
           runbook: "Search the connector's log for the word discrepancy, and correct each payment by hand. See docs/operate/connector.md"
       - alert: KibubuIncomingPaymentsNeedReview
-        expr: max by (currency) (kibubu_incoming_in_review) > 0
+        expr: max by (currency) (kibubu_incoming_review_payments) > 0
         labels: {severity: critical}
         annotations:
           summary: "A partner has taken back incoming {{ $labels.currency }}, or has not confirmed it in time."

@@ -134,7 +134,7 @@ tests:
   - name: KibubuIncomingPaymentsNeedReview fires only after the change
     interval: 1m
     input_series:
-      - {series: 'kibubu_incoming_in_review{currency="KES",node="n1"}', values: '0x4 1x15'}
+      - {series: 'kibubu_incoming_review_payments{currency="KES",node="n1"}', values: '0x4 1x15'}
     alert_rule_test:
       - {eval_time: 4m, alertname: KibubuIncomingPaymentsNeedReview, exp_alerts: []}
       - eval_time: 15m

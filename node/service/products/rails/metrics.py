@@ -45,7 +45,9 @@ class RailsMetrics(Collector):
             labels=["partner", "currency"],
         )  # fmt: skip
         incoming = GaugeMetricFamily(
-            "kibubu_incoming_in_review", "Incoming payments that are overdue or were taken back", labels=["currency"]
+            "kibubu_incoming_review_payments",
+            "Incoming payments that are overdue or were taken back",
+            labels=["currency"],
         )
         if self._guard.is_ready():
             reviews = Counter(one.currency for _, one in open_reviews(self._view.store))

@@ -85,7 +85,7 @@ async def test_overdue_credit_goes_to_staff_and_a_late_commit_reopens_it(hub):
     assert not await hub.reviews()
     await hub.look(1)
     assert await hub.reviews() == [("overdue", 0)]
-    (gauge,) = (one for one in RailsMetrics(hub.parts).collect() if one.name == "kibubu_incoming_in_review")
+    (gauge,) = (one for one in RailsMetrics(hub.parts).collect() if one.name == "kibubu_incoming_review_payments")
     assert [one.value for one in gauge.samples] == [1]
     stale = await hub.proposal("RELEASE")
     await hub.settle("CANCEL")
