@@ -144,13 +144,14 @@ class IncomingPayments:
         """Queue the provisional credits that are overdue, and finish one page of the payments in review."""
         if not self._admission.ready_term:
             return
-        while await self._queue_overdue():
-            pass
+        with suppress(ServiceError):  # The next step, or the next leader, repeats the work.
+            while await self._queue_overdue():
+                pass
         page = REVIEW.page(self._store, self._reviewed_key, PAGE_MAX)
         self._reviewed_key = page[-1].key if len(page) == PAGE_MAX else ""
         for one in page:
             if (review := one.value).is_open or review.is_overdue:
-                with suppress(NotAppliedError):  # Its account is not ready, and the others must not wait.
+                with suppress(ServiceError):  # Its account may not be ready, and the others must not wait.
                     await self._finish(INCOMING.read_or_empty(self._store, int(one.key, 16)))
 
     async def _queue_overdue(self) -> bool:
