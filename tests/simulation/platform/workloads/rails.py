@@ -7,6 +7,7 @@ import asyncio
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.service.products.rails.incoming_states import incoming_id
 from tests.simulation.platform.journal import POSTED, RESERVED, VOIDED
 from tests.simulation.platform.town import DATED, MAKER, Flow, Party, Workload
@@ -51,6 +52,8 @@ class Rails(Workload):
         payee, minor = rng.choice([*town.customers[-4:], Party(0, "254799000002")]), town.amount_minor(rng)
         named = {"partner": "bank", "reference": town.new_id().hex()}
         fate = town.world.rng(named["reference"]).choice(CREDIT_FATES)
+        if fate == "provisional" and int(self.journal.documents["rules", "rules"][-1][1]) < ATOMIC_GROUPS:
+            fate += " commit"  # Until all nodes are upgraded, the payee is credited at once, as in 0.3.0.
         credit = pb.Incoming(
             **named, amount_minor=minor, currency="KES", payee=payee.number, is_provisional="provisional" in fate
         )
