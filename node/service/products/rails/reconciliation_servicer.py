@@ -156,7 +156,7 @@ def _check_text(field: str, text: str, length_max: int) -> None:
 def _joined(transaction: Transaction, reference_key: str, key: str) -> str:
     """Move what was recorded under only the partner's reference to the payment's record, and return that one's key."""
     earlier, own = (transaction.read_or_empty(DIFFERENCE, one) for one in (reference_key, key))
-    if earlier.days or earlier.settled:
+    if (earlier.days or earlier.settled) and key.endswith(earlier.payment_id):  # A partner may reuse a reference.
         transaction.put(DIFFERENCE, reference_key, replace(earlier, days=(), settled=()))
         transaction.put(
             DIFFERENCE, key, replace(own, days=own.days + earlier.days, settled=own.settled + earlier.settled)
