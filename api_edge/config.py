@@ -20,6 +20,7 @@ from kibubu_client.phones import currency_of_phone
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.https import Https, ServerContext, server_context
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import Address, Listen, Log, Networks, Nodes, Text, TlsPaths, Traces, host_and_port
 
 _Prefix = Annotated[str, Meta(pattern=r"\A(/[0-9A-Za-z_.-]+)+\Z", title="a path such as /v1.2/mm")]
@@ -74,6 +75,7 @@ class ApiFile(Table, frozen=True, forbid_unknown_fields=True):
     ] = None
     log: Log = Log()
     traces: Traces = Traces()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,7 @@ class ApiConfig:
 def load_config(path: Path) -> ApiConfig:
     """Read and validate the configuration file. Raises ConfigError if it is invalid."""
     with reading(path, ApiFile) as file:
+        file.operator.apply()
         https = server_context(file.https)
         _check_exposure(file, ends_tls=https is not None)
         return ApiConfig(

@@ -6,12 +6,12 @@ import functools
 import os
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from cluster.home import IN_PROGRAM, MOVED_FROM, PROGRAM_FOLDER, is_checkout, users_folder
 from kibubu_admin.layout import (
     CLUSTER_VARIABLE,
-    CURRENCY,
     HOME_VARIABLE,
     PORT_BASE_DEFAULT,
     PORT_BASE_VARIABLE,
@@ -20,6 +20,7 @@ from kibubu_admin.layout import (
     LayoutError,
     needs_local_processes,
 )
+from kibubu_client.operator import current_operator
 
 
 def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layout:
@@ -30,7 +31,22 @@ def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layo
     raw = environment.get(PORT_BASE_VARIABLE) or str(PORT_BASE_DEFAULT)
     if not (raw.isascii() and raw.isdecimal() and 1_024 <= int(raw) <= 65_535 - PORTS_PER_CLUSTER):
         raise LayoutError(f"{PORT_BASE_VARIABLE}: must be 1024..{65_535 - PORTS_PER_CLUSTER}, is {raw!r}")
-    return Layout(home=home, port_base=int(raw), callback_hosts=())
+    layout = Layout(home=home, port_base=int(raw), callback_hosts=())
+    _apply_operator(layout.config_file(layout.node_ids[0]))
+    return replace(layout, currency=current_operator().currency)
+
+
+def _apply_operator(node_file: Path) -> None:
+    """Make the command serve the same operator as the local cluster's nodes."""
+    if not os.access(node_file, os.R_OK) or b"[operator]" not in node_file.read_bytes():
+        return  # without the time that the imports below take
+    from kibubu_process.config import ConfigError
+    from kibubu_process.operator_table import apply_operator_in
+
+    try:
+        apply_operator_in(node_file)
+    except ConfigError as error:
+        raise LayoutError(str(error)) from error
 
 
 def existing_layout() -> Layout:
@@ -50,7 +66,7 @@ def existing_layout() -> Layout:
 
 def home_currency() -> str:
     """Return the default currency for amounts and national phone numbers. Raises LayoutError."""
-    return existing_layout().currency if os.environ.get(CLUSTER_VARIABLE) else CURRENCY
+    return (existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()).currency
 
 
 def default_home(environment: Mapping[str, str], program: Path = PROGRAM_FOLDER) -> Path:

@@ -18,6 +18,7 @@ from connectors.adapters.reloadly import ReloadlyTable
 from connectors.adapters.vtpass import VtpassTable
 from kibubu_client import TlsFiles
 from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import Address, Listen, Log, Nodes, TlsPaths, Traces, host_and_port
 
 PARTNERS_MAX = 32
@@ -41,6 +42,7 @@ class ConnectorFile(Table, frozen=True):
     ]
     log: Log = Log()
     traces: Traces = Traces()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,7 @@ class ConnectorConfig:
 def load_config(path: Path) -> ConnectorConfig:
     """Return the validated configuration, with the secrets read from their files. Raises ConfigError."""
     with reading(path, ConnectorFile) as file:
+        file.operator.apply()
         for name in file.partners:
             if not _NAME.fullmatch(name):
                 raise ConfigError(f"partners: a name must match {_NAME.pattern}, is {name!r}")

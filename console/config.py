@@ -15,6 +15,7 @@ from kibubu_client import TlsFiles
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import (
     Address,
     FilePath,
@@ -114,6 +115,7 @@ class ConsoleFile(Table, frozen=True):
     sso: Sso = Sso()
     log: Log = Log()
     traces: Traces = Traces()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +134,7 @@ class ConsoleConfig:
 def load_config(path: Path) -> ConsoleConfig:
     """Return the validated configuration. Raises ConfigError."""
     with reading(path, ConsoleFile) as file:
+        file.operator.apply()
         host, port = host_and_port(file.listen.http)
         if not file.behind_tls and not is_loopback(host):
             raise ConfigError(

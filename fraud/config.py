@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Annotated
 
 from kibubu_process.config import Table, reading
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import Address, FilePath, Listen, Log, TlsPaths, Traces
 
 
@@ -20,6 +21,7 @@ class FraudFile(Table, frozen=True):
     tls: TlsPaths
     log: Log = Log()
     traces: Traces = Traces()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,7 @@ class FraudConfig:
 def load_config(path: Path) -> FraudConfig:
     """Read and validate the configuration file. Raises ConfigError if it is invalid."""
     with reading(path, FraudFile) as file:
+        file.operator.apply()
         return FraudConfig(
             grpc_address=file.listen.grpc,
             metrics_address=file.listen.metrics,

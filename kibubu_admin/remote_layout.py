@@ -15,6 +15,7 @@ from msgspec import Meta
 from kibubu_admin.layout import PORT_BASE_DEFAULT, Layout, LayoutError, needs_local_processes
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import Address, FilePath, one_of
 
 Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,19}\Z", title="1 to 20 lowercase letters, digits and -")]
@@ -34,6 +35,7 @@ class ClusterFile(Table, frozen=True, forbid_unknown_fields=True):
         Meta(title="a list of ROLE/NAME"),
         "The certificates that are renewed from this folder.",
     ] = ()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,6 +86,7 @@ def read_cluster_file(path: Path) -> RemoteLayout:
     path = path.expanduser().absolute()
     try:
         with reading(path, ClusterFile) as file:
+            file.operator.apply()
             if not (file.certificates / "ca.crt").exists():
                 raise ConfigError(f"certificates: there is no ca.crt in {file.certificates}")
     except ConfigError as error:

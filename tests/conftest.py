@@ -8,6 +8,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 import node.service.installed  # noqa: F401 (tests of the lower layers use the products' payment kinds and settings)
+from kibubu_client.operator import DEFAULT_OPERATOR, current_operator, operator_of, use_operator
 
 _ONLY_COMPUTE = (
     "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
@@ -35,6 +36,21 @@ settings.load_profile("default")
 gc.set_threshold(10_000)
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin for a while after each start of a process
 os.environ.pop("KIBUBU_CLUSTER", None)  # on a workstation it names the real cluster, which no test may reach
+
+
+@pytest.fixture(autouse=True)
+def as_operator():
+    """Return a function that sets the `[operator]` table until the test ends: `as_operator(country="SN")`."""
+    before = current_operator()
+    yield lambda **table: use_operator(operator_of(**table))
+    use_operator(before)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _default_operator():
+    """Undo the `[operator]` table of any configuration file that a module's fixtures loaded."""
+    yield
+    use_operator(DEFAULT_OPERATOR)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

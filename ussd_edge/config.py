@@ -16,6 +16,7 @@ from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.https import Https, ServerContext, server_context
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import (
     Address,
     CustomerCare,
@@ -118,6 +119,7 @@ class EdgeFile(Table, frozen=True):
     development: Annotated[Development, "Features for an edge that serves only its own machine."] = Development()
     log: Log = Log()
     traces: Traces = Traces()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +140,7 @@ class EdgeConfig:
 def load_config(path: Path) -> EdgeConfig:
     """Return the validated configuration. Raises ConfigError."""
     with reading(path, EdgeFile) as file:
+        file.operator.apply()
         host, port = host_and_port(file.listen.http)
         settings = _settings(file)
         if file.behind_tls or file.trusted_proxies or not is_loopback(host):

@@ -26,6 +26,7 @@ from connectors.simulator.network import Network
 from connectors.simulator.wallets import Wallets, WalletsTable
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import Address, FilePath, Listen, host_and_port
 from kibubu_process.start import begin, refuse, until_stopped
 
@@ -50,6 +51,7 @@ class SimulatorFile(Table, frozen=True):
     secret_file: Annotated[FilePath, "The file with the API key and client secret that the simulator accepts."]
     bank: BankTable = BankTable()
     wallets: WalletsTable = WalletsTable()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +62,7 @@ class SimulatorConfig:
 
 def load_config(path: Path) -> SimulatorConfig:
     with reading(path, SimulatorFile) as file:
+        file.operator.apply()
         addresses = {
             "listen.http": file.listen.http,
             "connector": file.connector,

@@ -64,6 +64,7 @@ class NodeConfig:
 def load_config(path: Path) -> NodeConfig:
     """Read and validate a node's configuration file. Raise ConfigError if it is invalid."""
     with reading(path, NodeFile) as file:
+        file.operator.apply()
         _check_members(file)
         return NodeConfig(
             node_id=file.node_id,

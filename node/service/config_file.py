@@ -9,6 +9,7 @@ from msgspec import Meta, field
 
 from kibubu_process.config import Table
 from kibubu_process.hsm import HsmSettings
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import FilePath, Log, OptionalPath, TlsPaths, Traces, between, host_and_port, one_of
 from node.consensus.interfaces import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
@@ -242,3 +243,4 @@ class NodeFile(Table, frozen=True):
     raft: Annotated[Raft, "Timeouts and sizes for Raft. The defaults suit machines within one country."] = Raft()
     log: Log = Log()
     traces: Traces = Traces()
+    operator: OperatorTable = OperatorTable()

@@ -10,6 +10,7 @@ from msgspec import Meta
 from smpplib import consts
 
 from kibubu_process.config import Table, reading
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import (
     Address,
     Listen,
@@ -61,6 +62,7 @@ class BridgeFile(Table, frozen=True):
     centre: Centre
     log: Log = Log()
     traces: Traces = Traces()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,7 @@ class BridgeConfig:
 def load_config(path: Path) -> BridgeConfig:
     """Return the validated configuration. Raises ConfigError."""
     with reading(path, BridgeFile) as file:
+        file.operator.apply()
         return BridgeConfig(
             metrics_address=host_and_port(file.listen.metrics),
             edge_url=file.edge.url,

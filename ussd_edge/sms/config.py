@@ -15,6 +15,7 @@ from msgspec import Meta
 from kibubu_client import TlsFiles
 from kibubu_client.country_clock import HOME, OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
 from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import (
     Address,
     CustomerCare,
@@ -124,6 +125,7 @@ class SmsFile(Table, frozen=True):
     )
     log: Log = Log()
     traces: Traces = Traces()
+    operator: OperatorTable = OperatorTable()
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +143,7 @@ class SmsConfig:
 def load_config(path: Path, start: str = "") -> SmsConfig:
     """Return the validated configuration. `start` overrides the file's value. Raises ConfigError."""
     with reading(path, SmsFile) as file:
+        file.operator.apply()
         if file.shards > 1 and not file.standby:
             raise ConfigError("shards: more than one needs standby = true")
         config = SmsConfig(
