@@ -407,6 +407,7 @@ class Entry(_message.Message):
     TIME_NS_FIELD_NUMBER: _builtins.int
     OTHER_NAME_FIELD_NUMBER: _builtins.int
     OPERATION_ID_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
     entry_id: _builtins.str
     """the receipt code; a manual transfer by the operator has a separate ID"""
     kind: _payments_pb2.PaymentKind.ValueType
@@ -429,6 +430,10 @@ class Entry(_message.Message):
 
     @_builtins.property
     def payee(self) -> _common_pb2.Party: ...
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """the named taxes within fee_minor"""
+
     def __init__(
         self,
         *,
@@ -446,10 +451,11 @@ class Entry(_message.Message):
         time_ns: _builtins.int = ...,
         other_name: _builtins.str = ...,
         operation_id: _builtins.bytes = ...,
+        taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payee", b"payee", "payer", b"payer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "description", b"description", "entry_id", b"entry_id", "fee_minor", b"fee_minor", "kind", b"kind", "operation_id", b"operation_id", "other_name", b"other_name", "payee", b"payee", "payer", b"payer", "receipt", b"receipt", "reference", b"reference", "state", b"state", "time_ns", b"time_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "description", b"description", "entry_id", b"entry_id", "fee_minor", b"fee_minor", "kind", b"kind", "operation_id", b"operation_id", "other_name", b"other_name", "payee", b"payee", "payer", b"payer", "receipt", b"receipt", "reference", b"reference", "state", b"state", "taxes", b"taxes", "time_ns", b"time_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

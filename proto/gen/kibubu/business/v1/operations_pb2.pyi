@@ -11,6 +11,7 @@ from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from kibubu.business.v1 import accounts_pb2 as _accounts_pb2
 from kibubu.business.v1 import common_pb2 as _common_pb2
 from kibubu.business.v1 import keys_pb2 as _keys_pb2
+from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as _standing_orders_pb2
 import builtins as _builtins
 import sys
@@ -520,6 +521,8 @@ class Transaction(_message.Message):
     REQUESTER_FIELD_NUMBER: _builtins.int
     TOKENS_FIELD_NUMBER: _builtins.int
     UNITS_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
+    PAYEE_TAXES_FIELD_NUMBER: _builtins.int
     kind: _builtins.int
     """kibubu.payments.v1.PaymentKind"""
     amount_minor: _builtins.int
@@ -559,6 +562,14 @@ class Transaction(_message.Message):
     def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """for a utility: the prepaid tokens, in the order in which they must be entered"""
 
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """the named taxes within the payer's fee"""
+
+    @_builtins.property
+    def payee_taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """those within the payee's fee"""
+
     def __init__(
         self,
         *,
@@ -585,10 +596,12 @@ class Transaction(_message.Message):
         requester: _common_pb2.Party | None = ...,
         tokens: _abc.Iterable[_builtins.str] | None = ...,
         units: _builtins.str = ...,
+        taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
+        payee_taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "balance_minor", b"balance_minor", "payee", b"payee", "payer", b"payer", "requester", b"requester"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "amount_minor", b"amount_minor", "balance_minor", b"balance_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "original_operation_id", b"original_operation_id", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_time_ns", b"pay_time_ns", "payee", b"payee", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payer", b"payer", "payment_id", b"payment_id", "quote", b"quote", "rate", b"rate", "receipt", b"receipt", "reference", b"reference", "requester", b"requester", "returned_minor", b"returned_minor", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "amount_minor", b"amount_minor", "balance_minor", b"balance_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "original_operation_id", b"original_operation_id", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_time_ns", b"pay_time_ns", "payee", b"payee", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_taxes", b"payee_taxes", "payer", b"payer", "payment_id", b"payment_id", "quote", b"quote", "rate", b"rate", "receipt", b"receipt", "reference", b"reference", "requester", b"requester", "returned_minor", b"returned_minor", "taxes", b"taxes", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__balance_minor: _TypeAlias = _typing.Literal["balance_minor"]  # noqa: Y015
     _WhichOneofArgType__balance_minor: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor"]  # noqa: Y015

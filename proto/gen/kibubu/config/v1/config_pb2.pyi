@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -390,31 +391,70 @@ Global___GetTariffRequest: _TypeAlias = GetTariffRequest  # noqa: Y015
 
 @_typing.final
 class TariffBand(_message.Message):
-    """The fees for amounts up to upto_minor."""
+    """The fees for amounts up to upto_minor. Each fee is the highest in the band, and includes all taxes."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     UPTO_MINOR_FIELD_NUMBER: _builtins.int
     PAYER_FEE_MINOR_FIELD_NUMBER: _builtins.int
     PAYEE_FEE_MINOR_FIELD_NUMBER: _builtins.int
+    PRICE_FIELD_NUMBER: _builtins.int
     upto_minor: _builtins.int
     payer_fee_minor: _builtins.int
     """in a commission table, the agent's commission"""
     payee_fee_minor: _builtins.int
+    @_builtins.property
+    def price(self) -> Global___TariffPrice:
+        """for both parties together, without added taxes; unset from an older node"""
+
     def __init__(
         self,
         *,
         upto_minor: _builtins.int = ...,
         payer_fee_minor: _builtins.int = ...,
         payee_fee_minor: _builtins.int = ...,
+        price: Global___TariffPrice | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["price", b"price"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["payee_fee_minor", b"payee_fee_minor", "payer_fee_minor", b"payer_fee_minor", "upto_minor", b"upto_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["payee_fee_minor", b"payee_fee_minor", "payer_fee_minor", b"payer_fee_minor", "price", b"price", "upto_minor", b"upto_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TariffBand: _TypeAlias = TariffBand  # noqa: Y015
+
+@_typing.final
+class TariffPrice(_message.Message):
+    """A fixed part plus a rounded share of the amount, kept between a minimum and a cap."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIXED_MINOR_FIELD_NUMBER: _builtins.int
+    RATE_PPM_FIELD_NUMBER: _builtins.int
+    MINIMUM_MINOR_FIELD_NUMBER: _builtins.int
+    CAP_MINOR_FIELD_NUMBER: _builtins.int
+    fixed_minor: _builtins.int
+    rate_ppm: _builtins.int
+    """7500 = 0.75 %"""
+    minimum_minor: _builtins.int
+    cap_minor: _builtins.int
+    def __init__(
+        self,
+        *,
+        fixed_minor: _builtins.int = ...,
+        rate_ppm: _builtins.int = ...,
+        minimum_minor: _builtins.int = ...,
+        cap_minor: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_cap_minor", b"_cap_minor", "cap_minor", b"cap_minor"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cap_minor", b"_cap_minor", "cap_minor", b"cap_minor", "fixed_minor", b"fixed_minor", "minimum_minor", b"minimum_minor", "rate_ppm", b"rate_ppm"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__cap_minor: _TypeAlias = _typing.Literal["cap_minor"]  # noqa: Y015
+    _WhichOneofArgType__cap_minor: _TypeAlias = _typing.Literal["_cap_minor", b"_cap_minor"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__cap_minor) -> _WhichOneofReturnType__cap_minor | None: ...
+
+Global___TariffPrice: _TypeAlias = TariffPrice  # noqa: Y015
 
 @_typing.final
 class TariffTable(_message.Message):
@@ -427,12 +467,20 @@ class TariffTable(_message.Message):
     MINIMUM_MINOR_FIELD_NUMBER: _builtins.int
     BANDS_FIELD_NUMBER: _builtins.int
     STOP_S_FIELD_NUMBER: _builtins.int
+    ROUNDING_FIELD_NUMBER: _builtins.int
+    ROUND_TO_MINOR_FIELD_NUMBER: _builtins.int
+    CUSTOMER_PERCENT_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     is_commission: _builtins.bool
     """the table lists agents' commissions instead of fees"""
     minimum_minor: _builtins.int
     stop_s: _builtins.int
     """how long the payer may cancel a payment of this kind"""
+    rounding: _builtins.str
+    """half_up, up or down"""
+    round_to_minor: _builtins.int
+    customer_percent: _builtins.int
+    """the payer's share of each price; unset if each band has its own shares"""
     @_builtins.property
     def bands(self) -> _containers.RepeatedCompositeFieldContainer[Global___TariffBand]: ...
     def __init__(
@@ -443,14 +491,62 @@ class TariffTable(_message.Message):
         minimum_minor: _builtins.int = ...,
         bands: _abc.Iterable[Global___TariffBand] | None = ...,
         stop_s: _builtins.int = ...,
+        rounding: _builtins.str = ...,
+        round_to_minor: _builtins.int = ...,
+        customer_percent: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_customer_percent", b"_customer_percent", "customer_percent", b"customer_percent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bands", b"bands", "is_commission", b"is_commission", "kind", b"kind", "minimum_minor", b"minimum_minor", "stop_s", b"stop_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_customer_percent", b"_customer_percent", "bands", b"bands", "customer_percent", b"customer_percent", "is_commission", b"is_commission", "kind", b"kind", "minimum_minor", b"minimum_minor", "round_to_minor", b"round_to_minor", "rounding", b"rounding", "stop_s", b"stop_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__customer_percent: _TypeAlias = _typing.Literal["customer_percent"]  # noqa: Y015
+    _WhichOneofArgType__customer_percent: _TypeAlias = _typing.Literal["_customer_percent", b"_customer_percent"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__customer_percent) -> _WhichOneofReturnType__customer_percent | None: ...
+
+Global___TariffTable: _TypeAlias = TariffTable  # noqa: Y015
+
+@_typing.final
+class TariffTax(_message.Message):
+    """One tax of a tariff."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    ACCOUNT_FIELD_NUMBER: _builtins.int
+    IS_ON_AMOUNT_FIELD_NUMBER: _builtins.int
+    IS_INCLUDED_FIELD_NUMBER: _builtins.int
+    KINDS_FIELD_NUMBER: _builtins.int
+    TABLE_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    account: _builtins.str
+    """a system handle, such as GHS/tax-vat"""
+    is_on_amount: _builtins.bool
+    """false = on the fee"""
+    is_included: _builtins.bool
+    """false = added"""
+    @_builtins.property
+    def kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def table(self) -> Global___TariffTable:
+        """only the bands' limits and prices are set; the last band has no upper limit"""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        account: _builtins.str = ...,
+        is_on_amount: _builtins.bool = ...,
+        is_included: _builtins.bool = ...,
+        kinds: _abc.Iterable[_builtins.str] | None = ...,
+        table: Global___TariffTable | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["table", b"table"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "is_included", b"is_included", "is_on_amount", b"is_on_amount", "kinds", b"kinds", "name", b"name", "table", b"table"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___TariffTable: _TypeAlias = TariffTable  # noqa: Y015
+Global___TariffTax: _TypeAlias = TariffTax  # noqa: Y015
 
 @_typing.final
 class GetTariffResponse(_message.Message):
@@ -462,6 +558,7 @@ class GetTariffResponse(_message.Message):
     EXCISE_PERCENT_FIELD_NUMBER: _builtins.int
     SOURCE_FIELD_NUMBER: _builtins.int
     TABLES_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
     found: _builtins.bool
     name: _builtins.str
     tariff_version: _builtins.int
@@ -471,6 +568,8 @@ class GetTariffResponse(_message.Message):
     """the document with its version and author, or the tariff file of the installation"""
     @_builtins.property
     def tables(self) -> _containers.RepeatedCompositeFieldContainer[Global___TariffTable]: ...
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TariffTax]: ...
     def __init__(
         self,
         *,
@@ -480,10 +579,11 @@ class GetTariffResponse(_message.Message):
         excise_percent: _builtins.int = ...,
         source: _builtins.str = ...,
         tables: _abc.Iterable[Global___TariffTable] | None = ...,
+        taxes: _abc.Iterable[Global___TariffTax] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["excise_percent", b"excise_percent", "found", b"found", "name", b"name", "source", b"source", "tables", b"tables", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["excise_percent", b"excise_percent", "found", b"found", "name", b"name", "source", b"source", "tables", b"tables", "tariff_version", b"tariff_version", "taxes", b"taxes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -530,6 +630,8 @@ class QuoteTariffResponse(_message.Message):
     PAYEE_FEE_MINOR_FIELD_NUMBER: _builtins.int
     PAYEE_EXCISE_MINOR_FIELD_NUMBER: _builtins.int
     COMMISSION_MINOR_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
+    PAYEE_TAXES_FIELD_NUMBER: _builtins.int
     found: _builtins.bool
     """false if no tariff applies at that time, or it has no band for this kind and amount"""
     tariff_version: _builtins.int
@@ -539,6 +641,14 @@ class QuoteTariffResponse(_message.Message):
     payee_fee_minor: _builtins.int
     payee_excise_minor: _builtins.int
     commission_minor: _builtins.int
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """the named taxes within the payer's fee"""
+
+    @_builtins.property
+    def payee_taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """those within the payee's fee"""
+
     def __init__(
         self,
         *,
@@ -549,10 +659,12 @@ class QuoteTariffResponse(_message.Message):
         payee_fee_minor: _builtins.int = ...,
         payee_excise_minor: _builtins.int = ...,
         commission_minor: _builtins.int = ...,
+        taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
+        payee_taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commission_minor", b"commission_minor", "found", b"found", "payee_excise_minor", b"payee_excise_minor", "payee_fee_minor", b"payee_fee_minor", "payer_excise_minor", b"payer_excise_minor", "payer_fee_minor", b"payer_fee_minor", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commission_minor", b"commission_minor", "found", b"found", "payee_excise_minor", b"payee_excise_minor", "payee_fee_minor", b"payee_fee_minor", "payee_taxes", b"payee_taxes", "payer_excise_minor", b"payer_excise_minor", "payer_fee_minor", b"payer_fee_minor", "tariff_version", b"tariff_version", "taxes", b"taxes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

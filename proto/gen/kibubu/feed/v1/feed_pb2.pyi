@@ -553,6 +553,8 @@ class PlainPayments(_message.Message):
     PAYEE_AVAILABLE_MINOR_FIELD_NUMBER: _builtins.int
     PAYEE_FEE_MINOR_FIELD_NUMBER: _builtins.int
     PAYER_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
+    PAYEE_TAXES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def position(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -601,6 +603,12 @@ class PlainPayments(_message.Message):
     def payer(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """a business's or an agent's number, as in Payment.payer; empty from an older node"""
 
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaxColumn]:
+        """one column for each name, in place of one value for each payment"""
+
+    @_builtins.property
+    def payee_taxes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaxColumn]: ...
     def __init__(
         self,
         *,
@@ -627,14 +635,43 @@ class PlainPayments(_message.Message):
         payee_available_minor: _abc.Iterable[_builtins.int] | None = ...,
         payee_fee_minor: _abc.Iterable[_builtins.int] | None = ...,
         payer: _abc.Iterable[_builtins.str] | None = ...,
+        taxes: _abc.Iterable[Global___TaxColumn] | None = ...,
+        payee_taxes: _abc.Iterable[Global___TaxColumn] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "commission_minor", b"commission_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "offset", b"offset", "payee", b"payee", "payee_account", b"payee_account", "payee_available_minor", b"payee_available_minor", "payee_fee_minor", b"payee_fee_minor", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payee_name", b"payee_name", "payer", b"payer", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_language", b"payer_language", "payer_msisdn", b"payer_msisdn", "payer_name", b"payer_name", "position", b"position", "receipt", b"receipt", "reference", b"reference", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "commission_minor", b"commission_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "offset", b"offset", "payee", b"payee", "payee_account", b"payee_account", "payee_available_minor", b"payee_available_minor", "payee_fee_minor", b"payee_fee_minor", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payee_name", b"payee_name", "payee_taxes", b"payee_taxes", "payer", b"payer", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_language", b"payer_language", "payer_msisdn", b"payer_msisdn", "payer_name", b"payer_name", "position", b"position", "receipt", b"receipt", "reference", b"reference", "taxes", b"taxes", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PlainPayments: _TypeAlias = PlainPayments  # noqa: Y015
+
+@_typing.final
+class TaxColumn(_message.Message):
+    """One named tax of the payments in PlainPayments."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    @_builtins.property
+    def amount_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """one for each payment; 0 = not charged"""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        amount_minor: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TaxColumn: _TypeAlias = TaxColumn  # noqa: Y015
 
 @_typing.final
 class Event(_message.Message):

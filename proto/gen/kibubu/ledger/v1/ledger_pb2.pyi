@@ -1019,6 +1019,7 @@ class StatementLine(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     RESERVED_MINOR_FIELD_NUMBER: _builtins.int
     RESERVATION_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
     timestamp_ns: _builtins.int
     receipt: _builtins.str
     """empty for a manual transfer by the operator"""
@@ -1047,6 +1048,10 @@ class StatementLine(_message.Message):
     """for a line that is not PAID: the reserved amount, including the fee"""
     reservation: _builtins.int
     """links a RESERVED line to the later line that ends and replaces it; 0 = none"""
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaxAmount]:
+        """the named taxes within fee_minor; negative = refunded"""
+
     def __init__(
         self,
         *,
@@ -1066,14 +1071,39 @@ class StatementLine(_message.Message):
         state: Global___LineState.ValueType = ...,
         reserved_minor: _builtins.int = ...,
         reservation: _builtins.int = ...,
+        taxes: _abc.Iterable[Global___TaxAmount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["balance_minor", b"balance_minor", "commission_minor", b"commission_minor", "description", b"description", "fee_minor", b"fee_minor", "in_minor", b"in_minor", "kind", b"kind", "other_name", b"other_name", "other_number", b"other_number", "other_number_is_former", b"other_number_is_former", "out_minor", b"out_minor", "receipt", b"receipt", "reference", b"reference", "reservation", b"reservation", "reserved_minor", b"reserved_minor", "state", b"state", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["balance_minor", b"balance_minor", "commission_minor", b"commission_minor", "description", b"description", "fee_minor", b"fee_minor", "in_minor", b"in_minor", "kind", b"kind", "other_name", b"other_name", "other_number", b"other_number", "other_number_is_former", b"other_number_is_former", "out_minor", b"out_minor", "receipt", b"receipt", "reference", b"reference", "reservation", b"reservation", "reserved_minor", b"reserved_minor", "state", b"state", "taxes", b"taxes", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StatementLine: _TypeAlias = StatementLine  # noqa: Y015
+
+@_typing.final
+class TaxAmount(_message.Message):
+    """A tax from the tariff's list. It is always part of the fee beside it. A tariff's `excise_percent` is not listed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    amount_minor: _builtins.int
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        amount_minor: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TaxAmount: _TypeAlias = TaxAmount  # noqa: Y015
 
 @_typing.final
 class GetBalanceAtRequest(_message.Message):

@@ -9,6 +9,7 @@ from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from kibubu.customers.v1 import customers_pb2 as _customers_pb2
+from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -430,6 +431,8 @@ class Outcome(_message.Message):
     INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
     BORROWED_MINOR_FIELD_NUMBER: _builtins.int
     ENDED_RECEIPT_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
+    PAYEE_TAXES_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -441,8 +444,9 @@ class Outcome(_message.Message):
     timestamp_ns: _builtins.int
     amount_minor: _builtins.int
     fee_minor: _builtins.int
-    """excise included"""
+    """everything that the payer pays on top of the amount, including all taxes"""
     excise_minor: _builtins.int
+    """the sum of those taxes"""
     payer_balance_minor: _builtins.int
     """the payer's balance after the payment"""
     payer_available_minor: _builtins.int
@@ -501,6 +505,14 @@ class Outcome(_message.Message):
     def earlier(self) -> Global___EarlierPayment:
         """set with status same_payment_was_just_made"""
 
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """the named taxes within the payer's fee"""
+
+    @_builtins.property
+    def payee_taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """those within the payee's fee"""
+
     def __init__(
         self,
         *,
@@ -543,10 +555,12 @@ class Outcome(_message.Message):
         institution_name: _builtins.str = ...,
         borrowed_minor: _builtins.int = ...,
         ended_receipt: _builtins.str = ...,
+        taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
+        payee_taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "ended_receipt", b"ended_receipt", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "ended_receipt", b"ended_receipt", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_taxes", b"payee_taxes", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "taxes", b"taxes", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
@@ -653,6 +667,8 @@ class QuotePaymentResponse(_message.Message):
     BORROW_LENDER_NAME_FIELD_NUMBER: _builtins.int
     BORROW_DUE_TIME_NS_FIELD_NUMBER: _builtins.int
     BORROW_CAP_MINOR_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
+    PAYEE_TAXES_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     status_name: _builtins.str
     payee_name: _builtins.str
@@ -716,6 +732,14 @@ class QuotePaymentResponse(_message.Message):
     """all fees of the debt together never exceed this, unless more is borrowed"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment: ...
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """the named taxes within the payer's fee"""
+
+    @_builtins.property
+    def payee_taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """those within the payee's fee"""
+
     def __init__(
         self,
         *,
@@ -757,10 +781,12 @@ class QuotePaymentResponse(_message.Message):
         borrow_lender_name: _builtins.str = ...,
         borrow_due_time_ns: _builtins.int = ...,
         borrow_cap_minor: _builtins.int = ...,
+        taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
+        payee_taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "borrow_cap_minor", b"borrow_cap_minor", "borrow_daily_fee_minor", b"borrow_daily_fee_minor", "borrow_due_time_ns", b"borrow_due_time_ns", "borrow_fee_minor", b"borrow_fee_minor", "borrow_lender_name", b"borrow_lender_name", "borrow_minor", b"borrow_minor", "borrow_terms_number", b"borrow_terms_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "borrow_cap_minor", b"borrow_cap_minor", "borrow_daily_fee_minor", b"borrow_daily_fee_minor", "borrow_due_time_ns", b"borrow_due_time_ns", "borrow_fee_minor", b"borrow_fee_minor", "borrow_lender_name", b"borrow_lender_name", "borrow_minor", b"borrow_minor", "borrow_terms_number", b"borrow_terms_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payee_taxes", b"payee_taxes", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version", "taxes", b"taxes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_left_today_minor: _TypeAlias = _typing.Literal["payer_left_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_left_today_minor: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor"]  # noqa: Y015

@@ -22,9 +22,10 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from kibubu.ledger.v1 import ledger_pb2 as kibubu_dot_ledger_dot_v1_dot_ledger__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n/kibubu/standing_orders/v1/standing_orders.proto\x12\x19kibubu.standing_orders.v1\"\xc4\x01\n\x05Terms\x12\x0c\n\x04kind\x18\x01 \x01(\r\x12\r\n\x05payee\x18\x02 \x01(\t\x12\x11\n\treference\x18\x03 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x12\n\nevery_days\x18\x06 \x01(\r\x12\x14\n\x0c\x65very_months\x18\x07 \x01(\r\x12\x11\n\tfirst_day\x18\x08 \x01(\r\x12\x14\n\x0c\x64\x61y_of_month\x18\t \x01(\r\x12\x10\n\x08last_day\x18\n \x01(\r\"\x91\x02\n\rStandingOrder\x12\x0e\n\x06number\x18\x01 \x01(\r\x12/\n\x05terms\x18\x02 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\x12\x34\n\x05state\x18\x03 \x01(\x0e\x32%.kibubu.standing_orders.v1.OrderState\x12\x12\n\npayee_name\x18\x04 \x01(\t\x12\x11\n\tfee_minor\x18\x05 \x01(\x03\x12\x10\n\x08next_day\x18\x06 \x01(\r\x12\x14\n\x0cquote_digest\x18\x07 \x01(\x03\x12:\n\x0binstalments\x18\x08 \x03(\x0b\x32%.kibubu.standing_orders.v1.Instalment\"W\n\nInstalment\x12\x0f\n\x07\x64ue_day\x18\x01 \x01(\r\x12\x12\n\npayment_id\x18\x02 \x01(\x0c\x12\x13\n\x0bstatus_name\x18\x03 \x01(\t\x12\x0f\n\x07receipt\x18\x04 \x01(\t\"\xa8\x03\n\x0bStoredOrder\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x10\n\x08order_id\x18\x02 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x03 \x01(\x04\x12\x0e\n\x06number\x18\x04 \x01(\r\x12/\n\x05terms\x18\x05 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\x12\x34\n\x05state\x18\x06 \x01(\x0e\x32%.kibubu.standing_orders.v1.OrderState\x12\x15\n\rpayee_account\x18\x07 \x01(\x04\x12\x15\n\rfee_max_minor\x18\x08 \x01(\x03\x12\x17\n\x0f\x61\x63tive_from_day\x18\t \x01(\r\x12\x17\n\x0f\x61pprove_time_ns\x18\n \x01(\x03\x12\x12\n\npin_set_ns\x18\x0b \x01(\x03\x12\x12\n\nsim_swap_s\x18\x0c \x01(\x03\x12\x12\n\nhides_name\x18\x11 \x01(\x08\x12\x10\n\x08\x62usiness\x18\r \x01(\t\x12\x0c\n\x04name\x18\x0e \x01(\t\x12\x14\n\x0coperation_id\x18\x0f \x01(\x0c\x12\x16\n\x0e\x65xpire_time_ns\x18\x10 \x01(\x03\">\n\tOrderList\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0c\n\x04keys\x18\x02 \x03(\t\x12\x13\n\x0blast_number\x18\x03 \x01(\r\"\xfa\x01\n\x12StandingOrderEvent\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x35\n\x08occasion\x18\x02 \x01(\x0e\x32#.kibubu.standing_orders.v1.Occasion\x12\x37\n\x05order\x18\x03 \x01(\x0b\x32(.kibubu.standing_orders.v1.StandingOrder\x12\x13\n\x0bstatus_name\x18\x04 \x01(\t\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x05 \x01(\x04\x12\x0e\n\x06msisdn\x18\x06 \x01(\t\x12\x10\n\x08language\x18\x07 \x01(\t\x12\x15\n\rpayee_account\x18\x08 \x01(\x04\"a\n\x10\x41skStandingOrder\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12/\n\x05terms\x18\x02 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\x12\x0c\n\x04name\x18\x03 \x01(\t\"\xdb\x01\n\x03Run\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0b\n\x03\x64\x61y\x18\x02 \x01(\r\x12\x0c\n\x04paid\x18\x03 \x01(\r\x12\x12\n\npaid_minor\x18\x04 \x01(\x03\x12\x12\n\nfees_minor\x18\x05 \x01(\x03\x12<\n\x07refused\x18\x06 \x03(\x0b\x32+.kibubu.standing_orders.v1.Run.RefusedEntry\x12\x13\n\x0b\x65nd_time_ns\x18\x07 \x01(\x03\x1a.\n\x0cRefusedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"u\n\tRunCursor\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12.\n\x06totals\x18\x02 \x01(\x0b\x32\x1e.kibubu.standing_orders.v1.Run\x12\x11\n\tafter_key\x18\x03 \x01(\t\x12\x15\n\rdeferred_keys\x18\x04 \x03(\t\"\\\n\x19QuoteStandingOrderRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12/\n\x05terms\x18\x02 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\"\x94\x01\n\x1a\x43reateStandingOrderRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12/\n\x05terms\x18\x03 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\x12\x0b\n\x03pin\x18\x04 \x01(\t\x12\x14\n\x0cquote_digest\x18\x05 \x01(\x03\"\xbb\x01\n\x1a\x43hangeStandingOrderRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x0e\n\x06number\x18\x03 \x01(\r\x12\x34\n\x05state\x18\x04 \x01(\x0e\x32%.kibubu.standing_orders.v1.OrderState\x12\x12\n\nrequest_id\x18\x05 \x01(\x0c\x12\x0b\n\x03pin\x18\x06 \x01(\t\x12\x14\n\x0cquote_digest\x18\x07 \x01(\x03\"B\n\x18StopStandingOrderRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06number\x18\x02 \x01(\r\"\x8d\x01\n\x15StandingOrderResponse\x12\x13\n\x0bstatus_name\x18\x01 \x01(\t\x12\x16\n\x0epin_tries_left\x18\x02 \x01(\r\x12\x37\n\x05order\x18\x03 \x01(\x0b\x32(.kibubu.standing_orders.v1.StandingOrder\x12\x0e\n\x06status\x18\x04 \x01(\r\"=\n\x19ListStandingOrdersRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\"1\n\x17GetAccountOrdersRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"V\n\x1aListStandingOrdersResponse\x12\x38\n\x06orders\x18\x01 \x03(\x0b\x32(.kibubu.standing_orders.v1.StandingOrder\"#\n\x0fListRunsRequest\x12\x10\n\x08\x63urrency\x18\x01 \x01(\t\"@\n\x10ListRunsResponse\x12,\n\x04runs\x18\x01 \x03(\x0b\x32\x1e.kibubu.standing_orders.v1.Run*\xc1\x01\n\nOrderState\x12\x1b\n\x17ORDER_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15ORDER_STATE_REQUESTED\x10\x01\x12\x16\n\x12ORDER_STATE_ACTIVE\x10\x02\x12\x16\n\x12ORDER_STATE_PAUSED\x10\x03\x12\x19\n\x15ORDER_STATE_CANCELLED\x10\x04\x12\x15\n\x11ORDER_STATE_ENDED\x10\x05\x12\x19\n\x15ORDER_STATE_NEEDS_PIN\x10\x06*r\n\x08Occasion\x12\x18\n\x14OCCASION_UNSPECIFIED\x10\x00\x12\x1a\n\x16OCCASION_STATE_CHANGED\x10\x01\x12\x19\n\x15OCCASION_DUE_TOMORROW\x10\x02\x12\x15\n\x11OCCASION_NOT_PAID\x10\x03\x32\xf9\x06\n\x15StandingOrdersService\x12|\n\x12QuoteStandingOrder\x12\x34.kibubu.standing_orders.v1.QuoteStandingOrderRequest\x1a\x30.kibubu.standing_orders.v1.StandingOrderResponse\x12~\n\x13\x43reateStandingOrder\x12\x35.kibubu.standing_orders.v1.CreateStandingOrderRequest\x1a\x30.kibubu.standing_orders.v1.StandingOrderResponse\x12~\n\x13\x43hangeStandingOrder\x12\x35.kibubu.standing_orders.v1.ChangeStandingOrderRequest\x1a\x30.kibubu.standing_orders.v1.StandingOrderResponse\x12\x81\x01\n\x12ListStandingOrders\x12\x34.kibubu.standing_orders.v1.ListStandingOrdersRequest\x1a\x35.kibubu.standing_orders.v1.ListStandingOrdersResponse\x12}\n\x10GetAccountOrders\x12\x32.kibubu.standing_orders.v1.GetAccountOrdersRequest\x1a\x35.kibubu.standing_orders.v1.ListStandingOrdersResponse\x12z\n\x11StopStandingOrder\x12\x33.kibubu.standing_orders.v1.StopStandingOrderRequest\x1a\x30.kibubu.standing_orders.v1.StandingOrderResponse\x12\x63\n\x08ListRuns\x12*.kibubu.standing_orders.v1.ListRunsRequest\x1a+.kibubu.standing_orders.v1.ListRunsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n/kibubu/standing_orders/v1/standing_orders.proto\x12\x19kibubu.standing_orders.v1\x1a\x1dkibubu/ledger/v1/ledger.proto\"\xc4\x01\n\x05Terms\x12\x0c\n\x04kind\x18\x01 \x01(\r\x12\r\n\x05payee\x18\x02 \x01(\t\x12\x11\n\treference\x18\x03 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x12\n\nevery_days\x18\x06 \x01(\r\x12\x14\n\x0c\x65very_months\x18\x07 \x01(\r\x12\x11\n\tfirst_day\x18\x08 \x01(\r\x12\x14\n\x0c\x64\x61y_of_month\x18\t \x01(\r\x12\x10\n\x08last_day\x18\n \x01(\r\"\xbe\x02\n\rStandingOrder\x12\x0e\n\x06number\x18\x01 \x01(\r\x12/\n\x05terms\x18\x02 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\x12\x34\n\x05state\x18\x03 \x01(\x0e\x32%.kibubu.standing_orders.v1.OrderState\x12\x12\n\npayee_name\x18\x04 \x01(\t\x12\x11\n\tfee_minor\x18\x05 \x01(\x03\x12\x10\n\x08next_day\x18\x06 \x01(\r\x12\x14\n\x0cquote_digest\x18\x07 \x01(\x03\x12:\n\x0binstalments\x18\x08 \x03(\x0b\x32%.kibubu.standing_orders.v1.Instalment\x12+\n\x05taxes\x18\xaa\x01 \x03(\x0b\x32\x1b.kibubu.ledger.v1.TaxAmount\"W\n\nInstalment\x12\x0f\n\x07\x64ue_day\x18\x01 \x01(\r\x12\x12\n\npayment_id\x18\x02 \x01(\x0c\x12\x13\n\x0bstatus_name\x18\x03 \x01(\t\x12\x0f\n\x07receipt\x18\x04 \x01(\t\"\xa8\x03\n\x0bStoredOrder\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x10\n\x08order_id\x18\x02 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x03 \x01(\x04\x12\x0e\n\x06number\x18\x04 \x01(\r\x12/\n\x05terms\x18\x05 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\x12\x34\n\x05state\x18\x06 \x01(\x0e\x32%.kibubu.standing_orders.v1.OrderState\x12\x15\n\rpayee_account\x18\x07 \x01(\x04\x12\x15\n\rfee_max_minor\x18\x08 \x01(\x03\x12\x17\n\x0f\x61\x63tive_from_day\x18\t \x01(\r\x12\x17\n\x0f\x61pprove_time_ns\x18\n \x01(\x03\x12\x12\n\npin_set_ns\x18\x0b \x01(\x03\x12\x12\n\nsim_swap_s\x18\x0c \x01(\x03\x12\x12\n\nhides_name\x18\x11 \x01(\x08\x12\x10\n\x08\x62usiness\x18\r \x01(\t\x12\x0c\n\x04name\x18\x0e \x01(\t\x12\x14\n\x0coperation_id\x18\x0f \x01(\x0c\x12\x16\n\x0e\x65xpire_time_ns\x18\x10 \x01(\x03\">\n\tOrderList\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0c\n\x04keys\x18\x02 \x03(\t\x12\x13\n\x0blast_number\x18\x03 \x01(\r\"\xfa\x01\n\x12StandingOrderEvent\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x35\n\x08occasion\x18\x02 \x01(\x0e\x32#.kibubu.standing_orders.v1.Occasion\x12\x37\n\x05order\x18\x03 \x01(\x0b\x32(.kibubu.standing_orders.v1.StandingOrder\x12\x13\n\x0bstatus_name\x18\x04 \x01(\t\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x05 \x01(\x04\x12\x0e\n\x06msisdn\x18\x06 \x01(\t\x12\x10\n\x08language\x18\x07 \x01(\t\x12\x15\n\rpayee_account\x18\x08 \x01(\x04\"a\n\x10\x41skStandingOrder\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12/\n\x05terms\x18\x02 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\x12\x0c\n\x04name\x18\x03 \x01(\t\"\xdb\x01\n\x03Run\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0b\n\x03\x64\x61y\x18\x02 \x01(\r\x12\x0c\n\x04paid\x18\x03 \x01(\r\x12\x12\n\npaid_minor\x18\x04 \x01(\x03\x12\x12\n\nfees_minor\x18\x05 \x01(\x03\x12<\n\x07refused\x18\x06 \x03(\x0b\x32+.kibubu.standing_orders.v1.Run.RefusedEntry\x12\x13\n\x0b\x65nd_time_ns\x18\x07 \x01(\x03\x1a.\n\x0cRefusedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"u\n\tRunCursor\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12.\n\x06totals\x18\x02 \x01(\x0b\x32\x1e.kibubu.standing_orders.v1.Run\x12\x11\n\tafter_key\x18\x03 \x01(\t\x12\x15\n\rdeferred_keys\x18\x04 \x03(\t\"\\\n\x19QuoteStandingOrderRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12/\n\x05terms\x18\x02 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\"\x94\x01\n\x1a\x43reateStandingOrderRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12/\n\x05terms\x18\x03 \x01(\x0b\x32 .kibubu.standing_orders.v1.Terms\x12\x0b\n\x03pin\x18\x04 \x01(\t\x12\x14\n\x0cquote_digest\x18\x05 \x01(\x03\"\xbb\x01\n\x1a\x43hangeStandingOrderRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x0e\n\x06number\x18\x03 \x01(\r\x12\x34\n\x05state\x18\x04 \x01(\x0e\x32%.kibubu.standing_orders.v1.OrderState\x12\x12\n\nrequest_id\x18\x05 \x01(\x0c\x12\x0b\n\x03pin\x18\x06 \x01(\t\x12\x14\n\x0cquote_digest\x18\x07 \x01(\x03\"B\n\x18StopStandingOrderRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06number\x18\x02 \x01(\r\"\x8d\x01\n\x15StandingOrderResponse\x12\x13\n\x0bstatus_name\x18\x01 \x01(\t\x12\x16\n\x0epin_tries_left\x18\x02 \x01(\r\x12\x37\n\x05order\x18\x03 \x01(\x0b\x32(.kibubu.standing_orders.v1.StandingOrder\x12\x0e\n\x06status\x18\x04 \x01(\r\"=\n\x19ListStandingOrdersRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\"1\n\x17GetAccountOrdersRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"V\n\x1aListStandingOrdersResponse\x12\x38\n\x06orders\x18\x01 \x03(\x0b\x32(.kibubu.standing_orders.v1.StandingOrder\"#\n\x0fListRunsRequest\x12\x10\n\x08\x63urrency\x18\x01 \x01(\t\"@\n\x10ListRunsResponse\x12,\n\x04runs\x18\x01 \x03(\x0b\x32\x1e.kibubu.standing_orders.v1.Run*\xc1\x01\n\nOrderState\x12\x1b\n\x17ORDER_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15ORDER_STATE_REQUESTED\x10\x01\x12\x16\n\x12ORDER_STATE_ACTIVE\x10\x02\x12\x16\n\x12ORDER_STATE_PAUSED\x10\x03\x12\x19\n\x15ORDER_STATE_CANCELLED\x10\x04\x12\x15\n\x11ORDER_STATE_ENDED\x10\x05\x12\x19\n\x15ORDER_STATE_NEEDS_PIN\x10\x06*r\n\x08Occasion\x12\x18\n\x14OCCASION_UNSPECIFIED\x10\x00\x12\x1a\n\x16OCCASION_STATE_CHANGED\x10\x01\x12\x19\n\x15OCCASION_DUE_TOMORROW\x10\x02\x12\x15\n\x11OCCASION_NOT_PAID\x10\x03\x32\xf9\x06\n\x15StandingOrdersService\x12|\n\x12QuoteStandingOrder\x12\x34.kibubu.standing_orders.v1.QuoteStandingOrderRequest\x1a\x30.kibubu.standing_orders.v1.StandingOrderResponse\x12~\n\x13\x43reateStandingOrder\x12\x35.kibubu.standing_orders.v1.CreateStandingOrderRequest\x1a\x30.kibubu.standing_orders.v1.StandingOrderResponse\x12~\n\x13\x43hangeStandingOrder\x12\x35.kibubu.standing_orders.v1.ChangeStandingOrderRequest\x1a\x30.kibubu.standing_orders.v1.StandingOrderResponse\x12\x81\x01\n\x12ListStandingOrders\x12\x34.kibubu.standing_orders.v1.ListStandingOrdersRequest\x1a\x35.kibubu.standing_orders.v1.ListStandingOrdersResponse\x12}\n\x10GetAccountOrders\x12\x32.kibubu.standing_orders.v1.GetAccountOrdersRequest\x1a\x35.kibubu.standing_orders.v1.ListStandingOrdersResponse\x12z\n\x11StopStandingOrder\x12\x33.kibubu.standing_orders.v1.StopStandingOrderRequest\x1a\x30.kibubu.standing_orders.v1.StandingOrderResponse\x12\x63\n\x08ListRuns\x12*.kibubu.standing_orders.v1.ListRunsRequest\x1a+.kibubu.standing_orders.v1.ListRunsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,50 +34,50 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_RUN_REFUSEDENTRY']._loaded_options = None
   _globals['_RUN_REFUSEDENTRY']._serialized_options = b'8\001'
-  _globals['_ORDERSTATE']._serialized_start=2779
-  _globals['_ORDERSTATE']._serialized_end=2972
-  _globals['_OCCASION']._serialized_start=2974
-  _globals['_OCCASION']._serialized_end=3088
-  _globals['_TERMS']._serialized_start=79
-  _globals['_TERMS']._serialized_end=275
-  _globals['_STANDINGORDER']._serialized_start=278
-  _globals['_STANDINGORDER']._serialized_end=551
-  _globals['_INSTALMENT']._serialized_start=553
-  _globals['_INSTALMENT']._serialized_end=640
-  _globals['_STOREDORDER']._serialized_start=643
-  _globals['_STOREDORDER']._serialized_end=1067
-  _globals['_ORDERLIST']._serialized_start=1069
-  _globals['_ORDERLIST']._serialized_end=1131
-  _globals['_STANDINGORDEREVENT']._serialized_start=1134
-  _globals['_STANDINGORDEREVENT']._serialized_end=1384
-  _globals['_ASKSTANDINGORDER']._serialized_start=1386
-  _globals['_ASKSTANDINGORDER']._serialized_end=1483
-  _globals['_RUN']._serialized_start=1486
-  _globals['_RUN']._serialized_end=1705
-  _globals['_RUN_REFUSEDENTRY']._serialized_start=1659
-  _globals['_RUN_REFUSEDENTRY']._serialized_end=1705
-  _globals['_RUNCURSOR']._serialized_start=1707
-  _globals['_RUNCURSOR']._serialized_end=1824
-  _globals['_QUOTESTANDINGORDERREQUEST']._serialized_start=1826
-  _globals['_QUOTESTANDINGORDERREQUEST']._serialized_end=1918
-  _globals['_CREATESTANDINGORDERREQUEST']._serialized_start=1921
-  _globals['_CREATESTANDINGORDERREQUEST']._serialized_end=2069
-  _globals['_CHANGESTANDINGORDERREQUEST']._serialized_start=2072
-  _globals['_CHANGESTANDINGORDERREQUEST']._serialized_end=2259
-  _globals['_STOPSTANDINGORDERREQUEST']._serialized_start=2261
-  _globals['_STOPSTANDINGORDERREQUEST']._serialized_end=2327
-  _globals['_STANDINGORDERRESPONSE']._serialized_start=2330
-  _globals['_STANDINGORDERRESPONSE']._serialized_end=2471
-  _globals['_LISTSTANDINGORDERSREQUEST']._serialized_start=2473
-  _globals['_LISTSTANDINGORDERSREQUEST']._serialized_end=2534
-  _globals['_GETACCOUNTORDERSREQUEST']._serialized_start=2536
-  _globals['_GETACCOUNTORDERSREQUEST']._serialized_end=2585
-  _globals['_LISTSTANDINGORDERSRESPONSE']._serialized_start=2587
-  _globals['_LISTSTANDINGORDERSRESPONSE']._serialized_end=2673
-  _globals['_LISTRUNSREQUEST']._serialized_start=2675
-  _globals['_LISTRUNSREQUEST']._serialized_end=2710
-  _globals['_LISTRUNSRESPONSE']._serialized_start=2712
-  _globals['_LISTRUNSRESPONSE']._serialized_end=2776
-  _globals['_STANDINGORDERSSERVICE']._serialized_start=3091
-  _globals['_STANDINGORDERSSERVICE']._serialized_end=3980
+  _globals['_ORDERSTATE']._serialized_start=2855
+  _globals['_ORDERSTATE']._serialized_end=3048
+  _globals['_OCCASION']._serialized_start=3050
+  _globals['_OCCASION']._serialized_end=3164
+  _globals['_TERMS']._serialized_start=110
+  _globals['_TERMS']._serialized_end=306
+  _globals['_STANDINGORDER']._serialized_start=309
+  _globals['_STANDINGORDER']._serialized_end=627
+  _globals['_INSTALMENT']._serialized_start=629
+  _globals['_INSTALMENT']._serialized_end=716
+  _globals['_STOREDORDER']._serialized_start=719
+  _globals['_STOREDORDER']._serialized_end=1143
+  _globals['_ORDERLIST']._serialized_start=1145
+  _globals['_ORDERLIST']._serialized_end=1207
+  _globals['_STANDINGORDEREVENT']._serialized_start=1210
+  _globals['_STANDINGORDEREVENT']._serialized_end=1460
+  _globals['_ASKSTANDINGORDER']._serialized_start=1462
+  _globals['_ASKSTANDINGORDER']._serialized_end=1559
+  _globals['_RUN']._serialized_start=1562
+  _globals['_RUN']._serialized_end=1781
+  _globals['_RUN_REFUSEDENTRY']._serialized_start=1735
+  _globals['_RUN_REFUSEDENTRY']._serialized_end=1781
+  _globals['_RUNCURSOR']._serialized_start=1783
+  _globals['_RUNCURSOR']._serialized_end=1900
+  _globals['_QUOTESTANDINGORDERREQUEST']._serialized_start=1902
+  _globals['_QUOTESTANDINGORDERREQUEST']._serialized_end=1994
+  _globals['_CREATESTANDINGORDERREQUEST']._serialized_start=1997
+  _globals['_CREATESTANDINGORDERREQUEST']._serialized_end=2145
+  _globals['_CHANGESTANDINGORDERREQUEST']._serialized_start=2148
+  _globals['_CHANGESTANDINGORDERREQUEST']._serialized_end=2335
+  _globals['_STOPSTANDINGORDERREQUEST']._serialized_start=2337
+  _globals['_STOPSTANDINGORDERREQUEST']._serialized_end=2403
+  _globals['_STANDINGORDERRESPONSE']._serialized_start=2406
+  _globals['_STANDINGORDERRESPONSE']._serialized_end=2547
+  _globals['_LISTSTANDINGORDERSREQUEST']._serialized_start=2549
+  _globals['_LISTSTANDINGORDERSREQUEST']._serialized_end=2610
+  _globals['_GETACCOUNTORDERSREQUEST']._serialized_start=2612
+  _globals['_GETACCOUNTORDERSREQUEST']._serialized_end=2661
+  _globals['_LISTSTANDINGORDERSRESPONSE']._serialized_start=2663
+  _globals['_LISTSTANDINGORDERSRESPONSE']._serialized_end=2749
+  _globals['_LISTRUNSREQUEST']._serialized_start=2751
+  _globals['_LISTRUNSREQUEST']._serialized_end=2786
+  _globals['_LISTRUNSRESPONSE']._serialized_start=2788
+  _globals['_LISTRUNSRESPONSE']._serialized_end=2852
+  _globals['_STANDINGORDERSSERVICE']._serialized_start=3167
+  _globals['_STANDINGORDERSSERVICE']._serialized_end=4056
 # @@protoc_insertion_point(module_scope)

@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -143,6 +144,7 @@ class StandingOrder(_message.Message):
     NEXT_DAY_FIELD_NUMBER: _builtins.int
     QUOTE_DIGEST_FIELD_NUMBER: _builtins.int
     INSTALMENTS_FIELD_NUMBER: _builtins.int
+    TAXES_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """identifies it among one customer's orders, from 101; 0 in a quote"""
     state: Global___OrderState.ValueType
@@ -160,6 +162,10 @@ class StandingOrder(_message.Message):
     def instalments(self) -> _containers.RepeatedCompositeFieldContainer[Global___Instalment]:
         """newest first; set only by GetAccountOrders"""
 
+    @_builtins.property
+    def taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
+        """the named taxes within the payer's fee"""
+
     def __init__(
         self,
         *,
@@ -171,10 +177,11 @@ class StandingOrder(_message.Message):
         next_day: _builtins.int = ...,
         quote_digest: _builtins.int = ...,
         instalments: _abc.Iterable[Global___Instalment] | None = ...,
+        taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["terms", b"terms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fee_minor", b"fee_minor", "instalments", b"instalments", "next_day", b"next_day", "number", b"number", "payee_name", b"payee_name", "quote_digest", b"quote_digest", "state", b"state", "terms", b"terms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fee_minor", b"fee_minor", "instalments", b"instalments", "next_day", b"next_day", "number", b"number", "payee_name", b"payee_name", "quote_digest", b"quote_digest", "state", b"state", "taxes", b"taxes", "terms", b"terms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
