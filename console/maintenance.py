@@ -6,9 +6,9 @@
 from __future__ import annotations
 
 import argparse
+import hashlib
 import json
 import os
-import subprocess
 import sys
 import tempfile
 import time
@@ -28,9 +28,10 @@ from console.care.export import export
 from console.compliance.sanctions import lists
 from console.compliance.sanctions.files import read_list
 from console.config import ConsoleConfig, load_config
+from console.database.columns import upsert
 from console.database.engine import Database, Postgres
 from console.database.schema import require_newest
-from console.database.tables import care
+from console.database.tables import access, care
 from console.database.transfer import export_file, import_file, lock_users
 from console.index import search_index
 from console.limits import LEDGER_DEADLINE_S
@@ -39,6 +40,7 @@ from kibubu_admin.access.certificates import TlsPaths
 from kibubu_admin.access.console_users import OPERATIONS, ConsoleUserError
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_client import KibubuError
+from kibubu_process import restic
 from kibubu_process.append_only import is_append_only
 from kibubu_process.config import ConfigError
 from kibubu_tables.problems import TableError
@@ -80,26 +82,30 @@ def back_up(config: ConsoleConfig, path: Path) -> dict[str, Any]:
 
 
 def store(config: ConsoleConfig) -> dict[str, Any]:
-    """Add a backup to the restic repository that the environment names, and expire old backups if it may."""
+    """Add a backup to the restic repository of the environment, read it back, and expire old backups if it may."""
     try:
         may_delete = not is_append_only(os.environ)
     except ValueError as error:
         raise MaintenanceError(str(error)) from error
+    taken_ns = time.time_ns()
     with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
         done = back_up(config, path := Path(folder) / FILE_NAME)
-        with path.open("rb") as file:
-            _restic("backup", "--stdin", f"--stdin-filename={FILE_NAME}", f"--tag={_TAG}", stdin=file)
+        digest, snapshot_id = _digest(path), restic.upload(path.parent, _TAG)
+        with path.open("wb") as file:
+            restic.run_in_turn("dump", snapshot_id, f"/{FILE_NAME}", output=file.fileno())
+        if _digest(path) != digest:
+            raise MaintenanceError(f"the backup {snapshot_id} differs from what was uploaded; run `restic check`")
+    with closing(_existing(config)) as records, records.transaction() as db:
+        upsert(db, access.last_backup, {"number": 1, "time_ns": taken_ns})
     if may_delete:
-        _restic("unlock")  # removes only the locks of processes that have died
         # By default restic keeps the newest backups of each host name, and every container has a new name.
-        _restic("forget", f"--tag={_TAG}", "--group-by=tags", "--prune", *_KEPT)
+        restic.run_in_turn("forget", f"--tag={_TAG}", "--group-by=tags", "--prune", *_KEPT)
     return done
 
 
-def _restic(*words: str, stdin: Any = subprocess.DEVNULL) -> None:
-    done = subprocess.run(["restic", "--no-cache", *words], stdin=stdin, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise MaintenanceError(f"restic {words[0]}: {done.stderr.strip()}")
+def _digest(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").digest()
 
 
 def take_in(config: ConsoleConfig, path: Path) -> dict[str, Any]:
@@ -202,6 +208,7 @@ def main(arguments: list[str] | None = None) -> int:
         print(json.dumps(given.pop("action")(load_config(given.pop("config")), **given)))  # noqa: T201
     except (
         MaintenanceError,
+        restic.BackupError,
         ConfigError,
         ConsoleUserError,
         SQLAlchemyError,

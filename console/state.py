@@ -5,9 +5,12 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
+import sqlalchemy as sa
 from prometheus_client import CollectorRegistry, Counter, Gauge
+from sqlalchemy.exc import SQLAlchemyError
 
 from console.access.audit_log import AuditLog
 from console.access.factors import Factors
@@ -16,12 +19,14 @@ from console.access.logins import Logins
 from console.access.roster import Roster
 from console.compliance_supervisor import checked_until_ns
 from console.config import ConsoleConfig
+from console.database.tables import access, sanctions
 from console.index.search_index import SearchIndex
 from console.jobs import Jobs
 from console.monitoring.calibration import CalibrationWatch
 from console.monitoring.meters import Meters
 from console.pending_uploads import PendingUploads
 from console.records import Records
+from kibubu_admin.access.console_users import ConsoleUserError
 
 _log = logging.getLogger("kibubu.console")
 
@@ -65,6 +70,28 @@ class AppState:
             "Time up to which the compliance worker has checked payments",
             registry=registry,
         ).set_function(lambda: (checked_until_ns(self.records) or started_ns) / 1e9)
+        Gauge(
+            "kibubu_review_backup_timestamp_seconds",
+            "Time of the console's last scheduled backup that could be read back",
+            registry=registry,
+        ).set_function(lambda: self._highest(access.last_backup.c.time_ns) / 1e9)
+        Gauge(
+            "kibubu_review_sanctions_timestamp_seconds",
+            "Time of the last import of a sanctions list",
+            registry=registry,
+        ).set_function(lambda: self._highest(sanctions.sanctions_imports.c.time_ns) / 1e9)
+        Gauge("kibubu_review_users_info", "1 if the console has a user", registry=registry).set_function(self._has_user)
+
+    def _has_user(self) -> bool:
+        with suppress(ConsoleUserError):
+            return bool(self.roster.members())
+        return False
+
+    def _highest(self, column: sa.ColumnElement[int]) -> int:
+        """Return 0 if the table is empty or cannot be read, so that the other metrics are still served."""
+        with suppress(SQLAlchemyError), self.records.reading() as db:
+            return db.scalar(sa.select(sa.func.max(column))) or 0
+        return 0
 
     def close(self) -> None:
         self.logins.close()

@@ -513,6 +513,13 @@ groups:
         annotations:
           summary: "The newest verified backup is more than three hours old."
           runbook: "Read `journalctl -u kibubu-backup`, and run `kibubu status` to see whether a node lags. See docs/operate/hosts/backups.md"
+      - alert: KibubuConsoleBackupIsOld
+        expr: time() - max(kibubu_review_backup_timestamp_seconds) > 3600
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "The console's audit log and cases have no readable backup from the last three hours."
+          runbook: "Read `journalctl -u kibubu-console-backup` on the console's host. See docs/operate/console-database.md"
       - alert: KibubuBackupStoreDamaged
         expr: max(kibubu_backup_store_damaged) > 0
         labels: {severity: critical}

@@ -19,7 +19,7 @@ from console.database.tables import access, care, cases, metadata, monitoring, s
 
 _ROWS_AT_ONCE = 1_000
 _FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
-_TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_uploads)
+_TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_uploads, access.last_backup)
 # A console fills these before anybody has used it.
 _REPLACED = (access.secret, monitoring.compliance_cursor, monitoring.monitoring_state)
 # The beginnings of the names of the tables whose sizes would reveal compliance cases.

@@ -21,16 +21,16 @@ from typing import Any
 from kibubu_process.append_only import is_append_only
 from kibubu_process.logs import log_refusal
 from kibubu_process.observability import start_observability
+from kibubu_process.restic import BackupError, ResticError
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
 from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
 from node.backups.node_store import FAILURES, store_config
 from node.backups.pruning import KEEP_ALL_DAYS, Protection, prune, record_arrivals
-from node.backups.restic import Restic, ResticError
+from node.backups.restic import Restic
 from node.backups.restoring import age_of, plan_restore, restore_copy
 from node.backups.storing import BackupSite, remove_outdated, store_copy
 from node.service.config import load_config
 from node.storage.books.ledger_store import StoreConfig
-from node.storage.manifest import BackupError
 
 _PRUNING = ("prune", "prune-repair", "arrivals")
 _log = logging.getLogger("kibubu.backup")

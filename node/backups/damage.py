@@ -10,11 +10,11 @@ from __future__ import annotations
 import logging
 import time
 
+from kibubu_process.restic import BackupError
 from node.backups.catalog import Catalog, Upload, damage_tag_of, tag_of
 from node.backups.storing import BackupSite
 from node.storage.backup import is_running
 from node.storage.ledger_end import STORE_DAMAGED
-from node.storage.manifest import BackupError
 
 CHECK_HOURS = 24
 _LAST_CHECK = "last-store-check"  # an empty file in the work folder, whose modification time counts

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kibubu_process.config import ConfigError
+from kibubu_process.restic import BackupError
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import UnknownRulesError
 from node.service.config import NodeConfig
@@ -12,7 +13,6 @@ from node.storage.damage import STORAGE_FAILURES, DamagedFolderError
 from node.storage.disk.free_space import map_bytes_for
 from node.storage.disk.host import FolderInUseError
 from node.storage.journal.errors import RaftLogError
-from node.storage.manifest import BackupError
 from node.storage.snapshot_files import SnapshotError
 
 FAILURES = (

@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from kibubu_process.restic import BackupError, ResticError
 from node.backups.catalog import Catalog, Copy, Restore, tag_of
-from node.backups.restic import ResticError
 from node.backups.storing import BackupSite
 from node.ledger.generation import Generation
 from node.ledger.history import Erasure
@@ -23,7 +23,6 @@ from node.storage.data_folder import RESTORING
 from node.storage.disk.files import sync_path
 from node.storage.erasure_list import ERASURES, erasures_in, read_erasures
 from node.storage.ledger_end import LedgerEnd, end_of
-from node.storage.manifest import BackupError
 
 BEFORE, PREPARED = "before-restore", "restored.partial"  # inside the data folder, which may be a separate disk
 _STAYS = (BEFORE, PREPARED, RESTORING, "compiled", "lost+found")

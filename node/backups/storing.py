@@ -11,15 +11,16 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from kibubu_process.restic import BackupError, StoreLockedError
 from node.backups.catalog import Catalog, Copy, Retention, Upload, tag_of
-from node.backups.restic import Restic, StoreLockedError
+from node.backups.restic import Restic
 from node.ledger import generation
 from node.storage.backup import is_running, restore, take
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.data_folder import open_data_folder
 from node.storage.disk.host import own_folder
 from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, write_mark
-from node.storage.manifest import BackupError, Manifest
+from node.storage.manifest import Manifest
 
 
 @dataclass(frozen=True, slots=True)

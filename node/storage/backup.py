@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
+from kibubu_process.restic import BackupError
 from node.ledger.generation import Generation, entry_of, first_second_behind
 from node.ledger.history import Erasure
 from node.storage.archive.copies import copy_archive
@@ -30,15 +31,7 @@ from node.storage.disk.files import make_parents, sync_path
 from node.storage.erasure_list import ERASURES, append_erasures, read_erasures
 from node.storage.journal.raft_log import RaftLog
 from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, LedgerEnd, write_mark
-from node.storage.manifest import (
-    DATA,
-    PARTIAL,
-    BackupError,
-    Manifest,
-    check_backup,
-    digest_of,
-    write_manifest,
-)
+from node.storage.manifest import DATA, PARTIAL, Manifest, check_backup, digest_of, write_manifest
 from node.storage.snapshot_files import Mark, check_room, mark_to_install
 
 FIRST_TERM = 1  # the term of the entry after which the new journals start

@@ -17,6 +17,7 @@ from pathlib import Path
 import lmdb
 from blake3 import blake3
 
+from kibubu_process.restic import BackupError
 from node.storage.archive.catalog import ArchiveError
 from node.storage.archive.copies import check_archive
 from node.storage.books.ledger_db import read_copy
@@ -29,10 +30,6 @@ _HASHED_AT_ONCE = 4 << 20
 _HEADER_BYTES = 8_192  # LMDB's first two pages, which give the number of pages
 _LEDGER_READ_S_MAX = 15
 _READ_THROUGH = "import sys, pathlib, node.storage.books.ledger_db as db; db.read_copy(pathlib.Path(sys.argv[1]))"
-
-
-class BackupError(Exception):
-    """A backup cannot be taken or restored. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ PASSWORD = "for this test"
 _POLYNOMIAL = "3da3358b4dc173"  # irreducible and of degree 53, as the chunker requires
 
 
-def use_new_repository(folder, monkeypatch):
+def use_new_repository(folder, monkeypatch, *, is_left_locked=False):
     master, salt = os.urandom(64), os.urandom(64)
     parts = {"encrypt": master[:32], "mac": {"k": master[32:48], "r": master[48:]}}
     derived = hashlib.scrypt(PASSWORD.encode(), salt=salt, n=2, r=1, p=1)
@@ -26,6 +26,9 @@ def use_new_repository(folder, monkeypatch):
     (folder / "keys" / hashlib.sha256(key).hexdigest()).write_bytes(key)
     config = {"version": 2, "id": os.urandom(32).hex(), "chunker_polynomial": _POLYNOMIAL}
     (folder / "config").write_bytes(_encrypted(master, config))
+    if is_left_locked:
+        lock = _encrypted(master, {"time": "2020-01-01T00:00:00Z", "exclusive": True, "hostname": "gone", "pid": 1})
+        (folder / "locks" / hashlib.sha256(lock).hexdigest()).write_bytes(lock)
     monkeypatch.setenv("RESTIC_REPOSITORY", str(folder))
     monkeypatch.setenv("RESTIC_PASSWORD", PASSWORD)
     return folder

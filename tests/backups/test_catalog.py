@@ -2,11 +2,11 @@
 
 import pytest
 
+from kibubu_process.restic import BackupError
 from node.backups.__main__ import retention_in
 from node.backups.catalog import Catalog, Copy, Restore, Retention, Upload, tag_of
 from node.backups.restic import UNREADABLE, Snapshot
 from node.ledger.generation import Generation
-from node.storage.manifest import BackupError
 from tests.backups.sites import START_NS, START_S
 
 CLUSTER = "ke, & co"

@@ -10,13 +10,13 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
+from kibubu_process.restic import BackupError, StoreLockedError
 from node.backups.__main__ import run_timed_backup
 from node.backups.catalog import LATEST, Catalog, Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.damage import check_store, is_check_due, repair_store
-from node.backups.restic import Restic, StoreLockedError
+from node.backups.restic import Restic
 from node.service.rpc.metrics import StorageCollector
 from node.storage.disk.free_space import FreeBytes, SpaceLevel
-from node.storage.manifest import BackupError
 from tests.backups.repository import use_new_repository
 from tests.backups.sites import empty_site, go_on, running, site_with_people, stored
 

@@ -6,9 +6,9 @@ import time
 
 import pytest
 
+from kibubu_process.restic import BackupError, StoreLockedError
 from node.backups.catalog import Retention
-from node.backups.restic import Restic, StoreLockedError
-from node.storage.manifest import BackupError
+from node.backups.restic import Restic
 from tests.backups.sites import site_with_people, stored
 
 
@@ -17,7 +17,7 @@ from tests.backups.sites import site_with_people, stored
 def test_a_folder_as_the_store(tmp_path, monkeypatch, clock):
     monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "store"))
     monkeypatch.setenv("RESTIC_PASSWORD", "for this test")
-    monkeypatch.setattr("node.backups.restic.LOCKED_PAUSE_S", 0)
+    monkeypatch.setattr("kibubu_process.restic.LOCKED_PAUSE_S", 0)
     site = site_with_people(tmp_path / "host", Restic())
     with pytest.raises(BackupError, match=r"restic snapshots: .*Is there a repository"):
         stored(site)

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
+from kibubu_process.restic import BackupError
 from node.backups.catalog import Retention
 from node.backups.storing import remove_outdated, store_copy
 from node.service.rpc.metrics import StorageCollector
 from node.storage.books.verify import VerifyReport
 from node.storage.disk.free_space import FreeBytes, SpaceLevel
-from node.storage.manifest import BackupError
 from tests.backups.sites import START_S, empty_site, go_on, site_with_people, stored
 from tests.service.one_node import OneNode
 

@@ -4,10 +4,13 @@ import json
 import os
 import shutil
 import subprocess
+import time
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
+from prometheus_client import CollectorRegistry
 
 from cluster.commands.console_records import backup, confirm_users, import_records
 from console import maintenance
@@ -17,6 +20,7 @@ from console.database import transfer
 from console.database.columns import Text
 from console.database.tables import bank, cases, metadata, sanctions
 from console.records import Records
+from console.state import AppState
 from tests.backups.repository import use_new_repository
 from tests.console.access.invited import is_inside
 from tests.console.conftest import database_table
@@ -165,7 +169,19 @@ def test_the_timed_backup_is_restored_from_restic(run, released, place, tmp_path
     dump = ["restic", "--no-cache", "dump", "latest", "/console.sqlite"]
     (restored := tmp_path / "restored").mkdir()
     (restored / "console.sqlite").write_bytes(subprocess.run(dump, check=True, capture_output=True).stdout)
-    assert contents(restored) == contents(place)
+    assert contents(restored) == contents(place) | {"last_backup": []}
+
+
+@pytest.mark.long
+@pytest.mark.skipif(shutil.which("restic") is None, reason="restic is not installed")
+def test_the_timed_backup_removes_the_lock_of_a_killed_prune(run, released, tmp_path, monkeypatch):
+    repository = use_new_repository(tmp_path / "repository", monkeypatch, is_left_locked=True)
+    monkeypatch.setattr("kibubu_process.restic.LOCKED_PAUSE_S", 0)
+    with pytest.raises(maintenance.restic.StoreLockedError):
+        maintenance.restic.run("backup", "--stdin", text="any")
+    run("import", released)
+    assert run("store")["rows"]
+    assert not any((repository / "locks").iterdir())
 
 
 @pytest.mark.long
@@ -185,15 +201,40 @@ def test_the_timed_backup_expires_the_backups_of_earlier_containers(run, release
     assert "replaced" not in hosts
 
 
-def test_the_timed_backup_deletes_nothing_from_an_append_only_repository(run, released, monkeypatch):
-    commands = []
-    monkeypatch.setattr(maintenance, "_restic", lambda command, *_, **__: commands.append(command))
+@pytest.fixture
+def repository(monkeypatch):
+    def run(command, *_, folder, output, **__):
+        fake.commands.append(command)
+        if command == "backup":
+            fake.content = (folder / "console.sqlite").read_bytes()
+        elif command == "dump":
+            os.write(output, fake.content + fake.damage)
+        return SimpleNamespace(stdout='{"snapshot_id": "ab"}')
+
+    fake = SimpleNamespace(commands=[], damage=b"")
+    monkeypatch.setattr(maintenance.restic, "run", run)
+    return fake
+
+
+def test_only_a_backup_that_can_be_read_back_counts_and_expires_others(run, released, config, repository):
+    run("import", released)
+    with closing(AppState(maintenance.load_config(config), registry := CollectorRegistry())):
+        repository.damage, began_s = b"!", time.time()
+        assert "differs from what was uploaded" in run("store")
+        assert registry.get_sample_value("kibubu_review_backup_timestamp_seconds") == 0
+        assert "forget" not in repository.commands
+        repository.damage = b""
+        run("store")
+        assert began_s < registry.get_sample_value("kibubu_review_backup_timestamp_seconds") < time.time()
+
+
+def test_the_timed_backup_deletes_nothing_from_an_append_only_repository(run, released, repository, monkeypatch):
     run("import", released)
     monkeypatch.setenv("KIBUBU_APPEND_ONLY", "yes")
     assert "must be true or false" in run("store")
     monkeypatch.setenv("KIBUBU_APPEND_ONLY", "true")
     run("store")
-    assert commands == ["backup"]
+    assert repository.commands == ["backup", "dump"]
 
 
 @pytest.mark.parametrize("table", [cases.compliance_trail, cases.case_alerts, sanctions.sanctions_imports], ids=str)

@@ -9,12 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from kibubu_process.restic import BackupError
 from node.storage.backup import restore, take
 from node.storage.books.ledger_db import read_copy
 from node.storage.data_folder import open_data_folder
 from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.host import FolderInUseError, own_folder
-from node.storage.manifest import BackupError, check_backup
+from node.storage.manifest import check_backup
 from node.storage.snapshot_files import SnapshotError
 from tests.storage.kept import Kept, config
 

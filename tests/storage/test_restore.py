@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 
+from kibubu_process.restic import BackupError
 from node.consensus.contract import LogEntry
 from node.ledger.generation import POSITIONS_PER_S, Generation, entry_of, parse_generation
 from node.storage.backup import restore, take
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
 from node.storage.ledger_end import LedgerEnd
-from node.storage.manifest import BackupError
 from node.storage.snapshot_files import SnapshotError
 from tests.service.one_node import START_NS
 from tests.storage.kept import Kept, config

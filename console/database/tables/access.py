@@ -88,6 +88,13 @@ jobs = sa.Table(
     sa.Column("renewed_ms", Int64, nullable=False),
     sa.Column("progress", sa.LargeBinary, nullable=False),
 )
+# One row: when the last scheduled backup that could be read back was taken.
+last_backup = sa.Table(
+    "last_backup",
+    metadata,
+    sa.Column("number", Int64, primary_key=True, autoincrement=False),
+    sa.Column("time_ns", Int64, nullable=False),
+)
 pending_uploads = sa.Table(
     "pending_uploads",
     metadata,

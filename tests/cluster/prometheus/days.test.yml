@@ -65,6 +65,18 @@ tests:
             exp_annotations:
               summary: "The newest verified backup is more than three hours old."
 
+  - name: the console's backups stop
+    interval: 5m
+    input_series:
+      - {series: kibubu_review_backup_timestamp_seconds, values: '3600x60'}
+    alert_rule_test:
+      - {eval_time: 230m, alertname: KibubuConsoleBackupIsOld}
+      - eval_time: 5h
+        alertname: KibubuConsoleBackupIsOld
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "The console's audit log and cases have no readable backup from the last three hours."}
+
   - name: the backup store is damaged, and service discovery loses the only USSD edge
     interval: 5m
     input_series:

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from kibubu_process.restic import BackupError
 from node.storage.archive import files
 from node.storage.archive.catalog import ArchiveError
 from node.storage.backup import restore, take
 from node.storage.data_folder import open_data_folder
-from node.storage.manifest import BackupError, check_backup
+from node.storage.manifest import check_backup
 from node.storage.snapshot_files import SnapshotFiles
 from tests.service.one_node import OneNode
 from tests.storage.archive.moved import ALL, assert_proven, files_of, flipped, history, move, oldest_file
