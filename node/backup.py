@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from kibubu_process.master_key_file import master_fingerprints_in
+from kibubu_process.restic import BackupError
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import loss_of
 from node.ledger.generation import Generation, parse_generation
@@ -22,7 +23,7 @@ from node.service.config import NodeConfig, erasure_lists, load_config
 from node.storage.backup import restore, take
 from node.storage.erasure_list import ERASURES, read_erasures
 from node.storage.ledger_end import LedgerEnd, end_of, master_fingerprint_of
-from node.storage.manifest import BackupError, check_backup
+from node.storage.manifest import check_backup
 
 
 def main() -> int:

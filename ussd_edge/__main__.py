@@ -21,8 +21,9 @@ from ussd_edge.app import UssdApp
 from ussd_edge.config import EdgeConfig, load_config
 from ussd_edge.http_server import HttpServer
 from ussd_edge.limits import LEDGER_DEADLINE_S, PAYMENT_INTERVAL_S
+from ussd_edge.readiness import watch_store
 from ussd_edge.redis_store import RedisStore
-from ussd_edge.store import EmbeddedStore
+from ussd_edge.store import EmbeddedStore, SessionStore
 
 _log = logging.getLogger("kibubu.ussd")
 _WATCH_WORKERS_S = 0.5
@@ -36,10 +37,14 @@ def build_app(config: EdgeConfig, registry: CollectorRegistry) -> UssdApp:
     }
     return UssdApp(
         lambda: _client(config),
-        lambda: RedisStore(config.redis_url, config.redis_replication) if config.redis_url else EmbeddedStore(),
+        lambda: _store(config),
         replace(config.settings, gateways=gateways),
         registry,
     )
+
+
+def _store(config: EdgeConfig) -> SessionStore:
+    return RedisStore(config.redis_url, config.redis_replication) if config.redis_url else EmbeddedStore()
 
 
 def _client(config: EdgeConfig) -> Client:
@@ -105,7 +110,9 @@ async def _serve(config: EdgeConfig, registry: CollectorRegistry) -> int:
         _log.error("a worker process exited, so the edge is stopping")
         has_failed = True
 
+    watching = asyncio.create_task(watch_store(_store(config), registry))
     await until_stopped(watch_workers())
+    watching.cancel()
     others.terminate()
     await server.stop()
     await app.close()

@@ -78,7 +78,7 @@ def of_remote_cluster(layout: Layout, plan: Plan | None) -> list[Finding]:
     ]  # fmt: skip
     clocks = {host: plan.address(host, "node", "metrics") for host in plan.hosts_of("node")}
     found += or_ok(list(machine.clocks_apart(clocks)), "clock", "agrees with that of every node that answers")
-    return [*found, *findings_of(scrape(watched), is_whole_cluster=True)]
+    return [*found, *findings_of(scrape(watched), is_whole_cluster=True, unprotected=PROBLEM)]
 
 
 def _certificates(layout: Layout) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Finds problems of backups, providers, certificates and encryption in the metrics of running processes.
+"""Finds problems of backups, jobs, workers, providers and certificates in the metrics of running processes.
 
 The checks read one sample, so they need no Prometheus. Their limits follow the alert rules.
 """
@@ -21,6 +21,8 @@ CHECKED_BACKUP_AGE_S_MAX = 3 * 3_600
 CERTIFICATE_LEFT_S_MIN = 30 * 86_400
 HTTPS_LEFT_S_MIN = 14 * 86_400
 SMS_WAIT_S_MAX = 120
+WORK_LAG_S_MAX = 900
+DAILY_RUN_S_MAX = 3 * 3_600
 _BACKUPS = "docs/operate/hosts/backups.md"
 _EXPIRIES = (
     ("kibubu_certificate_expires_timestamp_seconds", "a certificate", CERTIFICATE_LEFT_S_MIN,
@@ -28,6 +30,11 @@ _EXPIRIES = (
     ("kibubu_https_expires_timestamp_seconds", "an HTTPS certificate", HTTPS_LEFT_S_MIN,
      "replace the files that its `https.cert` and `https.key` name"),
 )  # fmt: skip
+_WORKERS = {
+    "kibubu_review_compliance_timestamp_seconds": "compliance worker",
+    "kibubu_review_index_timestamp_seconds": "search index",
+    "kibubu_sms_feed_heard_timestamp_seconds": "SMS outbox",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,8 +83,11 @@ def scrape(processes: Sequence[Process]) -> Metrics:
         )
 
 
-def findings_of(metrics: Metrics, *, is_whole_cluster: bool) -> list[Finding]:
-    """Run all checks. A topic is left out if no process that answered has metrics about it."""
+def findings_of(metrics: Metrics, *, is_whole_cluster: bool, unprotected: str = WARNING) -> list[Finding]:
+    """Run all checks. A topic is left out if no process that answered has metrics about it.
+
+    `unprotected` is the level of a backup that has never been scheduled.
+    """
     silent = [
         Finding(PROBLEM, "processes", f"{one.name} does not answer at {one.address}", one.remedy)
         for one in metrics.silent
@@ -88,7 +98,19 @@ def findings_of(metrics: Metrics, *, is_whole_cluster: bool) -> list[Finding]:
         *_encryption(metrics),
     ]
     if metrics.of("kibubu_backup_timestamp_seconds"):
-        found += or_ok(list(_backups(metrics, is_whole_cluster=is_whole_cluster)), "backups", "up to date")
+        of_ledger = list(_backups(metrics, unprotected, is_whole_cluster=is_whole_cluster))
+        found += or_ok(of_ledger, "backups", "the ledger's is recent, and was read back")
+    for name, findings, topic, text in (
+        ("kibubu_review_backup_timestamp_seconds", _console_backups(metrics, unprotected), "backups",
+         "the console's is recent, and was read back"),
+        ("kibubu_review_users_info", _console(metrics), "console", "has a user and a sanctions list"),
+        ("kibubu_job_paused", _jobs(metrics), "jobs", "none is paused, late or failing"),
+        ("kibubu_ussd_store_down_info", _sessions(metrics), "sessions", "the USSD edges can store them"),
+    ):  # fmt: skip
+        if metrics.of(name):
+            found += or_ok(list(dict.fromkeys(findings)), topic, text)
+    if any(map(metrics.of, _WORKERS)):
+        found += or_ok(list(_workers(metrics, is_whole_cluster=is_whole_cluster)), "workers", "up to date")
     if any(
         map(metrics.of, ("kibubu_connector_breaker_open", "kibubu_partner_prepaid_minor", "kibubu_sms_oldest_seconds"))
     ):
@@ -114,7 +136,7 @@ def _encryption(metrics: Metrics) -> Iterator[Finding]:
         yield Finding(WARNING, "settings", "personal data is not encrypted", remedy)
 
 
-def _backups(metrics: Metrics, *, is_whole_cluster: bool) -> Iterator[Finding]:
+def _backups(metrics: Metrics, unprotected: str, *, is_whole_cluster: bool) -> Iterator[Finding]:
     now_s, checked_s = time.time(), metrics.highest("kibubu_backup_checked_timestamp_seconds")
     taken_s = max(checked_s, metrics.highest("kibubu_backup_timestamp_seconds"))
     owner = "the ledger" if is_whole_cluster else "this node"
@@ -126,13 +148,73 @@ def _backups(metrics: Metrics, *, is_whole_cluster: bool) -> Iterator[Finding]:
         )
     if not taken_s:
         remedy = f"run `kibubu backup FOLDER` for a local cluster, or schedule backups on hosts: {_BACKUPS}"
-        yield Finding(WARNING, "backups", f"{owner} has no backup", remedy)
+        yield Finding(unprotected, "backups", f"{owner} has no backup", remedy)
     elif checked_s and not is_complete and now_s - checked_s > CHECKED_BACKUP_AGE_S_MAX:
         text = f"the last verified backup of {owner} is {(now_s - checked_s) / 3_600:,.0f} hours old"
         yield Finding(PROBLEM, "backups", text, f"read `kibubu logs backup` on a node's host; see {_BACKUPS}")
-    elif not checked_s and now_s - taken_s > BACKUP_AGE_S_MAX:
-        text = f"the last backup of {owner} ends {(now_s - taken_s) / 86_400:,.0f} days ago"
-        yield Finding(WARNING, "backups", text, "take a new one: docs/operate/backup.md")
+    elif not checked_s:
+        text = f"the last backup of {owner} ends {(now_s - taken_s) / 3_600:,.0f} hours ago, and none was read back"
+        level = unprotected if now_s - taken_s > BACKUP_AGE_S_MAX else WARNING
+        yield Finding(level, "backups", text, f"scheduled backups are verified: {_BACKUPS}")
+
+
+def _console_backups(metrics: Metrics, unprotected: str) -> Iterator[Finding]:
+    for one in metrics.of("kibubu_review_backup_timestamp_seconds"):
+        if not one.value:
+            remedy = "on hosts, schedule it: docs/operate/console-database.md#scheduled-backups"
+            yield Finding(unprotected, "backups", "the console has no verified backup", remedy)
+        elif (age_s := time.time() - one.value) > CHECKED_BACKUP_AGE_S_MAX:
+            text = f"the last verified backup of the console is {age_s / 3_600:,.0f} hours old"
+            yield Finding(PROBLEM, "backups", text, "read `journalctl -u kibubu-console-backup` on the console's host")
+
+
+def _console(metrics: Metrics) -> Iterator[Finding]:
+    if not metrics.highest("kibubu_review_users_info"):
+        remedy = "run `kibubu console invite`; on hosts, then make and install the bundles"
+        yield Finding(WARNING, "console", "nobody can log in to help customers or release held payments", remedy)
+    if not metrics.highest("kibubu_review_sanctions_timestamp_seconds"):
+        remedy = "run `kibubu sanctions import FILE` on the console's machine"
+        yield Finding(WARNING, "console", "there is no sanctions list, so nobody is screened", remedy)
+
+
+def _jobs(metrics: Metrics) -> Iterator[Finding]:
+    remedy = "run `kibubu job list`, and read the node's log: docs/operate/jobs.md"
+    failed = [(one.labels["name"], one.process) for one in metrics.of("kibubu_job_failures_total") if one.value]
+    for name, process in failed:
+        yield Finding(WARNING, "jobs", f"{name} has failed since {process} started", remedy)
+    for one in metrics.of("kibubu_job_step_seconds"):
+        name = one.labels["name"]  # One step may be a whole daily run.
+        if one.value > (WORK_LAG_S_MAX if (name, one.process) in failed else DAILY_RUN_S_MAX):
+            text = f"{name} of {one.process} has finished no step for {one.value / 60:,.0f} minutes"
+            yield Finding(PROBLEM, "jobs", text, remedy)
+    for name in (one.labels["name"] for one in metrics.of("kibubu_job_paused") if one.value):
+        yield Finding(WARNING, "jobs", f"{name} is paused", f"when it is safe, run `kibubu job resume {name}`")
+    # A former leader keeps the due times that it last saw.
+    leaders = {one.process for one in metrics.of("kibubu_raft_role") if one.value and one.labels["role"] == "leader"}
+    for one in metrics.of("kibubu_job_due_timestamp_seconds"):
+        if one.process in leaders and time.time() - one.value > DAILY_RUN_S_MAX:
+            text = f"the daily run of {one.labels['name']} in {one.labels['currency']} is over three hours late"
+            yield Finding(PROBLEM, "jobs", text, remedy)
+
+
+def _workers(metrics: Metrics, *, is_whole_cluster: bool) -> Iterator[Finding]:
+    for name, noun in _WORKERS.items():
+        for one in metrics.of(name):
+            remedy = f"read the log of {one.process}"
+            if not one.value:
+                yield Finding(WARNING, "workers", f"the {noun} has not caught up yet", f"if this stays, {remedy}")
+            elif (lag_s := time.time() - one.value) > WORK_LAG_S_MAX:
+                yield Finding(PROBLEM, "workers", f"the {noun} is {lag_s / 60:,.0f} minutes behind", remedy)
+    shares = [one.value for one in metrics.of("kibubu_sms_sending_info")]
+    if is_whole_cluster and shares and not any(shares):
+        yield Finding(WARNING, "workers", "no SMS outbox is sending", "if this stays, see docs/operate/sms.md#failover")
+
+
+def _sessions(metrics: Metrics) -> Iterator[Finding]:
+    for one in metrics.of("kibubu_ussd_store_down_info"):
+        if one.value:
+            remedy = "check the Redis in its `sessions.redis_url`, and the password"
+            yield Finding(PROBLEM, "sessions", f"{one.process} cannot write to its session store", remedy)
 
 
 def _providers(metrics: Metrics) -> Iterator[Finding]:

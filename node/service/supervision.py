@@ -56,6 +56,7 @@ class JobState:
         self._store, self._seen, self._was_paused = store, (-1, -1, -1), False
         self._retry_at: dict[str, float] = {}  # by item, oldest first
         self.due_ns: dict[str, int] = {}  # of a daily job, by currency: when its first unfinished run should start
+        self.step_began_s: float | None = None  # of the step in progress, including its failed attempts
 
     def is_paused(self) -> bool:
         store = self._store
@@ -93,11 +94,15 @@ class JobState:
         """Run the job until cancelled. After a failure `build` is called again, so that it can start afresh."""
 
         async def repeat() -> None:
+            self.step_began_s = self.step_began_s or sources.monotonic()
             job = build()
             while job is not None:
                 if job.looks_while_paused or not self.is_paused():
                     await job.look()
+                self.step_began_s = None
                 await asyncio.sleep(job.poll_s)
+                self.step_began_s = sources.monotonic()
+            self.step_began_s = None
 
         await self.restart(repeat)
 
@@ -154,12 +159,17 @@ class Jobs:
             "When a daily job's first unfinished run should start, as this node last saw it as the leader",
             labels=["name", "currency"],
         )
+        step = GaugeMetricFamily(
+            "kibubu_job_step_seconds", "How long a job has been trying to finish its current step", labels=["name"]
+        )
         for state in [*self._states.values()]:  # This runs in another thread, so it leaves `is_paused`'s cache alone.
             failures.add_metric([state.name], state.failures)
             paused.add_metric([state.name], state.name in PAUSABLE and _is_paused_in(self._store, state.name))
+            began_s = state.step_began_s
+            step.add_metric([state.name], 0 if began_s is None else sources.monotonic() - began_s)
             for currency, due_ns in state.due_ns.copy().items():
                 due.add_metric([state.name, currency], due_ns / 1e9)
-        yield from (failures, paused, due)
+        yield from (failures, paused, due, step)
 
 
 def needs_recovery(store: LedgerStore, restore: generation.Generation) -> bool:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import time
 from email.utils import formatdate
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from kibubu.admin.v1.admin_pb2 import GetStatusResponse
+from prometheus_client import CollectorRegistry
 
 from cluster.host import checking, doctor, machine, metric_checks, releases
 from cluster.host.findings import OK, PROBLEM, WARNING, Finding
@@ -19,9 +22,24 @@ from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout
 from kibubu_admin.nodes import processes
 from tests.cluster.command import result_of
 from tests.cluster.host.plans import install, made, run
+from ussd_edge.readiness import watch_store
+from ussd_edge.store import StoreDownError
 
 NOW_S = 1_800_000_000
+STEP, FAILURES = 'kibubu_job_step_seconds{name="savings"}', 'kibubu_job_failures_total{name="savings"}'
+DUE, LEADS = 'kibubu_job_due_timestamp_seconds{name="savings",currency="KES"}', 'kibubu_raft_role{role="leader"}'
+CONSOLE = "kibubu_review_backup_timestamp_seconds"
 HEALTHY = {
+    STEP: 3 * 3_600,
+    DUE: NOW_S - 3 * 3_600,
+    LEADS: 1,
+    CONSOLE: NOW_S - 3 * 3_600,
+    'kibubu_job_paused{name="savings"}': 0,
+    "kibubu_review_users_info": 1,
+    "kibubu_review_sanctions_timestamp_seconds": 1,
+    "kibubu_review_compliance_timestamp_seconds": NOW_S - 900,
+    "kibubu_sms_sending_info": 1,
+    "kibubu_ussd_store_down_info": 0,
     "kibubu_raft_applied_position": 9,
     "kibubu_backup_timestamp_seconds": NOW_S - 60,
     "kibubu_backup_checked_timestamp_seconds": NOW_S - 3 * 3_600,
@@ -57,11 +75,27 @@ def examined(layout: Layout) -> tuple[int, list[Finding]]:
     ("changes", "expected"),
     [
         ({}, None),
+        ({CONSOLE: 0}, (PROBLEM, "backups")),
+        ({CONSOLE: NOW_S - 3 * 3_600 - 1}, (PROBLEM, "backups")),
+        ({STEP: 3 * 3_600 + 1}, (PROBLEM, "jobs")),
+        ({STEP: 900, FAILURES: 1}, (WARNING, "jobs")),
+        ({STEP: 901, FAILURES: 1}, [(WARNING, "jobs"), (PROBLEM, "jobs")]),
+        ({DUE: NOW_S - 3 * 3_600 - 1}, (PROBLEM, "jobs")),
+        ({DUE: 1, LEADS: 0}, None),
+        ({'kibubu_job_paused{name="savings"}': 1}, (WARNING, "jobs")),
+        ({"kibubu_review_users_info": 0}, (WARNING, "console")),
+        ({"kibubu_review_sanctions_timestamp_seconds": 0}, (WARNING, "console")),
+        ({"kibubu_review_compliance_timestamp_seconds": NOW_S - 901}, (PROBLEM, "workers")),
+        ({"kibubu_review_index_timestamp_seconds": NOW_S - 901}, (PROBLEM, "workers")),
+        ({"kibubu_review_index_timestamp_seconds": 0}, (WARNING, "workers")),
+        ({"kibubu_sms_feed_heard_timestamp_seconds": NOW_S - 901}, (PROBLEM, "workers")),
+        ({"kibubu_sms_sending_info": 0}, (WARNING, "workers")),
+        ({"kibubu_ussd_store_down_info": 1}, (PROBLEM, "sessions")),
         ({CHECKED: NOW_S - 3 * 3_600 - 1}, (PROBLEM, "backups")),
         ({CHECKED: 1, "kibubu_backup_checked_position": 9}, None),
-        ({CHECKED: 0, TAKEN: 0}, (WARNING, "backups")),
-        ({CHECKED: 0, TAKEN: NOW_S - 48 * 3_600}, None),
-        ({CHECKED: 0, TAKEN: NOW_S - 48 * 3_600 - 1}, (WARNING, "backups")),
+        ({CHECKED: 0, TAKEN: 0}, (PROBLEM, "backups")),
+        ({CHECKED: 0, TAKEN: NOW_S - 48 * 3_600}, (WARNING, "backups")),
+        ({CHECKED: 0, TAKEN: NOW_S - 48 * 3_600 - 1}, (PROBLEM, "backups")),
         ({"kibubu_backup_store_damaged": 1}, (PROBLEM, "backups")),
         ({"kibubu_certificate_expires_timestamp_seconds": NOW_S + 1}, (WARNING, "certificates")),
         ({"kibubu_certificate_expires_timestamp_seconds": NOW_S}, (PROBLEM, "certificates")),
@@ -77,14 +111,26 @@ def examined(layout: Layout) -> tuple[int, list[Finding]]:
 )
 def test_each_fault_in_the_metrics_is_found(monkeypatch: pytest.MonkeyPatch, changes: dict, expected: tuple) -> None:
     monkeypatch.setattr(time, "time", lambda: NOW_S)
-    found = findings_of(Metrics({Process("n1", "", "start it"): page(changes)}), is_whole_cluster=True)
-    assert faults(found) == ([expected] if expected else [])
+    found = findings_of(
+        Metrics({Process("n1", "", "start it"): page(changes)}), is_whole_cluster=True, unprotected=PROBLEM
+    )
+    assert faults(found) == ([expected] if isinstance(expected, tuple) else expected or [])
 
 
 @pytest.mark.parametrize("answer", [None, "", "<html>another program</html>"])
 def test_silent_process_is_a_problem_and_nothing_else_is_called_ok(answer: str | None) -> None:
     found = findings_of(Metrics({Process("n1", "", "start it"): answer}), is_whole_cluster=True)
     assert [(one.level, one.topic) for one in found] == [(PROBLEM, "processes")]
+
+
+def test_edge_reports_a_session_store_that_fails_and_recovers(monkeypatch: pytest.MonkeyPatch) -> None:
+    registry, seen, store = CollectorRegistry(), [], AsyncMock()
+    store.put_session.side_effect = [None, StoreDownError, None, TimeoutError, EOFError]
+    note = AsyncMock(side_effect=lambda _: seen.append(registry.get_sample_value("kibubu_ussd_store_down_info")))
+    monkeypatch.setattr(asyncio, "sleep", note)
+    with pytest.raises(EOFError):
+        asyncio.run(watch_store(store, registry))
+    assert seen == [0, 1, 0, 1]
 
 
 def test_every_metric_that_is_read_exists() -> None:

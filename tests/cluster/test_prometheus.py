@@ -44,7 +44,8 @@ WITHOUT_A_RULE = {
     # for `kibubu host keys` and `authority`
     "kibubu_authority_info", "kibubu_caller_info", "kibubu_master_key_info", "kibubu_master_key_rotating",
     # for `kibubu doctor`, and for following an upgrade
-    "kibubu_personal_data_encrypted", "kibubu_personal_data_migrated",
+    "kibubu_personal_data_encrypted", "kibubu_personal_data_migrated", "kibubu_job_step_seconds",
+    "kibubu_review_sanctions_timestamp_seconds", "kibubu_review_users_info", "kibubu_ussd_store_down_info",
     # for who compares models, counts work or asks why
     "kibubu_rules_version", "kibubu_connector_call_seconds", "kibubu_connector_callbacks",
     "kibubu_fraud_answers", "kibubu_fraud_decisions", "kibubu_fraud_missing_share", "kibubu_fraud_watched",

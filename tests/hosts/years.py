@@ -206,7 +206,7 @@ def services(site: Site) -> None:
         until(lambda: site.metric(site.host2, 7146, _BREAKER) == 0, "the connector")
     site.check_sandboxes()
     site.audit()
-    assert int(site.services.run("redis-cli -h services -a password-of-your-redis --no-auth-warning dbsize"))
+    assert int(site.services.run("redis-cli -h services -a password-of-your-redis --no-auth-warning dbsize")) > 2
     stored = site.host3.run("set -a; . /etc/kibubu/console-backup.env; restic --no-cache --no-lock ls latest")
     assert "/console.sqlite" in stored
 

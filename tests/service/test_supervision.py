@@ -65,6 +65,19 @@ async def test_failed_job_is_built_again_and_only_damaged_storage_ends_it(node, 
     assert "0712000001" not in caplog.text
 
 
+async def test_time_without_a_finished_step_grows_across_failures(node, clock, monkeypatch):
+    async def look():
+        clock.now += 10
+        seen.append(metrics(jobs)["kibubu_job_step_seconds", "savings"])
+        await step()
+
+    monkeypatch.setattr(supervision, "RESTART_S", 0)
+    jobs, seen, step = Jobs(node.store), [], AsyncMock(side_effect=[ValueError, None, BrokenHistoryError])
+    with pytest.raises(BrokenHistoryError):
+        await jobs["savings"].run(lambda: Job(look, 0))
+    assert seen == [10, 20, 10]
+
+
 async def test_paused_job_takes_no_step_until_it_is_resumed(node):
     jobs, steps = Jobs(node.store), asyncio.Queue()
     pause(node, "savings")
