@@ -11,6 +11,7 @@ import base64
 import contextlib
 from dataclasses import dataclass
 
+from kibubu_client.taxes import Taxes
 from ussd_edge.limits import DAY_S, SESSION_S_MAX, SHOWN_SCREEN_S_MAX
 from ussd_edge.menu.answers import Answer, Offer
 from ussd_edge.menu.asks import AskDigest, AskInputResult, AskOffer, AskOfMemory
@@ -39,6 +40,7 @@ class ShownQuote:
     hides_name: bool = False
     number: str = ""  # the recipient of an outgoing payment
     institution_name: str = ""
+    taxes: Taxes = ()
 
     @property
     def sealed_quote(self) -> bytes:

@@ -7,6 +7,7 @@ import base64
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
+from kibubu_client.taxes import taxes_of
 from kibubu_process.payment_tracing import ERROR, TRACER
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.answers import (
@@ -53,7 +54,7 @@ def _answer_of_shown(shown_quote: ShownQuote) -> Answer:
     return Answer(
         "ok", shown_quote.name, shown_quote.fee_minor, gets_minor=shown_quote.gets_minor, currency=shown_quote.currency,
         rate=shown_quote.rate, until_ns=shown_quote.until_ns, hides_name=shown_quote.hides_name,
-        payee_number=shown_quote.number, institution_name=shown_quote.institution_name,
+        payee_number=shown_quote.number, institution_name=shown_quote.institution_name, taxes=shown_quote.taxes,
     )  # fmt: skip
 
 
@@ -66,7 +67,7 @@ def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
         requester_number=quote.requester_number, request_reference=quote.request_reference,
         payee_account=quote.payee_account, hides_name=quote.is_name_withheld, borrow_minor=quote.borrow_minor,
         borrow_fee_minor=quote.borrow_fee_minor, borrow_daily_fee_minor=quote.borrow_daily_fee_minor,
-        loan=_loan(quote) if quote.borrow_terms_number else None,
+        loan=_loan(quote) if quote.borrow_terms_number else None, taxes=taxes_of(quote.taxes),
     )  # fmt: skip
 
 
@@ -84,6 +85,7 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
         outcome.status_name,
         payee_name=shown_quote.name if shown_quote is not None else outcome.payee_name,
         fee_minor=outcome.fee_minor,
+        taxes=taxes_of(outcome.taxes),
         balance_minor=outcome.payer_available_minor,
         tries_left=outcome.pin_tries_left,
         receipt=outcome.ended_receipt or outcome.receipt,
@@ -153,6 +155,7 @@ class PaymentAnswers:
                 what, base64.b64encode(quote.quote).decode(), quote.payee_name, quote.fee_minor,
                 quote.payee_amount_minor, quote.payee_currency, quote.rate, quote.expire_time_ns,
                 quote.is_name_withheld, quote.payee_number if is_outgoing else "", quote.institution_name,
+                taxes_of(quote.taxes),
             )  # fmt: skip
             return replace(
                 _answer_of_shown(await self._shown.keep(ask.screen, shown_quote)), earlier_ns=quote.earlier.pay_time_ns

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
+from kibubu_client.taxes import taxes_of
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.answers import Answer, StandingOrder
 from ussd_edge.menu.asks import (
@@ -62,5 +63,5 @@ def _order(listed: pb.StandingOrder) -> StandingOrder:
         terms.kind, terms.payee, terms.reference, terms.amount_minor, terms.every_days, terms.every_months,
         terms.day_of_month, last_day=terms.last_day, number=listed.number, payee_name=listed.payee_name,
         state=pb.OrderState.Name(listed.state).removeprefix(_STATE_PREFIX).lower(), fee_minor=listed.fee_minor,
-        next_day=listed.next_day, quote_digest=listed.quote_digest,
+        next_day=listed.next_day, quote_digest=listed.quote_digest, taxes=taxes_of(listed.taxes),
     )  # fmt: skip

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from msgspec import Struct
 
+from kibubu_client.taxes import Taxes
 from ussd_edge.menu.marks import InputResult
 from ussd_edge.menu.orders import Kind, Order
 
@@ -209,6 +210,7 @@ class StandingOrder(Struct, frozen=True, gc=False):
     fee_minor: int = 0
     next_day: int = 0
     quote_digest: int = 0
+    taxes: Taxes = ()
 
 
 class Offer(Struct, frozen=True, gc=False):
@@ -304,6 +306,7 @@ class Answer(Struct, gc=False):
     institution_name: str = ""
     rails: Rails = Rails()
     purchases: tuple[PrepaidTokens, ...] = ()
+    taxes: Taxes = ()  # within `fee_minor`
 
 
 NEW_QUOTE = frozenset(

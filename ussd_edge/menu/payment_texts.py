@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kibubu_client.currencies import currency_of
+from kibubu_client.taxes import Taxes, taxes_text
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu import outgoing_texts, texts
 from ussd_edge.menu.answers import NOT_DELIVERED, PROCESSING, Answer
@@ -15,7 +16,7 @@ from ussd_edge.septets import abridged, shortened, to_gsm
 NAME_ABROAD_SEPTETS_MAX, RATE_SEPTETS_MAX = 14, 8
 NOT_PAID_TO = N_("{amount} for {name} was not paid.")
 NOT_PAID_YET = N_("Not paid yet: {amount} to {name}.")
-_FEE, _NO_FEE = N_("Fee {fee}."), N_("No fee.")
+_FEE, _NO_FEE, _TOTAL = N_("Fee {fee}."), N_("No fee."), N_("Total {amount}.")
 _TO_AN_ACCOUNT = (Kind.SEND_TO_WALLET, Kind.SEND_TO_BANK, Kind.SETTLE_TO_BANK)
 _DONE = {
     Kind.SEND_MONEY: N_("Sent {amount} to {name}."),
@@ -108,6 +109,9 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     if quote.asked_name:
         return about(words, _ASK_BACK, order, quote, name=name)
     fee = words.say(_FEE, fee=words.currency.text(quote.fee_minor)) if quote.fee_minor else words(_NO_FEE)
+    if quote.taxes:
+        total = words.currency.plain((order.amount_minor or quote.amount_minor) + quote.fee_minor)
+        fee = f"{fee} {included(words, quote.taxes)} {words.say(_TOTAL, amount=total)}"
     if quote.borrow_minor:
         fee = f"{fee} {_borrowing(words, quote)}"
     if is_outgoing:
@@ -122,6 +126,11 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
         requester = words.name_and_number(quote.requester_name, quote.requester_number, NAME_SEPTETS_MAX)
         question = f"{words.say(_REQUESTED_BY, name=requester)}\n{question}"
     return f"{words.say(_SAME_AGAIN, time=words.time(quote.earlier_ns))}\n{question}" if asks_again else question
+
+
+def included(words: Words, taxes: Taxes) -> str:
+    """Return the sentence that follows a fee and lists the taxes within it."""
+    return words.say(N_("Includes {taxes}."), taxes=to_gsm(taxes_text(taxes, words.currency)))
 
 
 def _borrowing(words: Words, quote: Answer) -> str:
@@ -148,6 +157,8 @@ def done(words: Words, order: Order, answer: Answer) -> str:
     plain, parts = words.currency.plain, [about(words, _template(_DONE, _TAKEN_BACK, order, answer), order, answer)]
     if answer.fee_minor:
         parts.append(words.say(_FEE, fee=plain(answer.fee_minor)))
+    if answer.taxes:
+        parts.append(included(words, answer.taxes))
     # only these are made on the agent's phone
     if answer.commission_minor and order.kind in (Kind.CASH_IN, Kind.REDEEM_VOUCHER):
         parts.append(words.say(N_("You earned {amount}."), amount=plain(answer.commission_minor)))

@@ -23,6 +23,7 @@ from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.paging import View
+from ussd_edge.menu.payment_texts import included
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
@@ -140,7 +141,10 @@ def described(words: Words, order: StandingOrder) -> str:
         sentences.append(N_("Usually on day {day}."))
     if order.last_day:
         sentences.append(N_("Until {end}."))
-    return " ".join(words.say(one, **values) for one in sentences)
+    parts = [words.say(one, **values) for one in sentences]
+    if order.taxes:
+        parts.insert(1, included(words, order.taxes))
+    return " ".join(parts)
 
 
 def _how_often(order: StandingOrder) -> str:

@@ -21,6 +21,7 @@ from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
 from ussd_edge.sms.parties import INCOMING_KIND, Party, parties_of, parties_of_dispute
 from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
+from ussd_edge.sms.taxes import with_taxes
 
 _Owes = Callable[[str, int | None], bool]  # takes the party and the account
 _ABROAD = payments_pb2.PAYMENT_KIND_REMITTANCE
@@ -171,6 +172,9 @@ def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Party, writer
     news = joined(writer.say(side.sentence, **fields), *_what_next(details, side, writer))
     if side.sentence == sentences.RETURNED:
         news = _with_savings(news, details, writer)
+    if side.taxes:
+        balance, fee, *rest = _ending(sentences.SHORT_ENDING, details, side, writer)
+        return with_taxes(writer, joined(news, balance, fee), side.taxes, joined(*rest))
     full = joined(news, *_ending(sentences.FULL_ENDING, details, side, writer))
     if is_for_programs or is_within(full, ONE_SMS_SEPTETS_MAX) or length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
         return full

@@ -13,6 +13,7 @@ from kibubu_client.currencies import currency_of
 from ussd_edge.sms import sentences
 from ussd_edge.sms.formatting import SmsFormatter, joined
 from ussd_edge.sms.parties import Party
+from ussd_edge.sms.taxes import with_taxes
 
 _BALANCE = "New {brand} balance is {balance}."
 _SENT = "{receipt} Confirmed. {amount} sent to {name} {number} on {date} at {time}. " + _BALANCE
@@ -60,4 +61,7 @@ def receipt(details: feed_pb2.PaymentEvent, side: Party, fields: Mapping[str, st
     if side.is_payer and details.HasField("payer_can_send_today_minor"):
         left = currency_of(writer.currency).plain(details.payer_can_send_today_minor)
         parts.append(f"Amount you can transact within the day is {left}.")
-    return joined(*parts, writer.say(_REMARKS.get(side.sentence, ""), **fields))
+    parts.append(writer.say(_REMARKS.get(side.sentence, ""), **fields))
+    if side.taxes:  # They come last, because programs expect M-PESA's sentences in an unbroken row.
+        return with_taxes(writer, joined(*parts, f"Fee {writer.money(side.fee_minor)}."), side.taxes, "")
+    return joined(*parts)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from kibubu.feed.v1 import feed_pb2
 from msgspec import Struct
 
+from kibubu_client.taxes import Taxes, taxes_of
 from ussd_edge.menu.orders import OF_SAVINGS
 from ussd_edge.sms import savings, sentences
 
@@ -65,6 +66,7 @@ class Party(Struct, frozen=True, gc=False):
     available_minor: int | None  # None if the message shows no balance
     fee_minor: int = 0
     commission_minor: int = 0
+    taxes: Taxes = ()  # within the fee
 
     @property
     def is_payer(self) -> bool:
@@ -98,10 +100,12 @@ def parties_of(details: feed_pb2.PaymentEvent) -> Iterator[Party]:
         yield Party(
             "payer", payment.payer_msisdn, details.payer_language, payers, details.payer_available_minor,
             outcome.fee_minor, outcome.commission_minor if payment.kind in AGENT_IS_PAYER else 0,
+            taxes_of(outcome.taxes),
         )  # fmt: skip
         yield Party(
             "payee", details.payee_msisdn, details.payee_language, payees, details.payee_available_minor,
             outcome.payee_fee_minor, outcome.commission_minor if payment.kind in AGENT_IS_PAYEE else 0,
+            taxes_of(outcome.payee_taxes),
         )  # fmt: skip
         return
     payers, payees, balance = _of_another_end(details)

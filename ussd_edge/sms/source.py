@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import cache
 
-from kibubu.feed.v1.feed_pb2 import FollowResponse, PlainPayments, Shard
+from kibubu.feed.v1.feed_pb2 import FollowResponse, PlainPayments, Shard, TaxColumn
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_IN
 
 from kibubu_client import Client
+from kibubu_client.taxes import Taxes
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.septets import length, to_gsm
 from ussd_edge.sms.formatting import SHORT, SmsFormatter, SmsFormatters, Style, is_within, money, readable
@@ -19,6 +20,7 @@ from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, TO_A_MERCHANT, cut, m
 from ussd_edge.sms.parties import AGENT_IS_PAYEE, AGENT_IS_PAYER, when_done
 from ussd_edge.sms.sentences import FULL_ENDING, SHORT_ENDING, Ending
 from ussd_edge.sms.shard_assignment import Place, ShardAssignment, place_of
+from ussd_edge.sms.taxes import with_taxes
 
 _COLUMNS = (
     "position", "offset", "timestamp_ns", "kind", "currency", "receipt", "amount_minor", "payee", "reference",
@@ -59,11 +61,13 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
     """
     texts: list[Sms] = []
     businesses = plain.payer[:] or [""] * len(plain.position)  # an older node does not send this column
+    taxes = (_taxes_by_payment(columns, len(businesses)) for columns in (plain.taxes, plain.payee_taxes))
     for (
         position, offset, made_ns, kind, currency, receipt, amount_minor, payee, reference, commission_minor,
         payer_account, payer_name, payer_msisdn, payer_language, payer_available_minor, fee_minor,
         payee_account, payee_name, payee_msisdn, payee_language, payee_available_minor, payee_fee_minor, payer,
-    ) in zip(*(getattr(plain, name)[:] for name in _COLUMNS), businesses, strict=True):  # fmt: skip
+        payer_taxes, payee_taxes,
+    ) in zip(*(getattr(plain, name)[:] for name in _COLUMNS), businesses, *taxes, strict=True):  # fmt: skip
         payers, payees = when_done(kind, payee, payer_msisdn)
         place, fields = (position, offset), {"receipt": receipt, "reference": reference}
         fields["amount"], accounts = money(amount_minor, currency), (payer_account, payee_account)
@@ -73,7 +77,7 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
             name = number if kind in FOR_A_NUMBER else readable(payee_name)
             fields["name"], fields["number"] = name or number, number if name else ""
             text = _text(
-                writer, payers, fields, made_ns, payer_available_minor, fee_minor,
+                writer, payers, fields, made_ns, payer_available_minor, fee_minor, payer_taxes,
                 commission_minor if kind in AGENT_IS_PAYER else 0,
                 is_low=kind == PAYMENT_KIND_CASH_IN and payer_available_minor < amount_minor,
             )  # fmt: skip
@@ -85,21 +89,33 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
                 number = writer.for_merchant(number)
             fields["name"], fields["number"] = name or number, number if name else ""
             text = _text(
-                writer, payees, fields, made_ns, payee_available_minor, payee_fee_minor,
+                writer, payees, fields, made_ns, payee_available_minor, payee_fee_minor, payee_taxes,
                 commission_minor if kind in AGENT_IS_PAYEE else 0, is_low=False,
             )  # fmt: skip
             texts.append(Sms(f"{position}.{offset}.payee", payee_msisdn, text, made_ns, 0, accounts))
     return texts
 
 
+def _taxes_by_payment(columns: Sequence[TaxColumn], count: int) -> list[Taxes]:
+    taxes: list[Taxes] = [()] * count
+    for column in columns:
+        for at, minor in enumerate(column.amount_minor):
+            if minor:
+                taxes[at] += ((column.name, minor),)
+    return taxes
+
+
 def _text(
     writer: SmsFormatter, news: str, fields: dict[str, str], made_ns: int, available_minor: int, fee_minor: int,
-    commission_minor: int, *, is_low: bool,
+    taxes: Taxes, commission_minor: int, *, is_low: bool,
 ) -> str:  # fmt: skip
     currency, wanted = writer.currency, (True, fee_minor != 0, commission_minor != 0, is_low)
     fields.update(writer.moment(made_ns))
     fields["balance"] = money(available_minor, currency)
     fields["fee"], fields["commission"] = money(fee_minor, currency), money(commission_minor, currency)
+    if taxes:
+        short = _sentences(news, SHORT_ENDING, wanted)  # the third is the fee
+        return cut(with_taxes(writer, writer.say_all(short[:3], fields), taxes, writer.say_all(short[3:], fields)))
     full = writer.say_all(_sentences(news, FULL_ENDING, wanted), fields)
     if is_within(full, ONE_SMS_SEPTETS_MAX):
         return full

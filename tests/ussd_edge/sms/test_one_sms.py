@@ -85,6 +85,10 @@ def every_event() -> Iterator[feed_pb2.Event]:
     from_savings = payment(12, "RELEASED", from_savings_minor=2_500_00, payer_available_minor=0)
     from_savings.payment.outcome.fee_minor = 0  # A reversal is free, and empties the wallet before it takes savings.
     yield from_savings
+    taxed = payment(2)
+    taxed.payment.outcome.taxes.add(name="VAT", amount_minor=5_03)
+    taxed.payment.outcome.taxes.add(name="Transfer levy", amount_minor=25_00)
+    yield taxed
     credited_voucher = payment(11)  # collected into the receiver's own account, not at an agent
     credited_voucher.payment.payment.payee = ""
     yield credited_voucher
