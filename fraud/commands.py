@@ -114,7 +114,7 @@ def train_ledger(
         f"{int(history.fraud.sum()):,} were fraud"
     )
     unseen_from_ns = int(history.times_ns[split_with_enough_frauds(history).later][0])
-    source = {"source": f"the ledger of {log.cluster_id}", "position": kept.replay.position,
+    source = {"source": f"the ledger of {log.cluster_id}", "position": kept.replay.position, "amounts_in": "KES",
               "label_maturity_days": maturity_days, "unseen_from_ns": unseen_from_ns}  # fmt: skip
     budget = search.of(train.BUDGET, seed)
     card = train.train(history, source, seed, output, budget, echo, allow_leaky=allow_leaky, by_payments=True)

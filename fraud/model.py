@@ -16,9 +16,11 @@ import numpy.typing as npt
 from catboost import CatBoostClassifier
 from scipy.special import logit
 
+from fraud.currencies import costs_in_kes, rows_in_kes
 from fraud.drift import RANGES
 from fraud.evaluate import platt, prior_shift
 from fraud.trees import Trees, TreesError, trees_of
+from kibubu_client.default_amounts import KES_REFERENCE_MINOR
 from node.ledger import features
 from node.ledger.fraud_costs import (
     COST_MAX,
@@ -74,9 +76,20 @@ class Model:
         self.card = card
         self.fraud_share = _fraud_share(card)
         self.harm_minor = float(card.get("harm_minor", 0))  # what a fraud costs its victim besides the amount
+        data = card.get("data", {})
+        # Earlier releases trained on a ledger's own amounts, and such a model must keep getting them.
+        self.scales_amounts = isinstance(data, dict) and (
+            data.get("source") == "fraud/simulate" or data.get("amounts_in") == "KES"
+        )
         self.costs = costs
         self.sha256 = sha256
         self.version = int(sha256[:8], 16)
+
+    def in_own_units(self, rows: Floats, costs: Costs | None, reference_minor: int) -> tuple[Floats, Costs | None]:
+        """Scale one currency's rows and costs to the amounts that the model was trained on."""
+        if reference_minor in (0, KES_REFERENCE_MINOR) or not self.scales_amounts:
+            return rows, costs
+        return rows_in_kes(rows, reference_minor), costs and costs_in_kes(costs, reference_minor)
 
     def own_columns(self, rows: Floats) -> Floats:
         if rows.shape[1] < self.feature_count:

@@ -12,7 +12,7 @@ import signal
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, fields
 from pathlib import Path
 from typing import Any
 
@@ -48,7 +48,7 @@ from node.ledger.fraud_costs import Costs, CostsError, costs_from, hold_probabil
 from node.ledger.statuses import FraudDecision
 
 ROWS_MAX = 8_190  # the largest batch of transfers
-MESSAGE_BYTES_MAX = ROWS_MAX * features.FEATURE_COUNT * 4 + 4_096
+MESSAGE_BYTES_MAX = ROWS_MAX * (features.FEATURE_COUNT * 4 + 2) + 4_096  # 2 for a row's number in CurrencyRows
 STREAMS_MAX = 64
 ROLES = frozenset({"node", "operator"})
 OPERATORS = frozenset({"operator"})
@@ -145,7 +145,7 @@ def rows_of(request: fraud_pb2.ScoreRequest) -> np.ndarray[Any, np.dtype[np.floa
     return rows
 
 
-def costs_of(request: fraud_pb2.ScoreRequest) -> Costs | None:
+def costs_of(request: fraud_pb2.ScoreRequest | fraud_pb2.CurrencyRows) -> Costs | None:
     """Return the request's decision costs, or None to use the model card's.
 
     Raises BadRequestError if they are invalid.
@@ -156,6 +156,24 @@ def costs_of(request: fraud_pb2.ScoreRequest) -> Costs | None:
         return costs_from({name: getattr(request.costs, name) for name in request.costs.DESCRIPTOR.fields_by_name})
     except CostsError as error:
         raise BadRequestError(str(error)) from error
+
+
+def currencies_of(request: fraud_pb2.ScoreRequest) -> list[tuple[Any, Costs | None, int]]:
+    """Return an index of the rows, the costs and the reference amount of each currency. Raises BadRequestError."""
+    if not request.other_currencies:
+        return [(slice(None), costs_of(request), request.reference_minor)]
+    others = [(np.array(one.rows, np.int64), costs_of(one), one.reference_minor) for one in request.other_currencies]
+    first = np.setdiff1d(np.arange(request.rows), np.concatenate([index for index, _, _ in others]))
+    parts = [(first, costs_of(request), request.reference_minor), *others]
+    counts = [len(index) for index, _, _ in parts]
+    if sum(counts) != request.rows or not all(counts):
+        raise BadRequestError("other_currencies: each row must have one currency, and each currency a row")
+    return parts
+
+
+def _joined(parts: list[Scored], indexes: list[Any]) -> Scored:
+    order = np.argsort(np.concatenate(indexes))
+    return Scored(*(np.concatenate([getattr(part, one.name) for part in parts])[order] for one in fields(Scored)))
 
 
 def may_call(auth_context: Mapping[str, Iterable[bytes]], roles: frozenset[str] = ROLES) -> bool:
@@ -187,16 +205,18 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
     async def _answer(self, request: fraud_pb2.ScoreRequest, context: Any) -> fraud_pb2.ScoreResponse:
         started_at = time.perf_counter()
         try:
-            rows, costs = rows_of(request), costs_of(request)
+            rows, currencies = rows_of(request), currencies_of(request)
             version = self._slots.model_for(rows).version
         except (BadRequestError, ModelError) as error:
             self._metrics.refused.labels("bad_request").inc()
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
-        scored = self._slots.score(rows, costs)
+        parts = [self._slots.score(rows[index], costs, reference) for index, costs, reference in currencies]
+        scored = parts[0] if len(parts) == 1 else _joined(parts, [index for index, _, _ in currencies])
         if not request.is_trial:
             self._metrics.note(scored, time.perf_counter() - started_at)
             # runs after the response has been sent
-            asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)
+            for part, (index, costs, reference) in zip(parts, currencies, strict=True):
+                asyncio.get_running_loop().call_soon(self._note, rows[index], part, costs, reference)
         if TRACER.is_on:
             asyncio.get_running_loop().call_soon(note_scores, request, scored.decisions.tobytes(), version, started_at)
         return fraud_pb2.ScoreResponse(
@@ -207,8 +227,10 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             challenges=scored.challenges.tobytes(),
         )
 
-    def _note(self, rows: np.ndarray[Any, np.dtype[np.float32]], scored: Scored, costs: Costs | None) -> None:
-        shadow = self._slots.note(rows, scored, costs)
+    def _note(
+        self, rows: np.ndarray[Any, np.dtype[np.float32]], scored: Scored, costs: Costs | None, reference_minor: int
+    ) -> None:
+        shadow = self._slots.note(rows, scored, costs, reference_minor)
         if shadow is not None:
             for view, count in disagreements(scored, shadow).items():
                 self._metrics.shadow.labels(view).inc(count)
@@ -223,6 +245,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             model_sha256=champion.sha256,
             hold_threshold=hold_probability(100_000 + champion.harm_minor, champion.costs),
             costs=fraud_pb2.Costs(**asdict(champion.costs)),
+            scales_amounts=champion.scales_amounts,
             challenger_sha256=challenger.sha256 if challenger else "",
             previous_sha256=previous.sha256 if previous else "",
         )

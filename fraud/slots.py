@@ -61,11 +61,14 @@ class Slots:
                 return model
         raise ModelError(f"feature_schema: no model here reads only {rows.shape[1]} features")
 
-    def score(self, rows: npt.NDArray[np.float32], costs: Costs | None = None) -> Scored:
+    def score(self, rows: npt.NDArray[np.float32], costs: Costs | None = None, reference_minor: int = 0) -> Scored:
         """Score the rows with the deciding model, which is normally the champion."""
-        return self.model_for(rows).score(rows, costs)
+        model = self.model_for(rows)
+        return model.score(*model.in_own_units(rows, costs, reference_minor))
 
-    def note(self, rows: npt.NDArray[np.float32], scored: Scored, costs: Costs | None = None) -> Scored | None:
+    def note(
+        self, rows: npt.NDArray[np.float32], scored: Scored, costs: Costs | None = None, reference_minor: int = 0
+    ) -> Scored | None:
         """Update the drift counts and return the challenger's scores, if any.
 
         No payment waits for this work. A challenger that raises an exception is dropped.
@@ -73,11 +76,12 @@ class Slots:
         if self.champion.feature_count > rows.shape[1]:
             return None
         probabilities = self.champion.as_trained(scored.probabilities, costs)
-        self.drift.note(self.champion.own_columns(rows), probabilities)
+        scaled, _ = self.champion.in_own_units(rows, None, reference_minor)
+        self.drift.note(self.champion.own_columns(scaled), probabilities)
         if self.challenger is None or self.challenger.feature_count > rows.shape[1]:
             return None
         try:
-            return self.challenger.score(rows, costs)
+            return self.challenger.score(*self.challenger.in_own_units(rows, costs, reference_minor))
         except Exception:  # no failure of a challenger may stop the sidecar
             _log.exception("challenger %s failed and is dropped", self.challenger.sha256[:8])
             self.challenger = None

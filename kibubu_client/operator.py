@@ -7,12 +7,14 @@ used, because modules are imported before the configuration is read.
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
 from kibubu_client import country_data
 
 OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX = -720, 840
 EXPONENT_MAX = 2  # With three decimals, a typed 1.500 could mean two amounts that differ by a factor of 1,000.
+REFERENCE_AMOUNT_MAX = 10**8
 CURRENCY_RULE = "the ISO 4217 code of a currency with at most two decimals, such as KES or XOF"
 BRAND_RULE = "1 to 20 letters of the GSM alphabet, digits, inner spaces and . & ' + -"
 # Never change these offsets: the closed days that nodes have stored were calculated with them.
@@ -41,10 +43,12 @@ class Operator(NamedTuple):
     time_zone: str
     offset_minutes: int  # ahead of UTC
     marks: str  # the group mark and the decimal mark of the country's number format
+    reference_amounts: tuple[tuple[str, int], ...] = ()  # by currency; see default_amounts.py
 
-    def table(self) -> dict[str, str]:
+    def table(self) -> dict[str, Any]:
         """Return the `[operator]` table of a configuration file."""
-        return {"brand": self.brand, "country": self.country, "currency": self.currency, "time_zone": self.time_zone}
+        table = {"brand": self.brand, "country": self.country, "currency": self.currency, "time_zone": self.time_zone}
+        return {**table, "reference_amounts": dict(self.reference_amounts)} if self.reference_amounts else table
 
 
 DEFAULT_OPERATOR = Operator("Kibubu", "KE", "KES", "Africa/Nairobi", 180, ",.")
@@ -61,7 +65,13 @@ def use_operator(operator: Operator) -> None:
     _current = operator
 
 
-def operator_of(brand: str = "", country: str = "", currency: str = "", time_zone: str = "") -> Operator:
+def operator_of(
+    brand: str = "",
+    country: str = "",
+    currency: str = "",
+    time_zone: str = "",
+    reference_amounts: Mapping[str, int] | None = None,
+) -> Operator:
     """Validate the settings and derive the omitted ones from the others. Raise OperatorError if that fails."""
     if brand != brand.strip() or not re.fullmatch(r"[A-Za-z0-9àäåæèéìñòöøùüßÄÅÆÇÉÑÖØÜ .&'+-]{0,20}", brand):
         raise OperatorError("brand", BRAND_RULE, brand)
@@ -78,7 +88,15 @@ def operator_of(brand: str = "", country: str = "", currency: str = "", time_zon
     time_zone, minutes = _zone(time_zone, country)
     if minutes != (fixed := FIXED_OFFSETS_MINUTES.get(currency, minutes)):
         raise OperatorError("time_zone", f"at UTC+{fixed // 60:02}:00, where the days of {currency} end", time_zone)
-    return Operator(brand or DEFAULT_OPERATOR.brand, country, currency, time_zone, minutes, marks.replace("_", " "))
+    references = tuple(sorted((reference_amounts or {}).items()))
+    for letters, units in references:
+        if letters not in supported:
+            raise OperatorError("reference_amounts", f"keyed by {CURRENCY_RULE}", letters)
+        if not 1 <= units <= REFERENCE_AMOUNT_MAX:
+            raise OperatorError(f"reference_amounts.{letters}", f"from 1 to {REFERENCE_AMOUNT_MAX:,}", str(units))
+    return Operator(
+        brand or DEFAULT_OPERATOR.brand, country, currency, time_zone, minutes, marks.replace("_", " "), references
+    )
 
 
 def issuer_of(currency: str) -> str:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
+from msgspec import field
+
 from kibubu_client.operator import OperatorError, operator_of, use_operator
 from kibubu_process.config import ConfigError, Table, reading
 
@@ -18,12 +20,19 @@ class OperatorTable(Table, frozen=True, forbid_unknown_fields=True):
     time_zone: Annotated[
         str, "A zone without daylight saving time, or an offset such as `UTC+02:00`. By default, the country's."
     ] = ""
+    reference_amounts: Annotated[
+        dict[str, int],
+        "For each currency, the whole units that are worth about USD 8, as in `{ETB = 1200}`. All default amounts are"
+        " scaled by it.",
+    ] = field(default_factory=dict)
 
     def apply(self) -> None:
         """Make this the operator of the process, unless the table is empty. Raise ConfigError if it is invalid."""
         try:
             if self != OperatorTable():
-                use_operator(operator_of(self.brand, self.country, self.currency, self.time_zone))
+                use_operator(
+                    operator_of(self.brand, self.country, self.currency, self.time_zone, self.reference_amounts)
+                )
         except OperatorError as error:
             raise ConfigError(f"operator.{error}") from None
 

@@ -39,20 +39,28 @@ def account() -> None:
 @account.command()
 @click.argument("msisdn")
 @click.argument("name")
-@click.option("--tier", type=click.IntRange(0, 63), default=0, show_default=True, help="The KYC tier; 0 has no limits.")
+@click.option(
+    "--tier",
+    type=click.IntRange(0, 63),
+    help="The KYC tier; 0 has no limits. The default is `default_tier` of the `customers` document, or else 0.",
+)
 @IN_CURRENCY
-def register(msisdn: str, name: str, tier: int, currency: str) -> None:
+def register(msisdn: str, name: str, tier: int | None, currency: str) -> None:
     """Register an account for a phone number.
 
     MSISDN is the phone number, such as 254712000001. Give the account a PIN with `kibubu account reset-pin`.
     """
-    from cluster.operations.accounts import handle_of
+    from cluster.operations.accounts import find_account, handle_of
     from cluster.operations.customers import open_account
 
     with caller_as(OPERATOR) as caller:
         result = open_account(caller, handle_of(msisdn, currency).value, name, tier, currency)
-    if result.status not in COMMAND_DONE:
-        raise refused(result.status_name)
+        if result.status not in COMMAND_DONE:
+            raise refused(result.status_name)
+        if tier is None:
+            given = find_account(caller, f"#{result.account_number}").usage.tier
+            has = f"tier {given}" if given else "no limits"
+            click.echo(f"Warning: no --tier was given, and the account has {has}. See `kibubu account tier`.", err=True)
     output.result(
         f"Registered {name} (#{result.account_number}) at position {result.position}",
         status="ok",

@@ -9,13 +9,14 @@ import time
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from cluster import output
 from cluster.commands.aliases import alias
 from cluster.commands.fraud_models import change_mode, change_model, show_impact
 from cluster.commands.fraud_training import choose_band, evaluate_model, simulate_town, train_model, try_model
 from cluster.commands.imports import import_labels
-from cluster.commands.shared_options import AS, AUTHOR, ID, caller_as
+from cluster.commands.shared_options import AS, AUTHOR, ID, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
 from kibubu_admin import progress
@@ -199,12 +200,13 @@ def _sidecars() -> tuple[str, ...]:
 
 
 @thresholds.command("show")
-def show_thresholds() -> None:
+@IN_CURRENCY
+def show_thresholds(currency: str) -> None:
     """Show the current thresholds."""
     from cluster.fraud import thresholds as settings
 
     with caller_as(OPERATOR) as caller:
-        output.result(settings.show(caller, _sidecars()))
+        output.result(settings.show(caller, _sidecars(), currency))
 
 
 @thresholds.command("set", short_help="Change thresholds, given as NAME=VALUE.")
@@ -212,16 +214,18 @@ def show_thresholds() -> None:
 @AUTHOR
 @AS
 @YES
-def set_thresholds(*, changes: tuple[str, ...], author: str, person: str, yes: bool) -> None:
+@IN_CURRENCY
+def set_thresholds(*, currency: str, changes: tuple[str, ...], author: str, person: str, yes: bool) -> None:
     """Change thresholds, given as NAME=VALUE. The others stay.
 
-    The change applies from the next payment, on every node.
+    The change applies from the next payment, on every node. With --currency, an amount is set only for that currency.
     """
     from cluster.fraud import thresholds as settings
 
+    is_named = click.get_current_context().get_parameter_source("currency") is not ParameterSource.DEFAULT
     with caller_as(person) as caller:
         confirm_at_terminal(f"This sets {', '.join(changes)} for every payment from now on.", yes=yes)
-        output.result(settings.change(caller, changes, author or person, _sidecars()))
+        output.result(settings.change(caller, changes, author or person, _sidecars(), currency, only_currency=is_named))
 
 
 fraud.add_command(evaluate_model)

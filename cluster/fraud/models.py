@@ -56,6 +56,10 @@ def champion(caller: Caller, address: str) -> str:
     return str(_ask(caller, address, fraud_pb2.GetModelRequest()).model_sha256)
 
 
+def scales_amounts(caller: Caller, address: str) -> bool:
+    return bool(_ask(caller, address, fraud_pb2.GetModelRequest()).scales_amounts)
+
+
 def card_costs(caller: Caller, address: str) -> dict[str, float]:
     """Return the costs in the current model's card; empty for a sidecar of release 0.1.0. Raises KibubuError."""
     model = _ask(caller, address, fraud_pb2.GetModelRequest())

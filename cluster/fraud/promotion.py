@@ -64,8 +64,10 @@ def _is_better(caller: Caller, layout: Layout, model: Model, history: Path, say:
     labels, least = log.labels(), FRAUDS_MIN["comparison"]
     if sum(labels.values()) < least:
         raise DataError(f"too few labelled frauds to compare: {sum(labels.values())}; {least} are needed")
-    known = read_ledger(log, history, say).history(labels, data.get("label_maturity_days", MATURITY_DAYS))
+    read = partial(read_ledger(log, history, say).history, labels, data.get("label_maturity_days", MATURITY_DAYS))
+    known, in_use_scales = read(in_kes=model.scales_amounts), models.scales_amounts(caller, layout.fraud_address)
+    in_use_rows = None if in_use_scales == model.scales_amounts else read(in_kes=in_use_scales).features
     in_use = partial(models.probabilities, caller, layout.fraud_address)
-    result = compare_models(known, data.get("unseen_from_ns", 0), in_use, model.probabilities)
+    result = compare_models(known, data.get("unseen_from_ns", 0), in_use, model.probabilities, in_use_rows)
     say("\n".join(result.lines))
     return result.is_better

@@ -18,7 +18,7 @@ from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.statuses import CommandStatus
 
 
-def open_account(caller: Caller, msisdn: str, name: str, tier: int, currency: str) -> ledger_pb2.CommandResult:
+def open_account(caller: Caller, msisdn: str, name: str, tier: int | None, currency: str) -> ledger_pb2.CommandResult:
     """Open a customer's account. Repeating the call returns the same account.
 
     The request ID is derived from the phone number. IDs that earlier holders of the number have used are skipped.
@@ -26,7 +26,7 @@ def open_account(caller: Caller, msisdn: str, name: str, tier: int, currency: st
     handle = ledger_pb2.Handle(key="msisdn", value=msisdn, ledger=CURRENCIES[currency].number)
     new = ledger_pb2.NewAccount(
         ledger=handle.ledger, kind=int(AccountKind.CUSTOMER), flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name,
-        tier=tier, handles=[handle],
+        tier=tier, without_limits=tier == 0, handles=[handle],
     )  # fmt: skip
     purpose = f"account {currency} msisdn:{msisdn}"
     while True:

@@ -84,7 +84,7 @@ def _new_account(customer: Customer) -> ledger_pb2.NewAccount:
     handle = _handle(customer)
     return ledger_pb2.NewAccount(
         request_id=new_id(), ledger=handle.ledger, kind=int(AccountKind.CUSTOMER), flags=DEBITS_MUST_NOT_EXCEED_CREDITS,
-        name=customer.name, tier=customer.tier, handles=[handle],
+        name=customer.name, tier=customer.tier, without_limits=not customer.tier, handles=[handle],
     )  # fmt: skip
 
 

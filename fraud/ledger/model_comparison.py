@@ -25,11 +25,18 @@ class ModelComparison:
     is_better: bool
 
 
-def compare_models(history: SimulatedHistory, unseen_from_ns: int, in_use: Scorer, new: Scorer) -> ModelComparison:
+def compare_models(
+    history: SimulatedHistory,
+    unseen_from_ns: int,
+    in_use: Scorer,
+    new: Scorer,
+    in_use_rows: npt.NDArray[np.float32] | None = None,
+) -> ModelComparison:
     """Score the payments from `unseen_from_ns` on with both models, and report whether the new one has a higher AUPRC.
     0 means that the new model was trained on none of the history; the newest part is then used.
 
-    Raises DataError if there are too few frauds.
+    `in_use_rows` replaces the features for a model in use that reads other units. Raises DataError if there are too few
+    frauds.
     """
     newest_ns = unseen_from_ns or int(history.times_ns[int(len(history.times_ns) * CALIBRATED)])
     newest = history.only(history.times_ns >= newest_ns)
@@ -41,8 +48,9 @@ def compare_models(history: SimulatedHistory, unseen_from_ns: int, in_use: Score
         f"{'':8}{'AUPRC':>8}   stolen money in the riskiest {ALERT_RATE:.1%} of payments",
     ]
     precisions = []
-    for name, scorer in (("in use", in_use), ("new", new)):
-        scores = scorer(newest.features).astype(np.float32)
+    old_rows = newest.features if in_use_rows is None else in_use_rows[history.times_ns >= newest_ns]
+    for name, scorer, rows in (("in use", in_use, old_rows), ("new", new, newest.features)):
+        scores = scorer(rows).astype(np.float32)
         precisions.append(average_precision(newest.fraud, scores, newest.row_weights))
         lines.append(f"{name:8}{precisions[-1]:8.4f}   {_money_found(newest, scores):.1%}")
     return ModelComparison(lines, precisions[1] > precisions[0])

@@ -14,11 +14,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from fraud.currencies import rows_in_kes
 from fraud.ledger.labelling import Verdicts, records_of
 from fraud.ledger.replay import PAID, FactsOf, LogEntry, Replay
 from fraud.paysim.errors import DataError
 from fraud.simulate.population import Typology
 from fraud.simulate.replay import SimulatedHistory
+from kibubu_client.currencies import currency_of_ledger
+from kibubu_client.default_amounts import KES_REFERENCE_MINOR, reference_minor
 from node.ledger import features as f
 from node.ledger.records import Records
 
@@ -123,10 +126,10 @@ class HistoryFolder:
             if old != arrays:
                 old.unlink()
 
-    def history(self, labels: Mapping[bytes, bool], maturity_days: float) -> SimulatedHistory:
+    def history(self, labels: Mapping[bytes, bool], maturity_days: float, *, in_kes: bool = True) -> SimulatedHistory:
         """Return the training data: the payments older than `maturity_days`, labelled by `Verdicts`.
 
-        Raises DataError if there are no such payments.
+        `in_kes` scales the amounts of all currencies to KES. Raises DataError if there are no such payments.
         """
         until_ns = self.replay.timestamp_ns - int(maturity_days * DAY_NS)
         verdicts, total, chance, kept = Verdicts(labels), 0, np.random.default_rng(0), []
@@ -142,6 +145,10 @@ class HistoryFolder:
         if not kept:
             raise DataError(f"the ledger holds no payment that is older than {maturity_days:g} days")
         paid, rows, fraud, weights = map(np.concatenate, zip(*kept, strict=True))
+        for ledger in np.unique(paid["ledger"]).tolist() if in_kes else ():
+            own, reference = paid["ledger"] == ledger, reference_minor(currency_of_ledger(ledger))
+            rows[own] = rows_in_kes(rows[own], reference)
+            paid["amount_minor"][own] = np.rint(paid["amount_minor"][own] * (KES_REFERENCE_MINOR / reference))
         return SimulatedHistory(
             features=rows, weights=weights,
             typology=np.where(fraud, int(Typology.FOUND), 0).astype(np.int8),

@@ -14,6 +14,7 @@ from kibubu_process.settings import FilePath, Log, OptionalPath, TlsPaths, Trace
 from node.consensus.interfaces import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
+from node.service.fraud.amounts import DefaultAmount
 from node.service.fraud.rules import LISTED_MAX, NO_LISTS
 from node.service.rpc.edge_limits import EdgeLimits
 from node.storage.disk.free_space import MAP_GIB_DEFAULT
@@ -84,7 +85,7 @@ class Fraud(_Lenient, frozen=True):
     address: Annotated[_AddressOrEmpty, "The fraud sidecar's address. Without it, payments are not scored."] = ""
     deadline_ms: Annotated[int, "How long to wait for the sidecar's score."] = 50
     unscored_allow_max_minor: Annotated[int, "If the sidecar does not respond, payments up to this amount pass."] = (
-        100_000
+        DefaultAmount(100_000)
     )
     score_transfers: Annotated[bool, "Also score raw transfers from customers' accounts."] = False
     scored_codes: Annotated[

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
+from kibubu_client.operator import current_operator
 from node.consensus.peer_settings import PeerSettings
 from node.payments.tariffs import DatedTariffs
 from node.service.config import NodeConfig
@@ -31,6 +32,7 @@ def settings_of(config: NodeConfig, files: DatedTariffs, pin_key_fingerprint: st
     """Return the digest of each shared setting. `files` are the installed tariffs, whose file names are ignored."""
     found = {name: _digest(getattr(config, field)) for field, name in SAME.items()}
     found["fraud.address"] = _digest(bool(config.fraud_address))  # Each node may have its own sidecar.
+    found["operator.reference_amounts"] = _digest(current_operator().reference_amounts)
     tariffs = sorted(files.dated, key=lambda one: (one.ledger, one.version))
     found["tariff.file"] = _digest([replace(one, name="") for one in tariffs])
     return found | {PIN_KEY: pin_key_fingerprint}

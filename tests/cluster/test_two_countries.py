@@ -71,9 +71,9 @@ class Night(Check):
     deposits: dict[Country, list[payments_pb2.Outcome]] = field(default_factory=dict)
     scored: list[Any] = field(default_factory=list)
 
-    async def score(self, rows: Any, meanwhile: Any) -> Any:
+    async def score(self, rows: Any, meanwhile: Any, ledgers=()) -> Any:
         self.scored.append(rows.copy())
-        return await super().score(rows, meanwhile)
+        return await super().score(rows, meanwhile, ledgers)
 
     async def live(self) -> None:
         tiers = "".join(TIER.format(tier, one.currency, one.offset_minutes) for tier, one in enumerate(COUNTRIES, 1))

@@ -36,7 +36,7 @@ class Check:
     decision = FraudDecision.ALLOW
     would_ask = False
 
-    async def score(self, rows: Any, meanwhile: Callable[[], None]) -> Scores:
+    async def score(self, rows: Any, meanwhile: Callable[[], None], ledgers=()) -> Scores:
         meanwhile()
         n = len(rows)
         return Scores(

@@ -97,8 +97,10 @@ class SimFraudClient(FraudClient):
     def _connect_anew(self, silent: object) -> None:
         """The script has no connection to lose."""
 
-    async def score(self, rows: npt.NDArray[np.float32], meanwhile: Callable[[], None] = lambda: None) -> Scores | None:
+    async def score(
+        self, rows: npt.NDArray[np.float32], meanwhile: Callable[[], None] = lambda: None, ledgers=()
+    ) -> Scores | None:
         self._process.reach_in_loop("score.asked")
-        scores = await super().score(rows, meanwhile)
+        scores = await super().score(rows, meanwhile, ledgers)
         self._process.reach_in_loop("score.answered")
         return scores

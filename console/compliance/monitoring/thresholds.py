@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import date
-from functools import cache
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -58,7 +57,6 @@ class Thresholds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 _LARGE_CASH_MINOR = {"NGN": 5_000_000_00}
 
 
-@cache
 def sample_for(currency: Currency) -> Thresholds:
     kenyan = msgspec.structs.asdict(Thresholds())
     amounts = {name: minor_like(value, currency) for name, value in kenyan.items() if name.endswith("_minor")}

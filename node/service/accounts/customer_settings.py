@@ -7,17 +7,19 @@ PIN reset is offered.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Annotated
 
 import msgspec
 
-from kibubu_client.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES, currency_of_ledger
 from kibubu_process.config import ConfigError, Table, table_of
 from kibubu_process.settings import between, one_of
 from node.ledger.tiers import Tiers
 from node.ledger.usage import TIERS_MAX
 from node.payments.document_rules import parse_toml
 from node.service.accounts.identity import ID_KINDS, skeleton
+from node.storage.books.ledger_store import LedgerStore
 
 KIND = "customers"
 MARK_CHARACTERS_MAX = 12
@@ -32,9 +34,10 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
     age_years_min: Annotated[int, between(0, 25)] = 18
     agent_registrations_day_max: Annotated[int, between(0, 1_000)] = 50
     self_registration_tier: Annotated[int, between(0, TIERS_MAX - 1)] = 0  # 0 disables self-registration
+    default_tier: Annotated[int, between(0, TIERS_MAX - 1)] = 0  # for a customer who is registered without a tier
     self_registrations_day_max: Annotated[int, between(1, 1_000_000)] = 1_000
     pin_reset_wait_h: Annotated[int, between(0, 720)] = 0  # 0 disables PIN reset by phone
-    reserved_names: tuple[str, ...] = ("Kibubu", "Customer Care", "Customer Service")  # forbidden within names
+    reserved_names: tuple[str, ...] = ("Customer Care", "Customer Service")  # forbidden within names, like the brand
     unverified_mark: str = ""  # appended to the name of a customer whose ID has not been verified
     id_forms: dict[str, str] = msgspec.field(default_factory=dict)  # a regular expression for each kind of ID
     # If true, deposits to unproven accounts earn commission as one pooled deposit (node/service/payments/deposits.py).
@@ -57,6 +60,7 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
 NOTHING_OFFERED = CustomerSettings("")  # applies if the currency has no `customers` setting
 
 
+@lru_cache(maxsize=8)
 def settings_from(body: bytes) -> CustomerSettings:
     """Parse a `customers` setting. Raise ValueError, naming the field and the rule, if it is invalid."""
     try:
@@ -95,18 +99,32 @@ def check_document(key: str, body: bytes) -> str:
 
 
 def check_tiers(settings: CustomerSettings, tiers: Tiers) -> None:
-    """Raise ValueError unless every named KYC tier exists and the self-registration tier has the lowest limits.
+    """Raise ValueError unless every named KYC tier exists and customers without a verified ID get the lowest limits.
 
     Tiers are never deleted, so a tier that exists now will still exist when an account is opened.
     """
     named = {f"tier_by_id.{kind}": number for kind, number in settings.tier_by_id.items()}
     own = {number: one for number, one in tiers.by_number.items() if one.ledger == CURRENCIES[settings.currency].number}
-    for field, number in (named | {"self_registration_tier": settings.self_registration_tier}).items():
+    unverified = {"self_registration_tier": settings.self_registration_tier, "default_tier": settings.default_tier}
+    for field, number in (named | unverified).items():
         if number and number not in own:
             raise ValueError(f"{field}: there is no tier {number} in {settings.currency}")
-    lowest = own.get(settings.self_registration_tier)
-    for field, number in named.items():
-        if lowest is not None and any(getattr(lowest, limit) > getattr(own[number], limit) for limit in _LIMITS):
-            raise ValueError(
-                f"self_registration_tier: must be the lowest tier, but has a higher limit than the tier of {field}"
-            )
+    for name, lowest in unverified.items():
+        if lowest:
+            for field, number in named.items():
+                if any(getattr(own[lowest], limit) > getattr(own[number], limit) for limit in _LIMITS):
+                    raise ValueError(
+                        f"{name}: must be the lowest tier, but has a higher limit than the tier of {field}"
+                    )
+            named[name] = lowest
+
+
+def default_tier(store: LedgerStore, ledger: int, request_id: bytes) -> int:
+    """Return the tier for a new customer who has none. A retry gets the tier that applied to the first request."""
+    currency, first = currency_of_ledger(ledger).letters, store.remembered(request_id)
+    if first is None:
+        document = store.document(KIND, currency)
+    else:
+        earlier = (one for one in store.document_versions(KIND, currency) if one.position < first.outcome.position)
+        document = next(earlier, None)
+    return settings_from(document.body).default_tier if document is not None else 0

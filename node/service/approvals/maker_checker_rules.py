@@ -17,6 +17,8 @@ import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import current_operator
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.documents import KIND_FORM
 from node.ledger.records import TRANSFER, TransferFlag
@@ -101,7 +103,15 @@ class MakerCheckerRules:
             return fraud_thresholds.KIND in self._in_force().documents
         if put.kind != fraud_thresholds.KIND:
             return False
-        return thresholds_from(put.body).two_person_above_minor > self._thresholds().two_person_above_minor
+        before, after = self._thresholds(), thresholds_from(put.body)
+        named = {ledger for ledger, _, _ in (*before.currencies, *after.currencies)}
+        return any(
+            after.one_analyst_max_minor(one.number) > before.one_analyst_max_minor(one.number)
+            for letters, one in CURRENCIES.items()
+            if one.number in named
+            or letters == current_operator().currency
+            or self._store.account_by_handle(one.number, "system", f"{letters}/issuance")
+        )
 
     def of_api_key(self) -> bool:
         """Return whether changes to API keys need a second approver, which they do if any other action does.

@@ -13,7 +13,7 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,8 @@ import numpy.typing as npt
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
 from kibubu_client.channels import KEEPALIVE_S, TO_SIDECAR, TlsFiles, TlsIdentity
+from kibubu_client.currencies import CURRENCIES, currency_of_ledger
+from kibubu_client.default_amounts import reference_minor
 from kibubu_process.payment_tracing import Step
 from node.ledger import features
 from node.ledger.statuses import FraudDecision
@@ -40,6 +42,7 @@ PROBE_EVERY_S = KEEPALIVE_S / 2  # ensures that the sidecar has responded to a c
 OUTDATED_CHECK_S = 0.25  # the interval between checks for a renewed node certificate
 REPLACED_OPEN_S = 1.0  # how long a replaced connection stays open for its outstanding requests
 _DECISIONS = bytes(range(FraudDecision.ALLOW, FraudDecision.REFUSE + 1))  # the decisions that a sidecar may return
+_KES = CURRENCIES["KES"].number
 SCORED_STEPS: ContextVar[Sequence[Step]] = ContextVar("scored_steps", default=())
 """The payments that the current task is scoring. Their IDs are sent along for the sidecar's logs and traces."""
 
@@ -191,11 +194,13 @@ class FraudClient:
             if self._unanswered >= MISSES_TO_OPEN:
                 self._connect_anew(connection)
 
-    async def score(self, rows: npt.NDArray[np.float32], meanwhile: Callable[[], None] = lambda: None) -> Scores | None:
+    async def score(
+        self, rows: npt.NDArray[np.float32], meanwhile: Callable[[], None] = lambda: None, ledgers: Sequence[int] = ()
+    ) -> Scores | None:
         """Score feature rows of shape (n, FEATURE_COUNT). Return None if no valid response arrives in time.
 
         The metrics record the reason for a failure. `meanwhile` is called while the request is in flight, and not at
-        all if no request is sent.
+        all if no request is sent. `ledgers` has the currency of each row.
         """
         if not self._breaker.lets_through():
             self._miss("breaker_open")
@@ -206,8 +211,7 @@ class FraudClient:
             request.payment_ids.extend([step.payment_id for step in steps])
             request.parent_span_ids.extend([step.span_id for step in steps])
         thresholds = self._thresholds()
-        if thresholds.version:
-            request.costs.CopyFrom(fraud_pb2.Costs(**asdict(thresholds.costs)))
+        _add_costs(request, thresholds, ledgers)
         started_at, connection = time.perf_counter(), self._connection
         try:
             answer = await connection.stream.ask(request, self._deadline_s + len(rows) * ROW_S, meanwhile)
@@ -235,6 +239,20 @@ class FraudClient:
 
     async def close(self) -> None:
         await asyncio.gather(self._connection.close(), *self._closing)
+
+
+def _add_costs(request: fraud_pb2.ScoreRequest, thresholds: Thresholds, ledgers: Sequence[int]) -> None:
+    """Add the costs and the reference amount of each currency. Older sidecars read only the first currency's costs."""
+    first, *others = set(ledgers) or (_KES,)
+    request.reference_minor = reference_minor(currency_of_ledger(first))
+    if thresholds.version:
+        request.costs.CopyFrom(fraud_pb2.Costs(**thresholds.costs_in(first)))
+    for ledger in others:
+        request.other_currencies.add(
+            rows=[at for at, one in enumerate(ledgers) if one == ledger],
+            reference_minor=reference_minor(currency_of_ledger(ledger)),
+            costs=fraud_pb2.Costs(**thresholds.costs_in(ledger)) if thresholds.version else None,
+        )
 
 
 async def _change_of(channel: grpc.aio.Channel, state: grpc.ChannelConnectivity, most_s: float) -> None:

@@ -13,7 +13,7 @@ def decision_without_score(amount_minor: int, allow_max_minor: int) -> FraudDeci
     return FraudDecision.ALLOW_UNSCORED if amount_minor <= allow_max_minor else FraudDecision.HOLD_UNSCORED
 
 
-def decisions_without_score(amounts_minor: Int64s, allow_max_minor: int) -> npt.NDArray[np.uint8]:
+def decisions_without_score(amounts_minor: Int64s, allow_max_minor: Int64s) -> npt.NDArray[np.uint8]:
     """Return `decision_without_score` for each amount in an array."""
     allow, hold = int(FraudDecision.ALLOW_UNSCORED), int(FraudDecision.HOLD_UNSCORED)
     return np.where(amounts_minor <= allow_max_minor, allow, hold).astype(np.uint8)

@@ -8,7 +8,7 @@ decision stricter. The allow-list is the exception, but it overrides neither the
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, replace
 from datetime import date, datetime
 from enum import IntEnum
 from typing import Any
@@ -18,12 +18,15 @@ from kibubu_client.phones import REGION_OF, country_of
 from node.ledger.features import FIRST_PIN_NS
 from node.ledger.statuses import FraudDecision
 from node.payments.document_rules import check_only_key, parse_toml
+from node.service.fraud.amounts import BY_CURRENCY, CurrencyAmounts, DefaultAmount, amount_in, currency_amounts
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "fraud_rules", "all"
 RULE_REASON_FIRST = 200  # Reason codes below this are model features; the others are rules.
 LISTED_MAX = 1_000
+_AMOUNTS, _UNSCORED = ("pin_cool_down_from_minor", "sim_cool_down_from_minor", "cap_minor"), "unscored_allow_max_minor"
+NUMBERS = ("pin_cool_down_h", "sim_cool_down_h", *_AMOUNTS)
 HOUR_NS = 3_600_000_000_000
 _CLOCKS_BY_COUNTRY = {country: clock_of(currency) for currency, country in REGION_OF.items()}
 
@@ -70,14 +73,28 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class FraudRules:
-    """The operator's cool-downs, amount cap and lists of phone numbers."""
+    """The operator's cool-downs, amount cap and lists of phone numbers. Call `of` before comparing amounts."""
 
     pin_cool_down_h: int = 24  # MTN Uganda similarly blocks payments for a day after a SIM swap.
-    pin_cool_down_from_minor: int = 1_000_000  # smaller amounts are exempt
+    pin_cool_down_from_minor: int = DefaultAmount(1_000_000)  # smaller amounts are exempt
     sim_cool_down_h: int = 24  # counted from the SIM swap that an operator has recorded
-    sim_cool_down_from_minor: int = 100_000  # smaller amounts are exempt
+    sim_cool_down_from_minor: int = DefaultAmount(100_000)  # smaller amounts are exempt
     cap_minor: int = 0  # payments of at least this amount are held; 0 disables the cap
     lists: tuple[Listed, ...] = ()
+    # Nodes of different releases compare digests of the repr.
+    currencies: CurrencyAmounts = field(default=(), repr=False)
+    _by_ledger: dict[int, FraudRules] = field(default_factory=dict, init=False, repr=False, compare=False)
+
+    def of(self, ledger: int) -> FraudRules:
+        """Return the rules with their amounts in a ledger's currency."""
+        if ledger not in self._by_ledger:
+            amounts = {name: amount_in(ledger, name, getattr(self, name), self.currencies) for name in _AMOUNTS}
+            self._by_ledger[ledger] = replace(self, **amounts)
+        return self._by_ledger[ledger]
+
+    def unscored_allow_max_minor(self, ledger: int, configured_minor: int) -> int:
+        """Return the largest amount that passes without a score. `configured_minor` is from the node's file."""
+        return amount_in(ledger, _UNSCORED, configured_minor, self.currencies)
 
     @property
     def least_minor(self) -> int:
@@ -146,18 +163,23 @@ def _raised(decision: FraudDecision, to: FraudDecision, rule: Rule) -> tuple[Fra
 
 def rules_from(table: Mapping[str, Any]) -> FraudRules:
     """Parse the table `fraud.rules`. Raise RulesError if it is invalid."""
-    known = {field.name for field in fields(FraudRules)}
+    known = {*NUMBERS, "lists", BY_CURRENCY}
     unknown = sorted(set(table) - known)
     if unknown:
         raise RulesError(f"fraud.rules.{unknown[0]}: unknown setting; must be one of {', '.join(sorted(known))}")
-    numbers = {name: value for name, value in table.items() if name != "lists"}
+    numbers = {name: value for name, value in table.items() if name in NUMBERS}
     for name, value in numbers.items():
         if isinstance(value, bool) or not isinstance(value, int) or value < 0:
             raise RulesError(f"fraud.rules.{name}: must be a whole number of 0 or more, not {value!r}")
     raw = table.get("lists", [])
     if not isinstance(raw, list) or len(raw) > LISTED_MAX:
         raise RulesError(f"fraud.rules.lists: must be a list of at most {LISTED_MAX} entries")
-    return FraudRules(**numbers, lists=tuple(_listed(entry, number) for number, entry in enumerate(raw)))
+    try:
+        currencies = currency_amounts(table.get(BY_CURRENCY, {}), (*_AMOUNTS, _UNSCORED))
+    except ValueError as error:
+        raise RulesError(f"fraud.rules.{error}") from error
+    lists = tuple(_listed(entry, number) for number, entry in enumerate(raw))
+    return FraudRules(**numbers, lists=lists, currencies=currencies)
 
 
 def rules_of(body: bytes) -> FraudRules:

@@ -7,7 +7,7 @@ records the version that decided it. Until the setting exists, the costs in the 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from functools import lru_cache
 
 from node.ledger.fraud_costs import FIRST_COSTS, Costs, costs_from
@@ -15,13 +15,15 @@ from node.ledger.fraud_stops import REMEMBERED_S
 from node.ledger.statuses import Answer
 from node.payments.document_rules import check_only_key, parse_toml
 from node.service.fraud import mode
+from node.service.fraud.amounts import BY_CURRENCY, CurrencyAmounts, DefaultAmount, amount_in, currency_amounts
 from node.service.fraud.rules import FraudRules
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "fraud_thresholds", "all"
 TWO_PERSON = "two_person_above_minor"
-TWO_PERSON_ABOVE_MINOR = 5_000_000
+TWO_PERSON_ABOVE_MINOR = DefaultAmount(5_000_000)
+_COST_AMOUNTS = ("wrong_hold_minor", "wrong_refusal_minor", "challenge_friction_minor")
 HOLD, REFUSE, ASK, AUTO = "hold", "refuse", "ask", "auto"
 WORDS = {"challenge_yes": (HOLD, REFUSE), "challenge_wrong": (HOLD, REFUSE), "pin_cool_down": (ASK, HOLD, AUTO)}
 SPARES, SPARES_H, SPARES_H_MAX = "challenge_spares_h", 24, REMEMBERED_S // 3_600
@@ -43,6 +45,7 @@ class Thresholds:
     challenge_spares_h: int = SPARES_H  # for how long a correct answer exempts the payer from further challenges
     is_watching: bool = False  # from the `fraud_mode` setting (mode.py)
     is_upgraded: bool = False  # also from the `fraud_mode` setting
+    currencies: CurrencyAmounts = ()
 
     @property
     def asks_anybody(self) -> bool:
@@ -62,8 +65,13 @@ class Thresholds:
         """Return whether this failed answer to a challenge refuses the payment, rather than holding it."""
         return (self.challenge_yes if answer is Answer.YES else self.challenge_wrong) == REFUSE
 
-    def analysts_needed(self, amount_minor: int) -> int:
-        return 2 if amount_minor > self.two_person_above_minor else 1
+    def costs_in(self, ledger: int) -> dict[str, float]:
+        """Return the fields of `costs`, with the amounts in a ledger's currency."""
+        costs = {name: getattr(self.costs, name) for name in Costs.__dataclass_fields__}
+        return costs | {name: amount_in(ledger, name, costs[name], self.currencies) for name in _COST_AMOUNTS}
+
+    def one_analyst_max_minor(self, ledger: int) -> int:
+        return amount_in(ledger, TWO_PERSON, self.two_person_above_minor, self.currencies)
 
 
 def thresholds_from(body: bytes, version: int = 0) -> Thresholds:
@@ -79,7 +87,12 @@ def thresholds_from(body: bytes, version: int = 0) -> Thresholds:
     spares_h = table.pop(SPARES, SPARES_H)
     if type(spares_h) is not int or not 0 <= spares_h <= SPARES_H_MAX:
         raise ValueError(f"{SPARES}: must be a whole number from 0 to {SPARES_H_MAX}, not {spares_h!r}")
-    return Thresholds(version, costs_from(FIRST_COSTS | table), two_person, challenge_spares_h=spares_h, **words)
+    # A document without the table may come from release 0.1.0, and keeps the defaults of that release.
+    defaults = asdict(Costs()) | ({} if BY_CURRENCY in table else FIRST_COSTS)
+    defaults |= {name: DefaultAmount(defaults[name]) for name in _COST_AMOUNTS}
+    currencies = currency_amounts(table.pop(BY_CURRENCY, {}), (TWO_PERSON, *_COST_AMOUNTS))
+    costs = costs_from(defaults | table)
+    return Thresholds(version, costs, two_person, challenge_spares_h=spares_h, currencies=currencies, **words)
 
 
 def thresholds_in_force(store: LedgerStore) -> Callable[[], Thresholds]:

@@ -13,7 +13,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import normalised
-from node.ledger.columns import HANDLE_KEYS, AccountFlag, Column
+from node.ledger.columns import HANDLE_KEYS, AccountFlag, AccountKind, Column
 from node.ledger.history import Int64s
 from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
 from node.ledger.statuses import CommandStatus, Status
@@ -22,6 +22,7 @@ from node.service import sources
 from node.service.accounts import freezes
 from node.service.accounts.blocks import marks_for
 from node.service.accounts.closings import closing_records
+from node.service.accounts.customer_settings import default_tier
 from node.service.accounts.sub_accounts import owner_of
 from node.service.accounts.suspensions import takeovers
 from node.service.approvals import staff_rules
@@ -155,6 +156,8 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if role_of(context.auth_context()) in STAFF:
                 return await self._propose_accounts(request, commands, person_of(context.auth_context()))
             for i, account in enumerate(request.accounts):
+                if account.kind == AccountKind.CUSTOMER and not (account.tier or account.without_limits):
+                    commands[i].create_account.tier = default_tier(self._store, account.ledger, account.request_id)
                 if self._approval_rules.of_new_account(account) and self._store.remembered(account.request_id) is None:
                     raise InvalidRequestError(
                         f"accounts[{i}]: an overdraft needs a second approver; open the account without "

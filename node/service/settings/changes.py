@@ -15,13 +15,14 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger import tiers, usage
-from node.ledger.ruleset import RELATIONS, RETURNS_AND_NUMBERS, SAFEGUARDS
+from node.ledger.ruleset import ATOMIC_GROUPS, RELATIONS, RETURNS_AND_NUMBERS, SAFEGUARDS
 from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import parse_tiers
 from node.payments.tariff_changes import Changes, compare_clocks, jumps, tariff_changes
 from node.payments.tariffs import KIND_NAMES, Tariff, tariff_of
 from node.service.fraud import mode, thresholds
 from node.service.fraud import rules as fraud_rules
+from node.service.fraud.amounts import BY_CURRENCY, DefaultAmount
 from node.service.fraud.rules import FraudRules, Listed, rules_of
 from node.service.settings import revoked_certificates
 from node.service.settings.tariffs import KIND as TARIFF
@@ -124,7 +125,15 @@ class DocumentChanges:
                 )
         return changes
 
+    def check_readable(self, put: raft_pb2.PutDocument, name: str, rules: int) -> None:
+        """Raise ValueError if the document has this field, but not all nodes support the rules that introduced it."""
+        if self.store.rules < rules and name in tomllib.loads(put.body.decode()):
+            raise ValueError(
+                f"{name}: a node still runs an older release that cannot read this field; upgrade all nodes first"
+            )
+
     def _of_fraud_rules(self, put: raft_pb2.PutDocument) -> Changes:
+        self.check_readable(put, BY_CURRENCY, ATOMIC_GROUPS)
         stored = self.store.document(put.kind, put.key)
         before = rules_of(stored.body) if stored is not None else self._configured
         after, now_ns, changes = rules_of(put.body), self.time_ns(), Changes()
@@ -150,11 +159,9 @@ class DocumentChanges:
         return self.of_table(put)
 
     def _of_thresholds(self, put: raft_pb2.PutDocument) -> Changes:
-        for name in tomllib.loads(put.body.decode()):
-            if name in thresholds.LATER_FIELDS and self.store.rules < RELATIONS:
-                raise ValueError(
-                    f"{name}: a node still runs an older release that cannot read this field; upgrade all nodes first"
-                )
+        for name in thresholds.LATER_FIELDS:
+            self.check_readable(put, name, RELATIONS)
+        self.check_readable(put, BY_CURRENCY, ATOMIC_GROUPS)
         return self.of_table(put)
 
     def _of_certificates(self, put: raft_pb2.PutDocument) -> Changes:
@@ -192,8 +199,11 @@ def _compare(changes: Changes, before: Mapping[str, Any], after: Mapping[str, An
             changes.add(f"{name}: {before.get(name, 'not set')} -> {after.get(name, 'not set')}")
 
 
-def _numbers(rules: FraudRules) -> dict[str, int]:
-    return {name: getattr(rules, name) for name in FraudRules.__dataclass_fields__ if name != "lists"}
+def _numbers(rules: FraudRules) -> dict[str, int | str]:
+    general = {name: getattr(rules, name) for name in fraud_rules.NUMBERS}
+    return {name: "the default" if isinstance(value, DefaultAmount) else value for name, value in general.items()} | {
+        f"{BY_CURRENCY}.{BY_NUMBER[ledger].letters}.{name}": minor for ledger, name, minor in rules.currencies
+    }
 
 
 def _listed(one: Listed) -> str:

@@ -283,9 +283,13 @@ class TransferPipeline:
         """Decide each transfer by its score, or by the fallback policy if it has none. Then apply the fraud rules."""
         now_ns = self._time_ns()
         wanted = payments[payments[:, KIND] != 0]
-        scores = await self._scores(before, payments, now_ns)
+        ledgers = self._store.columns[wanted[:, PAYER], Column.LEDGER]
+        scores = await self._scores(before, payments, ledgers, now_ns)
         if scores is None:
-            decisions = decisions_without_score(wanted[:, AMOUNT], self._policy.unscored_allow_max_minor)
+            rules, configured = self._policy.rules(), self._policy.unscored_allow_max_minor
+            distinct, places = np.unique(ledgers, return_inverse=True)
+            max_minor = np.array([rules.unscored_allow_max_minor(one, configured) for one in distinct.tolist()])
+            decisions = decisions_without_score(wanted[:, AMOUNT], max_minor[places])
             nothing = np.zeros(len(wanted), dtype=np.uint8)
             decided = _Decided(decisions, nothing.astype(np.int64), nothing, 0, 0)
         else:
@@ -298,13 +302,14 @@ class TransferPipeline:
             for stop in (FraudDecision.HOLD, FraudDecision.REFUSE):
                 self._metrics.fraud_watched.labels(stop.name.lower()).inc(int((decided.decisions == stop).sum()))
             decided.decisions[:] = FraudDecision.ALLOW_UNSCORED if scores is None else FraudDecision.ALLOW
-        self._apply_rules(decided, wanted, now_ns)
+        for ledger in np.unique(ledgers).tolist():
+            self._apply_rules(self._policy.rules().of(ledger), decided, wanted, ledgers == ledger, now_ns)
         for number, count in enumerate(np.bincount(decided.decisions).tolist()):
             if count:
                 self._metrics.fraud_decisions.labels(FraudDecision(number).name.lower()).inc(count)
         return decided
 
-    async def _scores(self, before: Payments, payments: Payments, now_ns: int) -> Scores | None:
+    async def _scores(self, before: Payments, payments: Payments, ledgers: Int64s, now_ns: int) -> Scores | None:
         if self._fraud is None:
             return None
         overlay = lay_over(self._store.columns, before, payments)
@@ -313,17 +318,18 @@ class TransferPipeline:
         else:
             rows = overlay.extract(now_ns)
         started_at = time.perf_counter()
-        scores = await self._fraud.score(rows)
+        scores = await self._fraud.score(rows, ledgers=ledgers.tolist())
         self._metrics.stage_score.observe(time.perf_counter() - started_at)
         return scores
 
-    def _apply_rules(self, decided: _Decided, wanted: Payments, now_ns: int) -> None:
-        rules = self._policy.rules()
+    def _apply_rules(
+        self, rules: FraudRules, decided: _Decided, wanted: Payments, in_currency: npt.NDArray[np.bool_], now_ns: int
+    ) -> None:
         listed = self._listed(rules.lists) if rules.lists else {}
         concerned = _may_be_raised(rules, self._store.columns, wanted, now_ns)
         if listed:
             concerned |= np.isin(wanted[:, PAYER : PAYEE + 1], list(listed)).any(axis=1)
-        for at in np.flatnonzero(concerned).tolist():
+        for at in np.flatnonzero(concerned & in_currency).tolist():
             payer, payee, amount_minor = wanted[at, : AMOUNT + 1].tolist()
             row = self._store.columns[payer]
             decision, rule = rules.decide(

@@ -34,7 +34,7 @@ async def busy_days(node: OneNode) -> Any:
     for phone in PHONES:
         node.fund(node.account("msisdn", phone, pin=PIN), 50_000_000, issuance)
 
-    async def score(rows: Any, meanwhile: Callable[[], None]) -> Scores:
+    async def score(rows: Any, meanwhile: Callable[[], None], ledgers=()) -> Scores:
         sent.append(rows.copy())
         await asyncio.sleep(0)
         decisions, asks = (np.array(draw.choices(of, k=len(rows)), np.uint8) for of in ([1, 1, 1, 2, 3], [0, 0, 1]))

@@ -16,7 +16,7 @@ RELEASED = Costs(alert_from=0.05, challenge_friction_minor=500, challenge_leaks_
 def test_a_document_changes_what_it_names() -> None:
     read = thresholds_from(b"alert_from = 0.2\ntwo_person_above_minor = 100", 4)
     assert read == Thresholds(4, replace(RELEASED, alert_from=0.2), 100)
-    assert (read.analysts_needed(100), read.analysts_needed(101)) == (1, 2)
+    assert read.one_analyst_max_minor(404) == 100
     assert thresholds_from(b"challenge_spares_h = 72").challenge_spares_h == 72
     assert thresholds_from(b"fraud_share = 0.5").costs.fraud_share == 0.5
     assert thresholds_from(b"") == Thresholds(costs=RELEASED)

@@ -15,9 +15,9 @@ async def test_payments_that_are_scored_at_once(books, monkeypatch, most, rounds
     scored = []
 
     class Counting(Check):
-        async def score(self, rows, meanwhile):
+        async def score(self, rows, meanwhile, ledgers=()):
             scored.append(len(rows))
-            return await super().score(rows, meanwhile)
+            return await super().score(rows, meanwhile, ledgers)
 
     monkeypatch.setattr(pipeline, "PAYMENTS_IN_SCORE_MAX", most)
     await Leader(books.node).pay(900)

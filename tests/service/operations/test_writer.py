@@ -41,10 +41,10 @@ class Member(Check):
         self.may_score.set()
         self.shop = world.shop.led_by(self, self)
 
-    async def score(self, rows: Any, meanwhile: Callable[[], None]) -> Scores:
+    async def score(self, rows: Any, meanwhile: Callable[[], None], ledgers=()) -> Scores:
         await self.may_score.wait()
         self.decision = self._world.rng.choice([FraudDecision.ALLOW] * 4 + [FraudDecision.HOLD])
-        return await super().score(rows, meanwhile)
+        return await super().score(rows, meanwhile, ledgers)
 
     def status(self) -> EngineStatus:
         leads = self._world.leading is self

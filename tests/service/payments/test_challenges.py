@@ -54,7 +54,7 @@ class Sidecar:
     def __init__(self) -> None:
         self.reasons, self.decision, self.asks = [NEW_PAYEE, 0, 0], FraudDecision.ALLOW, 1
 
-    async def score(self, rows: Any, meanwhile: Callable[[], None]) -> Scores | None:
+    async def score(self, rows: Any, meanwhile: Callable[[], None], ledgers=()) -> Scores | None:
         meanwhile()
         n = len(rows)
         return Scores(

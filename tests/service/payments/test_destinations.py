@@ -58,7 +58,7 @@ class ShippedModel:
     def __init__(self) -> None:
         self._model = load_model(SHIPPED)
 
-    async def score(self, rows: Any, meanwhile: Callable[[], None]) -> Scores:
+    async def score(self, rows: Any, meanwhile: Callable[[], None], ledgers=()) -> Scores:
         meanwhile()
         scored = self._model.score(rows)
         return Scores(

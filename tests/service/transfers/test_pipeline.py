@@ -57,7 +57,7 @@ class Sidecar:
         self.may_go_on = asyncio.Event()
         self.may_go_on.set()
 
-    async def score(self, rows: Any) -> Scores | None:
+    async def score(self, rows: Any, ledgers=()) -> Scores | None:
         self.seen.append(rows)
         await self.may_go_on.wait()
         if not self.answers:

@@ -21,8 +21,8 @@ _OTIENO, _AGENT, _SHOP = "254712000002", "254711000001", "254711000009"
 class FraudCheck(Check):
     asks = False
 
-    async def score(self, rows: Any, meanwhile: Any) -> Any:
-        scores = await super().score(rows, meanwhile)
+    async def score(self, rows: Any, meanwhile: Any, ledgers=()) -> Any:
+        scores = await super().score(rows, meanwhile, ledgers)
         scores.challenges[:] = self.asks
         return scores
 

@@ -36,7 +36,8 @@ from node.service.rpc.metrics import NodeMetrics
 
 Mask = npt.NDArray[np.bool_]
 _ALLOW, _CHALLENGE = FraudDecision.ALLOW, FraudDecision.CHALLENGE
-_OF_RULES = [int(Column.CREATED_NS), int(Column.PIN_SET_NS), int(Column.TIER)]
+_LEDGER = int(Column.LEDGER)
+_OF_RULES = [_LEDGER, int(Column.CREATED_NS), int(Column.PIN_SET_NS), int(Column.TIER)]
 _HOLDS = (FraudDecision.HOLD, FraudDecision.HOLD_UNSCORED, FraudDecision.HOLD_ANSWERED)
 _REFUSALS = (FraudDecision.REFUSE, FraudDecision.REFUSE_ANSWERED)
 _DECISIONS = {int(decision): decision for decision in FraudDecision}
@@ -52,9 +53,10 @@ _WATCHED = dict.fromkeys(_WOULD, _ALLOW) | {FraudDecision.HOLD_UNSCORED: FraudDe
 class Scored(Struct, frozen=True):
     scores: Scores | None  # None if the sidecar did not answer.
     sights: Int64s
+    ledgers: set[int]  # of the whole micro-batch
 
     def only(self, kept: Int64s) -> Scored:
-        return Scored(self.scores and self.scores.only(kept), self.sights[kept])
+        return Scored(self.scores and self.scores.only(kept), self.sights[kept], self.ledgers)
 
 
 class FastRisks(Struct, frozen=True):
@@ -108,10 +110,11 @@ class RiskCheck:
         features, sights = scoring_context.features_and_context(
             store.columns, store.applied_position, in_flight, batches, rows, answers, now_ns
         )
+        ledgers = store.columns[rows[:, PAYER], _LEDGER].tolist()
         started_at = time.perf_counter()
-        scores = await self.fraud.score(features, meanwhile)
+        scores = await self.fraud.score(features, meanwhile, ledgers)
         self.metrics.stage_score.observe(time.perf_counter() - started_at)
-        return Scored(scores, sights)
+        return Scored(scores, sights, set(ledgers))
 
     def blocked_accounts(self, now_ns: int) -> set[int]:
         """Return the accounts on the refuse and hold lists. Both refuse a payment that is not scored."""
@@ -141,9 +144,11 @@ class RiskCheck:
             passes &= [payer not in listed and payee not in listed for payer, payee in rows[:, :AMOUNT].tolist()]
         if rules.lists and (restricted := rules.restricted_numbers()):
             passes &= [name not in restricted for name in payee_names]
-        if rows[:, AMOUNT].max() >= rules.least_minor:
-            created_ns, pin_set_ns, tiers = self.view.store.columns[payers][:, _OF_RULES].T
-            passes &= ~rules.may_concern(rows[:, AMOUNT], created_ns, pin_set_ns, (tiers >> SIM_SHIFT) * NS, now_ns)
+        for ledger in scored.ledgers:
+            if rows[:, AMOUNT].max() >= (own := rules.of(ledger)).least_minor:
+                ledgers, created_ns, pin_set_ns, tiers = self.view.store.columns[payers][:, _OF_RULES].T
+                concerned = own.may_concern(rows[:, AMOUNT], created_ns, pin_set_ns, (tiers >> SIM_SHIFT) * NS, now_ns)
+                passes[concerned & (ledgers == ledger)] = False
         if count := int(np.count_nonzero(passes)):
             self.metrics.fraud_decisions.labels("allow").inc(count)
         versions = scores.model_version, scores.thresholds_version
@@ -159,8 +164,11 @@ class RiskCheck:
             return None
         scores, sights = scored.scores, scored.sights.tolist()
         if scores is None:
+            rules, configured = self.rules(), self.unscored_allow_max_minor
+            ledgers = {one.order.ledger for one in payments}
+            max_minor = {ledger: rules.unscored_allow_max_minor(ledger, configured) for ledger in ledgers}
             for one, seen in zip(payments, sights, strict=True):
-                decision = decision_without_score(one.order.amount_minor, self.unscored_allow_max_minor)
+                decision = decision_without_score(one.order.amount_minor, max_minor[one.order.ledger])
                 one.risk = Risk(decision, sight=seen)
         else:
             columns = scores.decisions.tolist(), _ppm(scores).tolist(), sights, scores.challenges.tobytes()
@@ -169,7 +177,7 @@ class RiskCheck:
                 one.model_asks = asks > 0
             for at in np.flatnonzero(scores.reasons[:, 0]).tolist():  # Few payments have reasons.
                 payments[at].risk = replace(payments[at].risk, reasons=tuple(scores.reasons[at].tolist()))
-        return BatchRiskRules(self, payments, rows[:, PAYER].copy(), now_ns)
+        return BatchRiskRules(self, payments, rows[:, PAYER].copy(), scored.ledgers, now_ns)
 
     def answered(self, order: Order, risk: Risk) -> Risk:
         """Apply the payer's answer to a step-up challenge, if the order has one."""
@@ -206,9 +214,12 @@ class RiskCheck:
 class BatchRiskRules:
     """The two risk rules of the rule table, with what they look up once for a micro-batch."""
 
-    def __init__(self, check: RiskCheck, payments: Sequence[StagedPayment], payers: Int64s, now_ns: int) -> None:
+    def __init__(
+        self, check: RiskCheck, payments: Sequence[StagedPayment], payers: Int64s, ledgers: set[int], now_ns: int
+    ) -> None:
         self._check, self._view, self._now_ns, self._rules = check, check.view, now_ns, check.rules()
-        self._listed, self._least_minor = check.view.parties.listed(self._rules.lists), self._rules.least_minor
+        self._listed = check.view.parties.listed(self._rules.lists)
+        self._least_minor = min([self._rules.of(ledger).least_minor for ledger in ledgers])
         self._restricted = self._rules.restricted_numbers()
         standings = np.empty(len(payments), np.uint8)
         fraud_stops.standings(check.view.store.columns, payers, now_ns, standings)
@@ -252,7 +263,7 @@ class BatchRiskRules:
         of_destination = self._restricted.get(order.reference.decode(), ()) if is_to_number else ()
         if not listed and not of_destination and order.amount_minor < self._least_minor:
             return
-        risk, rules, row = payment.risk, self._rules, self._view.store.columns[order.payer_account]
+        risk, rules, row = payment.risk, self._rules.of(order.ledger), self._view.store.columns[order.payer_account]
         decision, rule = rules.decide(
             risk.decision, amount_minor=order.amount_minor, created_ns=int(row[Column.CREATED_NS]),
             pin_set_ns=int(row[Column.PIN_SET_NS]), now_ns=self._now_ns,
@@ -263,7 +274,7 @@ class BatchRiskRules:
             return
         policy = ChallengePolicy(self._view, order, self._check.thresholds(), self._now_ns)
         if rule is Rule.PIN_COOL_DOWN and not 0 < rules.cap_minor <= order.amount_minor:
-            decision = policy.in_cool_down(risk.decision, rules, is_scored=bool(risk.model_version))
+            decision = policy.in_cool_down(risk.decision, self._rules, is_scored=bool(risk.model_version))
         payment.risk = _decided(_for_rule(risk, rule), decision, policy)
 
 

@@ -16,6 +16,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, Key
 from kibubu.payments.v1.payments_pb2 import QuotePaymentResponse
 
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.default_amounts import minor_like
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, MERCHANT_KEYS
@@ -33,7 +34,7 @@ from node.service.products.business_payments.paying import valid_order
 from node.service.products.rails import public as rails
 
 ANSWERS_KEPT_MAX = 10_000  # Answers remain only if their operations moved to another leader.
-_NAME_CHECK_UNITS = 100  # A partner's look-up needs an amount, although a name check has none.
+_NAME_CHECK_KES_MINOR = 100_00  # A partner's look-up needs an amount, although a name check has none.
 _WALLET_ACCOUNT = "wallet_account"  # With `msisdn`, an older node would pay its own customer who has that number.
 _TO_A_PHONE = (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_PAY_OUT, pb.PURPOSE_INTERNATIONAL)
 _PURPOSES = {
@@ -152,7 +153,7 @@ class OutsidePayees:
         payment = outgoing_payment(pb.Transaction(
             kind=_KINDS[named.kind], payer=common.Party(number=own.number), currency=own.currency,
             payee=common.Party(number=named.number[:100], institution=institution),
-            amount_minor=_NAME_CHECK_UNITS * 10 ** CURRENCIES[own.currency].exponent,
+            amount_minor=minor_like(_NAME_CHECK_KES_MINOR, CURRENCIES[own.currency]) or 1,
         ))  # fmt: skip
         quote = await self._quotes.quote(payment, limits_names=False)
         if quote.status == PaymentStatus.AMOUNT_OUTSIDE_TARIFF and quote.payer_limit_minor:

@@ -5,11 +5,13 @@ Account names appear in the operator's own SMS messages, so such a name would ma
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Callable, Container, Iterable
 from itertools import combinations
 
 from kibubu_client.currencies import BY_NUMBER
+from kibubu_client.operator import current_operator
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.payments.kinds import BUSINESS_KEYS
@@ -21,10 +23,18 @@ RELOAD_S = 3_600  # a business that was renamed is found within this time
 NEW_ACCOUNTS_MAX = 10_000
 SHOWN_CHARACTERS_MAX = 24  # screens and SMS cut longer names
 _LEGAL_FORMS = frozenset({"ltd", "limited", "plc", "inc", "co", "sa", "sarl", "lda"})
+_SHORT_BRAND_LETTERS_MAX = 5
 
 
 def is_reserved(name: str, reserved_names: Iterable[str]) -> bool:
-    return any(skeleton(reserved) in skeleton(name) for reserved in reserved_names)
+    """Return whether a name contains a reserved name or the brand.
+
+    A short brand counts only as whole words, because "MoMo" must not keep Momodou from registering.
+    """
+    brand, words = skeleton(current_operator().brand), [*filter(None, map(skeleton, re.split(r"[\s.'-]", name)))]
+    runs = ("".join(words[first:end]) for first, end in combinations(range(len(words) + 1), 2))
+    has_brand = brand in (runs if len(brand) <= _SHORT_BRAND_LETTERS_MAX else skeleton(name))
+    return has_brand or any(skeleton(reserved) in skeleton(name) for reserved in reserved_names)
 
 
 def contains_business(name: str, businesses: Container[str]) -> bool:

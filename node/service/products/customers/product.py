@@ -5,6 +5,7 @@ from __future__ import annotations
 from kibubu.customers.v1 import customers_pb2_grpc, personal_data_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.tariff_changes import Changes
 from node.service.accounts import customer_settings
 from node.service.operations.kinds import OrderKind
@@ -35,6 +36,7 @@ def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
 
 
 def _describe_settings(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    present.check_readable(put, "default_tier", ATOMIC_GROUPS)
     customer_settings.check_tiers(customer_settings.settings_from(put.body), present.store.tiers)
     return present.of_table(put)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import fields
 from datetime import date
 from typing import Any
 
@@ -14,7 +13,8 @@ from kibubu_client.phones import MsisdnError, normalise
 from node.payments.document_rules import parse_toml
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Fact, Summary, texts_of
-from node.service.fraud.rules import KEY, KIND, FraudRules, Listed, Rule, rules_from, rules_of
+from node.service.fraud.amounts import DefaultAmount
+from node.service.fraud.rules import KEY, KIND, NUMBERS, FraudRules, Listed, Rule, rules_from, rules_of
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import ANALYST, APPROVERS
 from node.storage.books.ledger_store import LedgerStore
@@ -39,7 +39,7 @@ def rules_with(store: LedgerStore, rules: FraudRules, entry: pb.FraudListEntry, 
     if document is not None:
         table |= parse_toml(document.body)
     else:
-        table |= {one.name: getattr(rules, one.name) for one in fields(rules) if one.name != "lists"}
+        table |= {name: value for name in NUMBERS if not isinstance(value := getattr(rules, name), DefaultAmount)}
     kept = [entry_of(one) for one in rules.lists if one.msisdn != entry.msisdn and now_ns < one.until_ns]
     try:
         if entry.verdict:

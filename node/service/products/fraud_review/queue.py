@@ -33,7 +33,7 @@ from node.service.operations.paging import paced
 from node.service.payments import named_parties
 from node.service.payments.history import id_of
 from node.service.products.fraud_review.links import links_around
-from node.service.products.fraud_review.verdicts import OPINIONS, REFUSE, RELEASE, held_minor
+from node.service.products.fraud_review.verdicts import OPINIONS, REFUSE, RELEASE, analysts_needed
 from node.service.records.codecs import ID_KEY
 from node.service.rpc.roles import ANALYST
 from node.storage.books.held_chains import HeldChain
@@ -106,7 +106,7 @@ class ReviewQueue:
             reasons=[_reason(scoring >> SCORING_REASON_SHIFT)] if scoring >> SCORING_REASON_SHIFT else [],
             analyst=_analyst(self._store, ids[0], state_of(self._store, chain)),
             opinions=self._opinions(ids[0]),
-            analysts_needed=self._thresholds().analysts_needed(chain.total_minor),
+            analysts_needed=analysts_needed(self._thresholds(), chain),
         )
 
     def _describe_payment(self, stored: StoredPayment) -> review_pb2.HeldPayment:
@@ -134,7 +134,7 @@ class ReviewQueue:
             question=payments_pb2.Question.ValueType(int(record["question"])),
             answer=int(record["answer"]),
             thresholds_version=int(record["thresholds_version"]),
-            analysts_needed=self._thresholds().analysts_needed(int(record["amount_minor"])),
+            analysts_needed=analysts_needed(self._thresholds(), stored),
         )
 
     def _opinions(self, payment_id: int) -> list[review_pb2.Opinion]:
@@ -228,7 +228,7 @@ def _request_of(store: LedgerStore, stored: StoredPayment | HeldChain, threshold
         request_id=ID_KEY(shown_id), summary=f"Release {money}", maker="", create_time_ns=stored.timestamp_ns,
         expire_time_ns=stored.timestamp_ns + timeout_s * 10**9, state=state,
         approvers=tuple(one.analyst for one in opinions if one.verdict == RELEASE),
-        approvers_needed=thresholds.analysts_needed(held_minor(stored)), checker=_analyst(store, number, state),
+        approvers_needed=analysts_needed(thresholds, stored), checker=_analyst(store, number, state),
         decision=store.lookup_transfer(leg_id(number, VERDICT_LEG)),
         comment="; ".join(one.comment for one in opinions if one.verdict == REFUSE and one.comment),
     )  # fmt: skip

@@ -69,7 +69,7 @@ class Verdicts:
         if waits and not isinstance(stored, HeldChain) and named_parties.is_blocked(self._store, stored):
             raise InvalidRequestError("payment_id: this payment cannot be decided while one of its parties is frozen")
         if waits:
-            needed = self._thresholds().analysts_needed(held_minor(stored))
+            needed = analysts_needed(self._thresholds(), stored)
             agreeing = [
                 one.analyst for one in await self._record(payment_id, opinion) if one.verdict == opinion.verdict
             ]
@@ -125,5 +125,10 @@ def verdict_of(stored: StoredPayment | HeldChain, payment_id: int, analyst: byte
     return pack_verdict(payment_id, len(stored.legs), analyst, release=release, first_id=first_id)
 
 
-def held_minor(stored: StoredPayment | HeldChain) -> int:
-    return stored.total_minor if isinstance(stored, HeldChain) else int(stored.record["amount_minor"])
+def analysts_needed(thresholds: Thresholds, stored: StoredPayment | HeldChain) -> int:
+    """Return how many analysts must agree. A chain in several currencies gets the lowest of their limits."""
+    if isinstance(stored, HeldChain):
+        held_minor, ledgers = stored.total_minor, set(stored.records["ledger"].tolist())
+    else:
+        held_minor, ledgers = int(stored.record["amount_minor"]), {int(stored.record["ledger"])}
+    return 2 if held_minor > min(map(thresholds.one_analyst_max_minor, ledgers)) else 1

@@ -68,7 +68,7 @@ async def test_a_record_of_a_command_shows_the_account_and_no_secret(bank: Bank)
 @pytest.mark.parametrize("is_scored", [False, True])
 async def test_transfers_that_share_an_entry_keep_their_own_persons(bank: Bank, *, is_scored: bool) -> None:
     if is_scored:
-        scorer: Any = type("Silent", (), {"score": lambda self, rows: asyncio.sleep(0)})()
+        scorer: Any = type("Silent", (), {"score": lambda self, rows, ledgers: asyncio.sleep(0)})()
         leader, policy = bank.leader, ScoringPolicy((1_001,), 10**9)
         bank.transfers._pipeline = TransferPipeline(bank.store, leader.admission, scorer, leader.metrics, policy)
     calls = [(AMINA, "a"), (BARAKA, "a"), (AMINA, "a"), (AMINA, "b"), (AMINA, "a"), (AMINA, "a")]

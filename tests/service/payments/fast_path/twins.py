@@ -54,7 +54,7 @@ class MoodyCheck:
     """In the sidecar's place. What it says follows from the features, so both towns hear the same only if they ask the
     same."""
 
-    async def score(self, rows, meanwhile):
+    async def score(self, rows, meanwhile, ledgers=()):
         await asyncio.sleep(0)
         luck = np.array([zlib.crc32(row.tobytes()) for row in rows])
         if luck[0] % 23 == 0:

@@ -41,7 +41,7 @@ class Sidecar:
         self.decision, self.reason, self.would_ask, self.is_down = FraudDecision.ALLOW, 0, False, False
         self.seen: list[Any] = []  # the features of each round
 
-    async def score(self, rows: Any, meanwhile: Callable[[], None]) -> Scores | None:
+    async def score(self, rows: Any, meanwhile: Callable[[], None], ledgers=()) -> Scores | None:
         self.seen.append(rows.copy())
         if self.is_down:
             return None

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bkibubu/fraud/v1/fraud.proto\x12\x0fkibubu.fraud.v1\"\xae\x01\n\x0cScoreRequest\x12\x16\n\x0e\x66\x65\x61ture_schema\x18\x01 \x01(\x04\x12\x0c\n\x04rows\x18\x02 \x01(\r\x12\x10\n\x08\x66\x65\x61tures\x18\x03 \x01(\x0c\x12%\n\x05\x63osts\x18\x04 \x01(\x0b\x32\x16.kibubu.fraud.v1.Costs\x12\x11\n\x08is_trial\x18\xf0\x01 \x01(\x08\x12\x13\n\x0bpayment_ids\x18Z \x03(\x0c\x12\x17\n\x0fparent_span_ids\x18[ \x03(\x06\"\xef\x01\n\x05\x43osts\x12\x12\n\nloss_share\x18\x01 \x01(\x01\x12\x18\n\x10wrong_hold_minor\x18\x02 \x01(\x01\x12\x1b\n\x13wrong_refusal_minor\x18\x03 \x01(\x01\x12\x18\n\x10hold_leaks_share\x18\x04 \x01(\x01\x12\x12\n\nalert_from\x18\x05 \x01(\x01\x12 \n\x18\x63hallenge_friction_minor\x18< \x01(\x01\x12\x1d\n\x15\x63hallenge_leaks_share\x18= \x01(\x01\x12\x16\n\x0e\x63hallenge_from\x18> \x01(\x01\x12\x14\n\x0b\x66raud_share\x18\xf0\x01 \x01(\x01\"u\n\rScoreResponse\x12\x15\n\rprobabilities\x18\x01 \x01(\x0c\x12\x0f\n\x07reasons\x18\x02 \x01(\x0c\x12\x11\n\tdecisions\x18\x03 \x01(\x0c\x12\x15\n\rmodel_version\x18\x04 \x01(\r\x12\x12\n\nchallenges\x18< \x01(\x0c\"\x11\n\x0fGetModelRequest\"\xfc\x01\n\x10GetModelResponse\x12\x15\n\rmodel_version\x18\x01 \x01(\r\x12\x16\n\x0e\x66\x65\x61ture_schema\x18\x02 \x01(\x04\x12\x15\n\rfeature_names\x18\x03 \x03(\t\x12\x14\n\x0cmodel_sha256\x18\x04 \x01(\t\x12\x16\n\x0ehold_threshold\x18\x05 \x01(\x01\x12\x18\n\x10refuse_threshold\x18\x06 \x01(\x01\x12\x19\n\x11\x63hallenger_sha256\x18\x07 \x01(\t\x12\x17\n\x0fprevious_sha256\x18\x08 \x01(\t\x12&\n\x05\x63osts\x18\xf0\x01 \x01(\x0b\x32\x16.kibubu.fraud.v1.Costs\"<\n\x10LoadModelRequest\x12\x11\n\tmodel_dir\x18\x01 \x01(\t\x12\x15\n\ras_challenger\x18\x02 \x01(\x08\")\n\x11LoadModelResponse\x12\x14\n\x0cmodel_sha256\x18\x01 \x01(\t\"\x16\n\x14RollBackModelRequest\"-\n\x15RollBackModelResponse\x12\x14\n\x0cmodel_sha256\x18\x01 \x01(\t2\xad\x03\n\x0c\x46raudService\x12\x46\n\x05Score\x12\x1d.kibubu.fraud.v1.ScoreRequest\x1a\x1e.kibubu.fraud.v1.ScoreResponse\x12P\n\x0bScoreStream\x12\x1d.kibubu.fraud.v1.ScoreRequest\x1a\x1e.kibubu.fraud.v1.ScoreResponse(\x01\x30\x01\x12O\n\x08GetModel\x12 .kibubu.fraud.v1.GetModelRequest\x1a!.kibubu.fraud.v1.GetModelResponse\x12R\n\tLoadModel\x12!.kibubu.fraud.v1.LoadModelRequest\x1a\".kibubu.fraud.v1.LoadModelResponse\x12^\n\rRollBackModel\x12%.kibubu.fraud.v1.RollBackModelRequest\x1a&.kibubu.fraud.v1.RollBackModelResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bkibubu/fraud/v1/fraud.proto\x12\x0fkibubu.fraud.v1\"\x80\x02\n\x0cScoreRequest\x12\x16\n\x0e\x66\x65\x61ture_schema\x18\x01 \x01(\x04\x12\x0c\n\x04rows\x18\x02 \x01(\r\x12\x10\n\x08\x66\x65\x61tures\x18\x03 \x01(\x0c\x12%\n\x05\x63osts\x18\x04 \x01(\x0b\x32\x16.kibubu.fraud.v1.Costs\x12\x11\n\x08is_trial\x18\xf0\x01 \x01(\x08\x12\x13\n\x0bpayment_ids\x18Z \x03(\x0c\x12\x17\n\x0fparent_span_ids\x18[ \x03(\x06\x12\x17\n\x0freference_minor\x18\x05 \x01(\x04\x12\x37\n\x10other_currencies\x18\x06 \x03(\x0b\x32\x1d.kibubu.fraud.v1.CurrencyRows\"\\\n\x0c\x43urrencyRows\x12\x0c\n\x04rows\x18\x01 \x03(\r\x12\x17\n\x0freference_minor\x18\x02 \x01(\x04\x12%\n\x05\x63osts\x18\x03 \x01(\x0b\x32\x16.kibubu.fraud.v1.Costs\"\xef\x01\n\x05\x43osts\x12\x12\n\nloss_share\x18\x01 \x01(\x01\x12\x18\n\x10wrong_hold_minor\x18\x02 \x01(\x01\x12\x1b\n\x13wrong_refusal_minor\x18\x03 \x01(\x01\x12\x18\n\x10hold_leaks_share\x18\x04 \x01(\x01\x12\x12\n\nalert_from\x18\x05 \x01(\x01\x12 \n\x18\x63hallenge_friction_minor\x18< \x01(\x01\x12\x1d\n\x15\x63hallenge_leaks_share\x18= \x01(\x01\x12\x16\n\x0e\x63hallenge_from\x18> \x01(\x01\x12\x14\n\x0b\x66raud_share\x18\xf0\x01 \x01(\x01\"u\n\rScoreResponse\x12\x15\n\rprobabilities\x18\x01 \x01(\x0c\x12\x0f\n\x07reasons\x18\x02 \x01(\x0c\x12\x11\n\tdecisions\x18\x03 \x01(\x0c\x12\x15\n\rmodel_version\x18\x04 \x01(\r\x12\x12\n\nchallenges\x18< \x01(\x0c\"\x11\n\x0fGetModelRequest\"\x94\x02\n\x10GetModelResponse\x12\x15\n\rmodel_version\x18\x01 \x01(\r\x12\x16\n\x0e\x66\x65\x61ture_schema\x18\x02 \x01(\x04\x12\x15\n\rfeature_names\x18\x03 \x03(\t\x12\x14\n\x0cmodel_sha256\x18\x04 \x01(\t\x12\x16\n\x0ehold_threshold\x18\x05 \x01(\x01\x12\x18\n\x10refuse_threshold\x18\x06 \x01(\x01\x12\x19\n\x11\x63hallenger_sha256\x18\x07 \x01(\t\x12\x17\n\x0fprevious_sha256\x18\x08 \x01(\t\x12&\n\x05\x63osts\x18\xf0\x01 \x01(\x0b\x32\x16.kibubu.fraud.v1.Costs\x12\x16\n\x0escales_amounts\x18\t \x01(\x08\"<\n\x10LoadModelRequest\x12\x11\n\tmodel_dir\x18\x01 \x01(\t\x12\x15\n\ras_challenger\x18\x02 \x01(\x08\")\n\x11LoadModelResponse\x12\x14\n\x0cmodel_sha256\x18\x01 \x01(\t\"\x16\n\x14RollBackModelRequest\"-\n\x15RollBackModelResponse\x12\x14\n\x0cmodel_sha256\x18\x01 \x01(\t2\xad\x03\n\x0c\x46raudService\x12\x46\n\x05Score\x12\x1d.kibubu.fraud.v1.ScoreRequest\x1a\x1e.kibubu.fraud.v1.ScoreResponse\x12P\n\x0bScoreStream\x12\x1d.kibubu.fraud.v1.ScoreRequest\x1a\x1e.kibubu.fraud.v1.ScoreResponse(\x01\x30\x01\x12O\n\x08GetModel\x12 .kibubu.fraud.v1.GetModelRequest\x1a!.kibubu.fraud.v1.GetModelResponse\x12R\n\tLoadModel\x12!.kibubu.fraud.v1.LoadModelRequest\x1a\".kibubu.fraud.v1.LoadModelResponse\x12^\n\rRollBackModel\x12%.kibubu.fraud.v1.RollBackModelRequest\x1a&.kibubu.fraud.v1.RollBackModelResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,23 +32,25 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.fraud.v1.fraud_pb2',
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SCOREREQUEST']._serialized_start=49
-  _globals['_SCOREREQUEST']._serialized_end=223
-  _globals['_COSTS']._serialized_start=226
-  _globals['_COSTS']._serialized_end=465
-  _globals['_SCORERESPONSE']._serialized_start=467
-  _globals['_SCORERESPONSE']._serialized_end=584
-  _globals['_GETMODELREQUEST']._serialized_start=586
-  _globals['_GETMODELREQUEST']._serialized_end=603
-  _globals['_GETMODELRESPONSE']._serialized_start=606
-  _globals['_GETMODELRESPONSE']._serialized_end=858
-  _globals['_LOADMODELREQUEST']._serialized_start=860
-  _globals['_LOADMODELREQUEST']._serialized_end=920
-  _globals['_LOADMODELRESPONSE']._serialized_start=922
-  _globals['_LOADMODELRESPONSE']._serialized_end=963
-  _globals['_ROLLBACKMODELREQUEST']._serialized_start=965
-  _globals['_ROLLBACKMODELREQUEST']._serialized_end=987
-  _globals['_ROLLBACKMODELRESPONSE']._serialized_start=989
-  _globals['_ROLLBACKMODELRESPONSE']._serialized_end=1034
-  _globals['_FRAUDSERVICE']._serialized_start=1037
-  _globals['_FRAUDSERVICE']._serialized_end=1466
+  _globals['_SCOREREQUEST']._serialized_end=305
+  _globals['_CURRENCYROWS']._serialized_start=307
+  _globals['_CURRENCYROWS']._serialized_end=399
+  _globals['_COSTS']._serialized_start=402
+  _globals['_COSTS']._serialized_end=641
+  _globals['_SCORERESPONSE']._serialized_start=643
+  _globals['_SCORERESPONSE']._serialized_end=760
+  _globals['_GETMODELREQUEST']._serialized_start=762
+  _globals['_GETMODELREQUEST']._serialized_end=779
+  _globals['_GETMODELRESPONSE']._serialized_start=782
+  _globals['_GETMODELRESPONSE']._serialized_end=1058
+  _globals['_LOADMODELREQUEST']._serialized_start=1060
+  _globals['_LOADMODELREQUEST']._serialized_end=1120
+  _globals['_LOADMODELRESPONSE']._serialized_start=1122
+  _globals['_LOADMODELRESPONSE']._serialized_end=1163
+  _globals['_ROLLBACKMODELREQUEST']._serialized_start=1165
+  _globals['_ROLLBACKMODELREQUEST']._serialized_end=1187
+  _globals['_ROLLBACKMODELRESPONSE']._serialized_start=1189
+  _globals['_ROLLBACKMODELRESPONSE']._serialized_end=1234
+  _globals['_FRAUDSERVICE']._serialized_start=1237
+  _globals['_FRAUDSERVICE']._serialized_end=1666
 # @@protoc_insertion_point(module_scope)

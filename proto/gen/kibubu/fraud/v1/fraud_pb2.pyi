@@ -31,6 +31,8 @@ class ScoreRequest(_message.Message):
     IS_TRIAL_FIELD_NUMBER: _builtins.int
     PAYMENT_IDS_FIELD_NUMBER: _builtins.int
     PARENT_SPAN_IDS_FIELD_NUMBER: _builtins.int
+    REFERENCE_MINOR_FIELD_NUMBER: _builtins.int
+    OTHER_CURRENCIES_FIELD_NUMBER: _builtins.int
     feature_schema: _builtins.int
     """hash of the feature names and their order; another schema is refused"""
     rows: _builtins.int
@@ -38,6 +40,8 @@ class ScoreRequest(_message.Message):
     """float32 little-endian, row by row"""
     is_trial: _builtins.bool
     """past payments scored to compare models; they are left out of the metrics"""
+    reference_minor: _builtins.int
+    """the amount in the rows' currency that is worth about KES 1,000; 0 = do not scale"""
     @_builtins.property
     def costs(self) -> Global___Costs:
         """the decision costs configured in the ledger; unset = the costs in the model card"""
@@ -50,6 +54,10 @@ class ScoreRequest(_message.Message):
     def parent_span_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """0 = not traced"""
 
+    @_builtins.property
+    def other_currencies(self) -> _containers.RepeatedCompositeFieldContainer[Global___CurrencyRows]:
+        """the rows to which `costs` and `reference_minor` do not apply"""
+
     def __init__(
         self,
         *,
@@ -60,14 +68,47 @@ class ScoreRequest(_message.Message):
         is_trial: _builtins.bool = ...,
         payment_ids: _abc.Iterable[_builtins.bytes] | None = ...,
         parent_span_ids: _abc.Iterable[_builtins.int] | None = ...,
+        reference_minor: _builtins.int = ...,
+        other_currencies: _abc.Iterable[Global___CurrencyRows] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs", "feature_schema", b"feature_schema", "features", b"features", "is_trial", b"is_trial", "parent_span_ids", b"parent_span_ids", "payment_ids", b"payment_ids", "rows", b"rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs", "feature_schema", b"feature_schema", "features", b"features", "is_trial", b"is_trial", "other_currencies", b"other_currencies", "parent_span_ids", b"parent_span_ids", "payment_ids", b"payment_ids", "reference_minor", b"reference_minor", "rows", b"rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ScoreRequest: _TypeAlias = ScoreRequest  # noqa: Y015
+
+@_typing.final
+class CurrencyRows(_message.Message):
+    """The rows of a ScoreRequest that are in another currency, with that currency's values."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROWS_FIELD_NUMBER: _builtins.int
+    REFERENCE_MINOR_FIELD_NUMBER: _builtins.int
+    COSTS_FIELD_NUMBER: _builtins.int
+    reference_minor: _builtins.int
+    @_builtins.property
+    def rows(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """counted from 0"""
+
+    @_builtins.property
+    def costs(self) -> Global___Costs: ...
+    def __init__(
+        self,
+        *,
+        rows: _abc.Iterable[_builtins.int] | None = ...,
+        reference_minor: _builtins.int = ...,
+        costs: Global___Costs | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs", "reference_minor", b"reference_minor", "rows", b"rows"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CurrencyRows: _TypeAlias = CurrencyRows  # noqa: Y015
 
 @_typing.final
 class Costs(_message.Message):
@@ -180,17 +221,20 @@ class GetModelResponse(_message.Message):
     CHALLENGER_SHA256_FIELD_NUMBER: _builtins.int
     PREVIOUS_SHA256_FIELD_NUMBER: _builtins.int
     COSTS_FIELD_NUMBER: _builtins.int
+    SCALES_AMOUNTS_FIELD_NUMBER: _builtins.int
     model_version: _builtins.int
     feature_schema: _builtins.int
     model_sha256: _builtins.str
     hold_threshold: _builtins.float
-    """the probability from which a payment of 1,000 major units is held"""
+    """the probability from which a payment of KES 1,000 is held"""
     refuse_threshold: _builtins.float
     """no longer set: decisions follow expected cost"""
     challenger_sha256: _builtins.str
     """the shadow model, whose scores are never acted on; empty = none"""
     previous_sha256: _builtins.str
     """the model that RollBackModel would activate; empty = none"""
+    scales_amounts: _builtins.bool
+    """the active model reads amounts scaled to KES, rather than each currency's own"""
     @_builtins.property
     def feature_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -209,10 +253,11 @@ class GetModelResponse(_message.Message):
         challenger_sha256: _builtins.str = ...,
         previous_sha256: _builtins.str = ...,
         costs: Global___Costs | None = ...,
+        scales_amounts: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["challenger_sha256", b"challenger_sha256", "costs", b"costs", "feature_names", b"feature_names", "feature_schema", b"feature_schema", "hold_threshold", b"hold_threshold", "model_sha256", b"model_sha256", "model_version", b"model_version", "previous_sha256", b"previous_sha256", "refuse_threshold", b"refuse_threshold"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["challenger_sha256", b"challenger_sha256", "costs", b"costs", "feature_names", b"feature_names", "feature_schema", b"feature_schema", "hold_threshold", b"hold_threshold", "model_sha256", b"model_sha256", "model_version", b"model_version", "previous_sha256", b"previous_sha256", "refuse_threshold", b"refuse_threshold", "scales_amounts", b"scales_amounts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

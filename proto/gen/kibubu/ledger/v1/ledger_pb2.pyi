@@ -251,6 +251,7 @@ class NewAccount(_message.Message):
     HANDLES_FIELD_NUMBER: _builtins.int
     PIN_FIELD_NUMBER: _builtins.int
     TIER_FIELD_NUMBER: _builtins.int
+    WITHOUT_LIMITS_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
     """16 bytes, big-endian: the idempotency key"""
     ledger: _builtins.int
@@ -261,7 +262,9 @@ class NewAccount(_message.Message):
     pin: _builtins.str
     """optional; becomes a keyed verifier at the leader, never logged, never stored"""
     tier: _builtins.int
-    """0 = no limits"""
+    """0 = for a customer, `default_tier` of the `customers` document if it is set; otherwise no limits"""
+    without_limits: _builtins.bool
+    """with tier 0: do not apply `default_tier`"""
     @_builtins.property
     def handles(self) -> _containers.RepeatedCompositeFieldContainer[Global___Handle]: ...
     def __init__(
@@ -276,10 +279,11 @@ class NewAccount(_message.Message):
         handles: _abc.Iterable[Global___Handle] | None = ...,
         pin: _builtins.str = ...,
         tier: _builtins.int = ...,
+        without_limits: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["flags", b"flags", "handles", b"handles", "kind", b"kind", "ledger", b"ledger", "name", b"name", "overdraft_limit_minor", b"overdraft_limit_minor", "pin", b"pin", "request_id", b"request_id", "tier", b"tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["flags", b"flags", "handles", b"handles", "kind", b"kind", "ledger", b"ledger", "name", b"name", "overdraft_limit_minor", b"overdraft_limit_minor", "pin", b"pin", "request_id", b"request_id", "tier", b"tier", "without_limits", b"without_limits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
