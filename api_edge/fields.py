@@ -14,6 +14,7 @@ from api_edge.amounts import amount_minor
 from api_edge.limits import LIST_ITEMS_MAX, TEXT_CHARACTERS_MAX
 from api_edge.refusals import RefusedError, invalid, missing
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from kibubu_client.phones import MsisdnError, read_phone
 
 _INTEGER = re.compile(r"-?[0-9]{1,19}")
@@ -93,7 +94,10 @@ class Fields:
         return value
 
     def currency(self, name: str, default: str | None = None) -> str:
-        return self.choice(name, CURRENCIES, default)
+        value = self.text(name, default, or_number=True)
+        if value not in CURRENCIES and value != default:
+            raise self.invalid(name, f"must be {CURRENCY_RULE}")
+        return value
 
     def amount_minor(self, name: str, currency: str, default: int | None = None) -> int:
         if default is not None and name not in self:
@@ -105,7 +109,7 @@ class Fields:
         try:
             return read_phone(self.text(name, or_number=True), currency)
         except MsisdnError:
-            raise self.invalid(name, "must be a mobile number, such as 254712345678") from None
+            raise self.invalid(name, "must be a mobile number with its country code, or in national form") from None
 
     def time_ns(self, name: str, default: int | None = None) -> int:
         """Read an ISO 8601 time as nanoseconds since the epoch. A time without an offset is UTC."""

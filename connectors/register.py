@@ -46,7 +46,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m connectors.register", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the connector's TOML configuration file")
     parser.add_argument("partner", help="the switch's name in that file")
-    parser.add_argument("currency", choices=CURRENCIES, help="the currency of the customers' accounts")
+    parser.add_argument(
+        "currency", choices=CURRENCIES, metavar="currency", help="the currency of the customers' accounts"
+    )
     given = parser.parse_args(arguments)
     try:
         partners, numbers = load_config(given.config).partners, numbers_in(sys.stdin, given.currency)

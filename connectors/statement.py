@@ -54,7 +54,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--first-day", type=_day, help="YYYY-MM-DD; the default is the last day")
     parser.add_argument("--last-day", type=_day, help="YYYY-MM-DD; the default is yesterday")
     parser.add_argument("partner", help="the partner's name in that file")
-    parser.add_argument("currency", choices=CURRENCIES, help="the currency of the payments")
+    parser.add_argument("currency", choices=CURRENCIES, metavar="currency", help="the currency of the payments")
     parser.add_argument("output", type=Path, help="the CSV file to write or replace")
     given = parser.parse_args(arguments)
     last = given.last_day or clock_of(given.currency).date_of(time.time_ns()) - timedelta(days=1)

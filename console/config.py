@@ -12,11 +12,11 @@ from msgspec import Meta
 from console.database.engine import Postgres
 from kibubu_admin.access.certificates import INDEX_KEY, INDEX_KEY_BYTES
 from kibubu_client import TlsFiles
-from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import (
+    IS_CURRENCY,
     Address,
     FilePath,
     Listen,
@@ -27,7 +27,6 @@ from kibubu_process.settings import (
     Traces,
     between,
     host_and_port,
-    one_of,
     secret_in,
 )
 
@@ -100,7 +99,7 @@ class ConsoleFile(Table, frozen=True):
         OptionalPath, "The folder for the SQLite files. `people_file` requires it or `database.url`."
     ] = None
     currency: Annotated[
-        str, one_of(CURRENCIES), "The default currency, which also sets the country for phone numbers and days."
+        str, IS_CURRENCY, "The default currency, which also sets the country for phone numbers and days."
     ] = "KES"
     behind_tls: Annotated[
         bool, "Declares that a TLS proxy is in front of the console. Cookies are then sent over TLS only."

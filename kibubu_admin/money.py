@@ -27,7 +27,7 @@ def parse_amount_minor(text: str, currency: Currency) -> int:
 
 def plain(amount_minor: int, currency: Currency) -> str:
     """Format an amount without currency or separators, such as 1234.50."""
-    return currency.plain(amount_minor).replace(",", "")
+    return currency.decimal(amount_minor)
 
 
 def money(letters: str, amount_minor: int) -> str:

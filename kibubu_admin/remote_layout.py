@@ -13,17 +13,16 @@ from typing import Annotated
 from msgspec import Meta
 
 from kibubu_admin.layout import PORT_BASE_DEFAULT, Layout, LayoutError, needs_local_processes
-from kibubu_client.currencies import CURRENCIES
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import Address, FilePath, one_of
+from kibubu_process.settings import IS_CURRENCY, Address, FilePath
 
 Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,19}\Z", title="1 to 20 lowercase letters, digits and -")]
 _RoleAndName = Annotated[str, Meta(pattern=r"\A[a-z]+/[a-z0-9-]+\Z", title="ROLE/NAME")]
 
 
 class ClusterFile(Table, frozen=True, forbid_unknown_fields=True):
-    currency: Annotated[str, one_of(CURRENCIES), "The default currency for amounts and phone numbers."]
+    currency: Annotated[str, IS_CURRENCY, "The default currency for amounts and phone numbers."]
     person: Annotated[Name, "The person who calls, unless `--as` names another."]
     certificates: Annotated[FilePath, "The folder of ca.crt, operator-PERSON.crt and operator-PERSON.key."]
     nodes: Annotated[

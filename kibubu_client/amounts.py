@@ -10,16 +10,18 @@ import re
 from decimal import Decimal
 from functools import cache
 
-from kibubu_client.currencies import CURRENCIES, Currency
+from kibubu_client.currencies import CURRENCIES, RELEASED_CURRENCIES, Currency
+from kibubu_client.operator import EXPONENT_MAX, current_operator
 
 AMOUNT_CHARACTERS_MAX = 40
 TYPED_UNITS_MAX = 999_999_999
 _SHILLINGS = ("sh", "shs", "shilling", "shillings", "shilingi", "/=", "/-", "=")
+_CFA = ("fcfa", "f cfa", "cfa", "francs", "f")
 _SIGNS = {
     "KES": ("ksh", "kshs", "bob", *_SHILLINGS), "UGX": ("ush", "ushs", *_SHILLINGS),
     "TZS": ("tsh", "tshs", *_SHILLINGS), "NGN": ("₦", "n", "naira"), "ZAR": ("r", "rand"), "USD": ("$", "us$"),
     "GHS": ("gh₵", "gh¢", "₵", "ghc", "cedis"), "RWF": ("frw", "rf"), "ZMW": ("zk", "k"), "MWK": ("mk", "k"),
-    "MZN": ("mt", "mtn"), "LSL": ("m",), "SZL": ("e",), "EUR": ("€",),
+    "MZN": ("mt", "mtn"), "LSL": ("m",), "SZL": ("e",), "EUR": ("€",), "XOF": _CFA, "XAF": _CFA,
 }  # fmt: skip
 _PLAIN = re.compile(r"[0-9]{1,9}")  # the common case, which the menu parses again at every step
 _SPACED_OUT = re.compile(r"[0-9](?: [0-9])+", re.ASCII)  # some keypads put a space after each key
@@ -36,12 +38,17 @@ _NUMBERS = {".": _number(".", ","), ",": _number(",", ".")}
 def read_minor(text: str, currency: Currency) -> int | None:
     """Parse a typed amount into minor units. Return None if the text is not a valid amount in this currency.
 
-    A comma before three digits is a thousands separator, as on Kibubu's own screens. A point before three digits is
-    ambiguous, so such an amount is rejected.
+    `1,500` and `1.500` are ambiguous. Such an amount is accepted only if its mark separates thousands on the
+    operator's own screens, or if it is not the local decimal mark and the currency has no decimals.
     """
-    found = readings(without_currency(text, currency.letters))
-    units = found.get(".", found.get(","))
-    return None if units is None or int(units.as_tuple().exponent) < -2 else whole_minor(units, currency.exponent)
+    number, (group_mark, decimal_mark) = without_currency(text, currency.letters), current_operator().marks
+    found = readings(number)
+    if currency.exponent and group_mark not in number and len(set(found.values())) > 1:
+        return None
+    units = found.get(decimal_mark, next(iter(found.values()), None))
+    if units is None or int(units.as_tuple().exponent) < -EXPONENT_MAX:
+        return None
+    return whole_minor(units, currency.exponent)
 
 
 def typed_minor(text: str, currency: Currency) -> int:
@@ -67,16 +74,24 @@ def without_currency(text: str, letters: str) -> str:
 
 
 def currencies_named(text: str) -> list[str]:
-    """Return the codes of the currencies that `text` can mean: one for `kes` or `Ksh.`, three for `Shs`."""
-    sign = text.strip(" .").lower()
-    return [letters for letters in CURRENCIES if sign == letters.lower() or sign in _SIGNS.get(letters, ())]
+    """Return the codes of the currencies that `text` can mean: one for `kes` or `Ksh.`, three for `Shs`.
+
+    A rarely used code must be in capitals, because `all`, `top` and `try` are also words.
+    """
+    word, home = text.strip(" ."), current_operator().currency
+    if (sign := word.lower()) == home.lower():
+        return [home]
+    usual = dict.fromkeys((*RELEASED_CURRENCIES, home))
+    named = [letters for letters in usual if sign == letters.lower() or sign in _SIGNS.get(letters, ())]
+    return named or ([word] if word in CURRENCIES else [])
 
 
 @cache
 def _signs(letters: str) -> re.Pattern[str]:
     signs = sorted((letters, *_SIGNS.get(letters, ())), key=len, reverse=True)
     before = "|".join(re.escape(sign) for sign in signs if sign[:1] not in "/=")
-    after = "|".join(re.escape(sign) for sign in signs if len(sign) > 1 or not sign.isalpha())  # 5k is not 5 kwacha
+    # 5k is not 5 kwacha, but 500F is 500 francs.
+    after = "|".join(re.escape(sign) for sign in signs if len(sign) > 1 or not sign.isalpha() or sign == "f")
     # In "Ksh.500" the point ends an abbreviation. In "$.50" it is a decimal point.
     return re.compile(rf"^(?:{before})(?:(?<=[a-z]{{2}})\.)? ?| ?(?:{after})\.?$", re.IGNORECASE)
 

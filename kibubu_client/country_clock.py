@@ -1,15 +1,19 @@
-"""Defines local time for each currency. A currency's business day ends at midnight in its country.
+"""Defines local time for each currency. A currency's business day ends at local midnight.
 
-The UTC offsets are fixed here instead of read from the host's time-zone database, so that all replicas, and a replay
-years later, agree on every midnight. None of these countries has daylight saving time. This module reads no clock.
+Twelve currencies always use the time of their country, and all others use the operator's time zone. Offsets never come
+from the host's time-zone database, so all replicas, and a replay years later, agree on every midnight. This module
+reads no clock.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone
+from functools import cache
 
-OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX = -720, 840
+from kibubu_client import operator
+
+OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX = operator.OFFSET_MINUTES_MIN, operator.OFFSET_MINUTES_MAX
 _NS, _DAY_S = 1_000_000_000, 86_400
 _EPOCH = date(1970, 1, 1).toordinal()
 
@@ -63,23 +67,21 @@ class Clock:
         return int(moment.replace(tzinfo=moment.tzinfo or self.zone).timestamp()) * _NS
 
 
-_GHANA, _WEST_AFRICA, _CENTRAL_AFRICA, _EAST_AFRICA = Clock(0), Clock(60), Clock(120), Clock(180)
+_clock_at = cache(Clock)
+HOME = _clock_at(operator.DEFAULT_OPERATOR.offset_minutes)
+"""The value of `home_clock()` without an `[operator]` table."""
 
-HOME = _EAST_AFRICA
-"""The clock for currencies that belong to none of these countries, such as USD and EUR."""
+COUNTRY_CLOCKS = {currency: _clock_at(minutes) for currency, minutes in operator.FIXED_OFFSETS_MINUTES.items()}
 
-# Never change a currency's offset: the closed days that nodes have stored were calculated with it.
-COUNTRY_CLOCKS = {
-    "GHS": _GHANA,
-    "NGN": _WEST_AFRICA,
-    **dict.fromkeys(("ZAR", "RWF", "ZMW", "MWK", "MZN", "LSL", "SZL"), _CENTRAL_AFRICA),
-    **dict.fromkeys(("KES", "UGX", "TZS"), _EAST_AFRICA),
-}
+
+def home_clock() -> Clock:
+    """Return the clock of the operator's time zone."""
+    return _clock_at(operator.current_operator().offset_minutes)
 
 
 def clock_of(currency: str) -> Clock:
     """Return the clock of the currency with this ISO 4217 code."""
-    return COUNTRY_CLOCKS.get(currency, HOME)
+    return COUNTRY_CLOCKS.get(currency) or home_clock()
 
 
 def date_of_day(day_number: int) -> date:

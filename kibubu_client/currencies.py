@@ -10,17 +10,21 @@ import re
 from dataclasses import dataclass
 from functools import lru_cache
 
-from kibubu_client.country_clock import HOME, Clock, clock_of
+from kibubu_client import country_data
+from kibubu_client.country_clock import Clock, clock_of, home_clock
+from kibubu_client.operator import EXPONENT_MAX, current_operator, rows_of
 
 _API_DIGITS_MAX = 9
 _AMOUNT = re.compile(r"(-?[0-9]{1,15})(?:\.([0-9]{1,4}))?", re.ASCII)
 
 
 @lru_cache(maxsize=4_096)  # the same fees and amounts recur often
-def _plain(minor: int, exponent: int) -> str:
+def _plain(minor: int, exponent: int, marks: str) -> str:
     unit = 10**exponent
     whole, part = divmod(abs(minor), unit)
     digits = f"{whole:,}.{str(unit + part)[1:]}" if exponent else f"{whole:,}"
+    if marks != ",.":
+        digits = digits.translate(str.maketrans(",.", marks))
     return f"-{digits}" if minor < 0 else digits
 
 
@@ -58,23 +62,28 @@ class Currency:
             raise ValueError(f"{self.letters} has {self.exponent} decimals, is {amount!r}")
         return int(whole + decimals.ljust(self.exponent, "0"))
 
+    def decimal(self, minor: int) -> str:
+        """Format minor units for programs, as in `1234.50` in every country."""
+        return _plain(minor, self.exponent, ",.").replace(",", "")
+
     def plain(self, minor: int) -> str:
-        """Format minor units without the currency code, as in `1,234.50`."""
-        return _plain(minor, self.exponent)
+        """Format minor units for people in the operator's country, as in `1,234.50` or `1 234,50`."""
+        return _plain(minor, self.exponent, current_operator().marks)
 
     def text(self, minor: int) -> str:
-        """Format minor units with the currency code, as in `KES 1,234.50`."""
-        return f"{self.letters} {_plain(minor, self.exponent)}"
+        """Format minor units like `plain`, with the currency code, as in `KES 1,234.50`."""
+        return f"{self.letters} {_plain(minor, self.exponent, current_operator().marks)}"
 
 
-CURRENCIES = {
-    letters: Currency(letters, exponent, number)
-    for letters, number, exponent in (
-        ("KES", 404, 2), ("UGX", 800, 0), ("TZS", 834, 2), ("NGN", 566, 2), ("ZAR", 710, 2),
-        ("USD", 840, 2), ("GHS", 936, 2), ("RWF", 646, 0), ("ZMW", 967, 2), ("MWK", 454, 2),
-        ("MZN", 943, 2), ("LSL", 426, 2), ("SZL", 748, 2), ("EUR", 978, 2),
-    )
-}  # fmt: skip
+RELEASED_CURRENCIES = ("KES", "UGX", "TZS", "NGN", "ZAR", "USD", "GHS", "RWF", "ZMW", "MWK", "MZN", "LSL", "SZL", "EUR")
+"""The currencies that releases up to 0.3.0 know. They come first in CURRENCIES, whose order decides some lookups."""
+
+_SUPPORTED = {
+    letters: Currency(letters, int(exponent), int(number))
+    for letters, number, exponent in rows_of(country_data.CURRENCIES)
+    if int(exponent) <= EXPONENT_MAX
+}
+CURRENCIES = {letters: _SUPPORTED[letters] for letters in RELEASED_CURRENCIES} | _SUPPORTED
 BY_NUMBER = {currency.number: currency for currency in CURRENCIES.values()}
 
 
@@ -90,4 +99,4 @@ def currency_of_ledger(ledger: int) -> Currency:
 
 def clock_of_ledger(ledger: int) -> Clock:
     currency = BY_NUMBER.get(ledger)
-    return currency.clock if currency is not None else HOME
+    return currency.clock if currency is not None else home_clock()

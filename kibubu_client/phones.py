@@ -1,7 +1,8 @@
 """Converts phone numbers in any national or international form to E.164 digits, using libphonenumber's data.
 
 The node, the menu, the commands and file imports all use this module, so two spellings of one number never become two
-customers. A national number is read in the currency's country: 0772 123 456 is Ugandan in UGX and Kenyan in KES.
+customers. A national number is read in the operator's country, unless the currency belongs to one other country:
+0772 123 456 is Ugandan in UGX and Kenyan in KES.
 """
 
 from __future__ import annotations
@@ -12,12 +13,14 @@ from typing import Any
 
 import phonenumbers
 
-HOME_REGION = "KE"  # used for currencies that belong to no single country: USD, EUR
-REGION_OF = {
-    "KES": "KE", "UGX": "UG", "TZS": "TZ", "NGN": "NG", "ZAR": "ZA", "GHS": "GH", "RWF": "RW", "ZMW": "ZM",
-    "MWK": "MW", "MZN": "MZ", "LSL": "LS", "SZL": "SZ",
-}  # fmt: skip
+from kibubu_client import country_data
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import DEFAULT_OPERATOR, current_operator, issuer_of, rows_of
+
+HOME_REGION = DEFAULT_OPERATOR.country
+REGION_OF = {letters: country for letters in CURRENCIES if (country := issuer_of(letters))}
 PHONE_CHARACTERS_MAX = 40
+E164_DIGITS_MIN = 8  # A shorter number could be that of a till, a paybill or an agent.
 _FORM = re.compile(r"\+?[0-9]{6,18}", re.ASCII)  # E.164 has at most 15 digits, and 000 may replace its plus sign
 _EXPONENT = re.compile(r"\+?[0-9](?:[.,][0-9]+)?[Ee]\+?[0-9]+", re.ASCII)
 _WHOLE_NUMBER = re.compile(r"(\+?[0-9]{8,})[.,]0{1,2}", re.ASCII)
@@ -31,13 +34,31 @@ class MsisdnError(ValueError):
 
 
 def region_of(currency: str) -> str:
-    return REGION_OF.get(currency, HOME_REGION)
+    """Return the country in which the national numbers of this currency's customers are read."""
+    operator = current_operator()
+    return operator.country if currency == operator.currency else REGION_OF.get(currency, operator.country)
 
 
 def currency_of_phone(msisdn: str) -> str:
     """Return the currency of the country of these E.164 digits, or "" if Kibubu has none for that country."""
-    country = country_of(msisdn)
-    return next((currency for currency, region in REGION_OF.items() if region == country), "")
+    return currency_of_country(country_of(msisdn))
+
+
+def currency_of_country(country: str) -> str:
+    """Return the operator's currency for its own country, and otherwise the usual one, or "" if it is unsupported."""
+    operator = current_operator()
+    return operator.currency if country == operator.country else _usual_currencies().get(country, "")
+
+
+@cache
+def _usual_currencies() -> dict[str, str]:
+    return {country: letters for country, letters, _ in rows_of(country_data.COUNTRIES) if letters in CURRENCIES}
+
+
+def is_abroad(msisdn: str, currency: str) -> bool:
+    """Return whether the number is outside the currency's country. A second currency such as USD has no country."""
+    has_country = currency in REGION_OF or currency == current_operator().currency
+    return bool(msisdn) and has_country and not msisdn.startswith(_numbering(region_of(currency))[1])
 
 
 def read_phone(text: str, currency: str) -> str:
@@ -51,7 +72,7 @@ def read_phone(text: str, currency: str) -> str:
 def normalised(text: str, currency: str) -> str:
     """Return the E.164 digits of a mobile number, or "" if `text` is not one."""
     try:
-        return normalise(text, REGION_OF.get(currency, HOME_REGION))
+        return normalise(text, region_of(currency))
     except MsisdnError:
         return ""
 
@@ -72,6 +93,9 @@ def normalise(text: str, region: str = HOME_REGION) -> str:
         number = _parsed(digits, region)
         if number is not None:
             return f"{number.country_code}{phonenumbers.national_significant_number(number)}"
+    # In Côte d'Ivoire the leading zero is part of the number, and spreadsheets drop it.
+    if (own := own_mobile.fullmatch(f"0{compact}")) is not None:
+        return own_code + str(own[1])
     raise MsisdnError("no such mobile number")
 
 
@@ -86,12 +110,14 @@ def national(msisdn: str, currency: str) -> str:
     A foreign number keeps its country code, because two countries can have the same national number. Text that is not a
     phone number is returned unchanged.
     """
-    if len(msisdn) < 10 or not msisdn.isdecimal():
+    if len(msisdn) < E164_DIGITS_MIN or not msisdn.isdecimal():
         return msisdn
     own_mobile, own_code = _numbering(region := region_of(currency))
     # a fast path, because one screen may list several numbers
     if (own := own_mobile.fullmatch(msisdn)) and own_code + own[1] == msisdn:
         return _national_prefix(region) + own[1]
+    if len(msisdn) < 10 and not (msisdn.startswith(own_code) and _parsed(f"+{msisdn}", region)):
+        return msisdn
     try:
         number = phonenumbers.parse(f"+{msisdn}")
     except phonenumbers.NumberParseException:

@@ -11,6 +11,8 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from kibubu_process.config import ConfigError, Table
 
 PORT_MAX = 65_535
@@ -57,6 +59,7 @@ def _not_empty(name: str) -> None:
 # secret, because somebody may enter a password instead of its file
 _PATH = Meta(title="a path", extra={"check": _not_empty, "secret": True})
 _Network = Annotated[str, Meta(title="a network like 203.0.113.0/24", extra={"check": ipaddress.ip_network})]
+IS_CURRENCY = Meta(title=CURRENCY_RULE, extra={"check": list(CURRENCIES).index})
 
 Text = Annotated[str, Meta(min_length=1)]
 Url = Annotated[str, Meta(min_length=1, extra={"secret": True})]  # it may hold a password

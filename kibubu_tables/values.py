@@ -13,7 +13,8 @@ from datetime import date
 from decimal import Decimal
 
 from kibubu_client.amounts import AMOUNT_CHARACTERS_MAX, currencies_named, readings, whole_minor, without_currency
-from kibubu_client.currencies import CURRENCIES, currency_of
+from kibubu_client.currencies import currency_of
+from kibubu_client.operator import CURRENCY_RULE
 from kibubu_tables.header import folded
 from kibubu_tables.problems import quoted
 
@@ -102,7 +103,8 @@ def whole(text: str, least: int, most: int) -> int:
 def currency(text: str) -> str:
     named = currencies_named(text)
     if len(named) != 1:
-        raise ValueError(f"must be one of {', '.join(named or CURRENCIES)}, is {quoted(text)}")
+        rule = f"one of {', '.join(named)}" if named else CURRENCY_RULE
+        raise ValueError(f"must be {rule}, is {quoted(text)}")
     return named[0]
 
 

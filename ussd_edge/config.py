@@ -12,12 +12,12 @@ from msgspec import Meta
 from redis.asyncio.connection import parse_url
 
 from kibubu_client import TlsFiles
-from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.https import Https, ServerContext, server_context
 from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import (
+    IS_CURRENCY,
     Address,
     CustomerCare,
     FilePath,
@@ -79,7 +79,7 @@ class Development(Table, frozen=True):
 
 class EdgeFile(Table, frozen=True):
     nodes: Nodes
-    currency: Annotated[str, one_of(CURRENCIES), "The currency of amounts in the menu."]
+    currency: Annotated[str, IS_CURRENCY, "The currency of amounts in the menu."]
     service_code: Annotated[Text, "The USSD code that customers dial."]
     listen: EdgeListen
     tls: TlsPaths

@@ -33,7 +33,9 @@ def connector() -> None:
     help="Use `settlement` for a partner that serves bills, banks or other wallets.",
 )  # fmt: skip
 @click.option("--prefunded", is_flag=True, help="The partner can send only what it has deposited or been paid.")
-@click.option("--currency", type=click.Choice(list(CURRENCIES)), help="The default is the cluster's currency.")
+@click.option(
+    "--currency", type=click.Choice(list(CURRENCIES)), metavar="CODE", help="The default is the cluster's currency."
+)
 @AS
 def open_account(name: str, kind: str, currency: str | None, person: str, *, prefunded: bool) -> None:
     """Open the account of the partner NAME. This is safe to repeat.

@@ -65,7 +65,7 @@ def _home_currency() -> str:
 
 AMOUNT, ID = _Amount(), _Id()
 IN_CURRENCY = click.option(
-    "--currency", type=click.Choice(list(CURRENCIES)), default=_home_currency,
+    "--currency", type=click.Choice(list(CURRENCIES)), metavar="CODE", default=_home_currency,
     show_default=f"the cluster's; {CURRENCY} in a local one",
     is_eager=True,  # Needed first, to parse amounts.
     help="The currency, which also sets the country for phone numbers and local times.",

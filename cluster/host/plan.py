@@ -13,9 +13,8 @@ from cluster.host.services import SERVICES, HostError, Service
 from cluster.host.settings import Values, flattened, is_within, setting_for, settings_of
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.remote_layout import Name
-from kibubu_client.currencies import CURRENCIES
 from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.settings import CustomerCare, Text, host_and_port, one_of
+from kibubu_process.settings import IS_CURRENCY, CustomerCare, Text, host_and_port, one_of
 
 OWN, EXTERNAL = "own", "external"
 ALL = "all"  # Used instead of a service's name, for settings of all services.
@@ -43,7 +42,7 @@ class Host(Table, frozen=True, forbid_unknown_fields=True):
 
 class PlanFile(Table, frozen=True, forbid_unknown_fields=True):
     cluster_id: Text
-    currency: Annotated[str, one_of(CURRENCIES)]
+    currency: Annotated[str, IS_CURRENCY]
     staff: Annotated[tuple[Name, ...], Meta(min_length=1, title="a list of names, at least one")]
     hosts: Annotated[
         dict[Name, Host], Meta(title="tables named [hosts.NAME], with 1 to 20 lowercase letters, digits and -")

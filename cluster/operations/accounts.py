@@ -13,9 +13,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.environment import home_currency
 from kibubu_admin.calls import Caller
-from kibubu_client.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES, RELEASED_CURRENCIES
 
-HOME_CURRENCY = "KES"
 HANDLE_KEYS = ("msisdn", "till", "paybill", "agent", "walletid", "system")
 
 
@@ -23,8 +22,8 @@ class AccountNameError(Exception):
     """The account name is malformed, or no account has it."""
 
 
-def handle_of(name: str, currency: str = HOME_CURRENCY) -> ledger_pb2.Handle:
-    """Parse an account name into a handle. A national phone number is read in the currency's country."""
+def handle_of(name: str, currency: str = "") -> ledger_pb2.Handle:
+    """Parse an account name into a handle. A national phone number is read as in `currency`, by default at home."""
     key, colon, value = name.partition(":")
     key, value = (key.strip().lower(), value.strip()) if colon else ("msisdn", name)
     if key not in HANDLE_KEYS:
@@ -41,9 +40,7 @@ def _in_full(number: str, currency: str) -> str:
         digits = number.replace(" ", "").replace("-", "").removeprefix("+")
         if digits.isascii() and digits.isdecimal() and 7 <= len(digits) <= 15:
             return digits  # Keep an account reachable even if its number range is no longer valid.
-        raise AccountNameError(
-            f"{number}: write a phone number (0712000001) or key:value (till:123456); {error}"
-        ) from error
+        raise AccountNameError(f"{number}: write a phone number or key:value (till:123456); {error}") from error
 
 
 def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
@@ -72,7 +69,7 @@ def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
 def _abroad(caller: Caller, name: str, at_home: ledger_pb2.Handle) -> list[ledger_pb2.Account]:
     """Look up a national phone number in the other countries. Raises AccountNameError if it matches more than one."""
     readings = {}
-    for letters in CURRENCIES:
+    for letters in RELEASED_CURRENCIES:  # Loading every country's numbering plan would be slow.
         with suppress(AccountNameError):
             readings[letters] = handle_of(name, letters)
     others = {letters: handle for letters, handle in readings.items() if handle != at_home}

@@ -29,8 +29,7 @@ from connectors.adapter import (
     unknown,
 )
 from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request, read_json
-from kibubu_client.currencies import CURRENCIES
-from kibubu_process.settings import FilePath, OptionalPath, Text, one_of
+from kibubu_process.settings import IS_CURRENCY, FilePath, OptionalPath, Text
 
 _LAGOS = timezone(timedelta(hours=1))
 _OUTCOMES = {  # by the answer's code and the transaction's status
@@ -74,7 +73,7 @@ class VtpassTable(PartnerTable, frozen=True, kw_only=True, tag="vtpass"):
     api_key_file: Annotated[FilePath, "The file with that account's API key."]
     secret_key_file: Annotated[FilePath, "The file with that account's secret key."]
     phone: Annotated[Text, "Your own phone number, which is sent with each purchase instead of the customer's."]
-    currency: Annotated[str, one_of(CURRENCIES), "The account's currency. Payments in any other are refunded."] = "NGN"
+    currency: Annotated[str, IS_CURRENCY, "The account's currency. Payments in any other are refunded."] = "NGN"
     public_key_file: Annotated[
         OptionalPath, "The file with that account's public key. Without it, the balance is not read."
     ] = None

@@ -66,7 +66,7 @@ class Money(Message, frozen=True):
     @classmethod
     def of(cls, amount_minor: int, currency: str) -> Money:
         """Return the amount as FSPIOP writes it, which is without trailing zeros."""
-        text = CURRENCIES[currency].plain(amount_minor).replace(",", "")
+        text = CURRENCIES[currency].decimal(amount_minor)
         return cls(text.rstrip("0").rstrip(".") if "." in text else text, currency)
 
     def minor_in(self, currency: str) -> int | None:

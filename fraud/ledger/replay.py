@@ -17,6 +17,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from fraud.compiled import njit
 from fraud.ledger.rounds import RecentPast
+from kibubu_client.country_clock import home_clock
 from node.ledger import features as f
 from node.ledger import fraud_stops, ruleset, scoring_context
 from node.ledger.columns import COLUMN_COUNT, AccountKind
@@ -145,7 +146,7 @@ class Replay:
         _replay(
             self.columns, sides, _fields(transfers, "amount_minor", "code", "flags", "timeout_s"),
             _fields(outcomes, *_BALANCES), scored["first_transfer"].astype(np.int64), payments, one.timestamp_ns,
-            self.rules >= ruleset.RELATIONS, self.rules >= ruleset.ATOMIC_GROUPS, rows,
+            self.rules >= ruleset.RELATIONS, self.rules >= ruleset.ATOMIC_GROUPS, home_clock().offset_minutes, rows,
         )  # fmt: skip
         self._note_pending(one.position, transfers, outcomes, sides, applied)
         paid["differs"] = self._as_the_leader_saw(opened, scored, payments, rows)
@@ -275,7 +276,7 @@ def _paid(wanted: Records, timestamp_ns: int) -> Records:
 @njit
 def _replay(
     columns: Any, sides: Any, transfers: Any, balances: Any, firsts: Any, payments: Any, now_ns: int,
-    has_relations: bool, has_court_holds: bool, out: Any,
+    has_relations: bool, has_court_holds: bool, home_minutes: int, out: Any,
 ) -> None:  # fmt: skip
     """Apply the transfers to the account rows, extracting each payment's features just before its first leg."""
     at = 0
@@ -283,6 +284,7 @@ def _replay(
         while at < len(payments) and firsts[at] <= i:
             payer, payee, amount, kind, _ = payments[at]
             f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, out[at])
+            f.set_local_hour(columns[payer], now_ns, home_minutes, out[at])
             at += 1
         if i == len(sides) or sides[i, 0] == 0 or sides[i, 1] == 0:
             continue

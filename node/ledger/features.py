@@ -16,7 +16,8 @@ from typing import Any
 
 import numpy as np
 
-from kibubu_client.currencies import BY_NUMBER, clock_of_ledger
+from kibubu_client.country_clock import COUNTRY_CLOCKS, HOME
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.compiled import inlined, merged, njit
@@ -117,7 +118,11 @@ AMOUNT_MAX = 1 << 40  # larger amounts are capped at this, so that no sum can ov
 _KEEP = (65_536, 55_109, 46_341, 38_968)  # 2^16 * 2^(-k/4)
 KEEP = np.array(_KEEP, dtype=np.int64)
 HOUR_NS = 3_600_000_000_000
-_OFFSETS_MINUTES = np.array([clock_of_ledger(n).offset_minutes for n in range(max(BY_NUMBER) + 1)], dtype=np.int16)
+_AT_HOME, _DEFAULT_HOME_MINUTES = -1, HOME.offset_minutes
+_OFFSETS_MINUTES = np.full(max(BY_NUMBER) + 1, _AT_HOME, dtype=np.int16)
+_OFFSETS_MINUTES[[CURRENCIES[one].number for one in COUNTRY_CLOCKS]] = [
+    one.offset_minutes for one in COUNTRY_CLOCKS.values()
+]
 _MIDNIGHT_UTC_SLOT = 3  # part of the stored row format; never change it
 FEE, EXCISE, COMMISSION = int(TransferCode.FEE), int(TransferCode.EXCISE_DUTY), int(TransferCode.COMMISSION)
 PAYEE_FEE, REVERSAL = int(TransferCode.PAYEE_FEE), int(TransferCode.REVERSAL)
@@ -209,11 +214,14 @@ def _hour_slot(now_ns: int) -> int:
     return (now_ns // HOUR_NS + _MIDNIGHT_UTC_SLOT) % 24
 
 
-@njit
-def local_hour(ledger: int, now_ns: int) -> int:
-    """Return the hour of the day in the country of the ledger's currency."""
-    offset_minutes = _OFFSETS_MINUTES[ledger] if 0 <= ledger < len(_OFFSETS_MINUTES) else _OFFSETS_MINUTES[0]
-    return (now_ns + offset_minutes * (HOUR_NS // 60)) // HOUR_NS % 24
+@merged
+def set_local_hour(payer: Any, now_ns: int, home_minutes: int, out: Any) -> None:
+    """Set the feature that holds the hour of the day on the clock of the payer's currency.
+
+    Compiled code is shared by all operators, so a caller with real payments passes the operator's UTC offset here.
+    """
+    fixed = _OFFSETS_MINUTES[payer[LEDGER]] if 0 <= payer[LEDGER] < len(_OFFSETS_MINUTES) else _AT_HOME
+    out[2] = (now_ns + (home_minutes if fixed == _AT_HOME else fixed) * (HOUR_NS // 60)) // HOUR_NS % 24
 
 
 @inlined
@@ -415,7 +423,7 @@ def extract_first(
     payee_new_payers_1d = float(faded(payee[NEW_PAYERS], _quarters(payee[IN + T], now_ns, QUARTER_1D))) / ONE
     out[0] = amount
     out[1] = kind
-    out[2] = local_hour(payer[LEDGER], now_ns)
+    set_local_hour(payer, now_ns, _DEFAULT_HOME_MINUTES, out)
     out[3] = _usual(payer[HOURS], _hour_slot(now_ns))
     out[4] = _since_s(payer[CREATED], now_ns) / 3_600.0
     out[5] = _since_s(payee[CREATED], now_ns) / 3_600.0

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from kibubu_client.country_clock import home_clock
 from node.ledger import features as f
 from node.ledger.compiled import inlined, njit, unlocked
 
@@ -41,7 +42,7 @@ class Overlay:
         Call this only once, because it changes the copied rows. It releases the GIL, and may run on any thread.
         """
         out = np.empty((self.wanted, f.FEATURE_COUNT), dtype=np.float32)
-        _in_order(self.rows, self.every, self.places, self.first, now_ns, out)
+        _in_order(self.rows, self.every, self.places, self.first, now_ns, home_clock().offset_minutes, out)
         return out
 
 
@@ -101,7 +102,7 @@ def _list_accounts(every: Any, first: int, table: Any, accounts: Any, places: An
 
 
 @unlocked
-def _in_order(rows: Any, payments: Any, places: Any, first: int, now_ns: int, out: Any) -> None:
+def _in_order(rows: Any, payments: Any, places: Any, first: int, now_ns: int, home_minutes: int, out: Any) -> None:
     at = 0
     for i in range(payments.shape[0]):
         if places[i, PAYER] == _NOBODY and places[i, PAYEE] == _NOBODY:
@@ -111,6 +112,7 @@ def _in_order(rows: Any, payments: Any, places: Any, first: int, now_ns: int, ou
         amount, kind = payments[i, AMOUNT], payments[i, KIND]
         if i >= first and kind != 0:
             f.extract_one(payer, payee, payer_number, payee_number, amount, kind, now_ns, out[at])
+            f.set_local_hour(payer, now_ns, home_minutes, out[at])
             at += 1
         f.note(payer, payee, payer_number, payee_number, amount, payments[i, CODE], now_ns)
         payer[f.D_PENDING] += min(amount, f.AMOUNT_MAX)

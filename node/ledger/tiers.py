@@ -16,6 +16,7 @@ import numpy as np
 
 from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from node.ledger import usage
 from node.ledger.history import Int64s
 from node.ledger.ruleset import FIRST
@@ -116,7 +117,7 @@ def _tier(table: Any, at: str) -> Tier:
     if not isinstance(name, str) or not 0 < len(name) <= NAME_CHARACTERS_MAX:
         raise TierError(f"{at}.name: must be a text of 1 to {NAME_CHARACTERS_MAX} characters, is {name!r}")
     if currency is None:
-        raise TierError(f"{at}.currency: must be one of {', '.join(CURRENCIES)}, is {table.get('currency')!r}")
+        raise TierError(f"{at}.currency: must be {CURRENCY_RULE}, is {table.get('currency')!r}")
     minor: dict[str, int] = {}
     for key in _AMOUNTS:
         default = 0 if key == "payment_minimum" else usage.NO_LIMIT

@@ -175,8 +175,9 @@ class Receipts:
         return _Cipher(self._table, form.day_letters(day)[0].encode() + self._key)
 
     def _day_of_quarter(self, quarter: int, ledger: int) -> _Day:
-        day = clock_of_ledger(ledger).date_of(quarter * QUARTER_HOUR_NS)
-        begins_s = form.midnight_s(day) - form.DAY_LEAD_S
+        clock = clock_of_ledger(ledger)
+        day = clock.date_of(quarter * QUARTER_HOUR_NS)
+        begins_s = form.midnight_s(day) - max(form.DAY_LEAD_S, clock.offset_s)
         restored = (one.position for one in self._generations if one.restored_at_s >= begins_s)
         used = self._unkeyed if begins_s * 1_000_000_000 <= self._keyed_at_ns else []
         split = form.unkeyed_restored_from(day)

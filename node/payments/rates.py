@@ -125,5 +125,5 @@ def check_pair(key: str) -> str:
     """Validate and return a rate's key, such as `KES/UGX`. Raise RateError if it is invalid."""
     parts = key.split("/")
     if len(parts) != 2 or parts[0] == parts[1] or not set(parts) <= set(CURRENCIES):
-        raise RateError(f"key: must be two of {', '.join(CURRENCIES)}, such as KES/UGX, is {key[:40]!r}")
+        raise RateError(f"key: must be two of the ISO 4217 currency codes, such as KES/UGX, is {key[:40]!r}")
     return key

@@ -43,7 +43,7 @@ def test_what_is_read(value: str, reader: tuple[Any, ...], expected: object) -> 
         ("92233720368547758.08", KES, "must be at most"), ("null", KES, "is required"),
         ('"12"', ("phone", "KES"), "mobile number"), ("8", ("integer", 1, 7), "from 1 to 7"),
         ("true", ("integer", 1, 7), "whole number"), ("1", ("boolean",), "true or false"), ("5", ("text",), "a string"),
-        ('"GBP"', ("currency",), "one of KES"), ('"soon"', ("time_ns",), "a time such as"),
+        ('"TND"', ("currency",), "at most two decimals"), ('"soon"', ("time_ns",), "a time such as"),
         ('"9999-01-01"', ("time_ns",), "in the years"), ("[]", ("object",), "a JSON object"),
     ],
 )  # fmt: skip

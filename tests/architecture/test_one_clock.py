@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from kibubu_client.country_clock import COUNTRY_CLOCKS
-from kibubu_client.currencies import CURRENCIES
-from kibubu_client.phones import REGION_OF
+from kibubu_client.currencies import CURRENCIES, RELEASED_CURRENCIES
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("cluster", "fraud", "kibubu_admin", "kibubu_client", "kibubu_process", "node", "ussd_edge")
@@ -49,8 +48,8 @@ def test_a_planted_one_is_found(line: str) -> None:
 
 def test_each_country_has_its_clock_for_good() -> None:
     """Stored days ended by these; and the fraud model's hour counters fit only whole hours."""
-    assert set(COUNTRY_CLOCKS) == set(REGION_OF)
-    assert {letters: one.clock.offset_minutes / 60 for letters, one in CURRENCIES.items()} == {
+    assert set(COUNTRY_CLOCKS) == set(RELEASED_CURRENCIES) - {"USD", "EUR"}
+    assert {one: CURRENCIES[one].clock.offset_minutes / 60 for one in RELEASED_CURRENCIES} == {
         "GHS": 0, "NGN": 1, "ZAR": 2, "RWF": 2, "ZMW": 2, "MWK": 2, "MZN": 2, "LSL": 2, "SZL": 2, "KES": 3, "UGX": 3,
         "TZS": 3, "USD": 3, "EUR": 3,
     }  # fmt: skip

@@ -133,5 +133,5 @@ def test_a_discount_is_reported_only_in_the_payments_currency(currency: str, dis
 def test_amounts_follow_the_currency() -> None:
     amounts = [str(amount_of(pb.Claim(amount_minor=1_050, currency=one))) for one in ("KES", "UGX")]
     assert amounts == ["10.50", "1050"]
-    with pytest.raises(NotSentError, match="XOF"):
-        amount_of(pb.Claim(amount_minor=1_050, currency="XOF"))
+    with pytest.raises(NotSentError, match="TND"):
+        amount_of(pb.Claim(amount_minor=1_050, currency="TND"))

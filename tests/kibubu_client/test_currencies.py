@@ -37,5 +37,5 @@ def test_money_is_written_with_its_own_decimals() -> None:
 
 
 def test_an_unknown_currency_has_two_decimals() -> None:
-    assert (currency_of("XOF"), currency_of_ledger(952)) == (Currency("XOF", 2), Currency("952", 2, 952))
+    assert (currency_of("TND"), currency_of_ledger(788)) == (Currency("TND", 2), Currency("788", 2, 788))
     assert (currency_of("UGX"), currency_of_ledger(800)) == (UGX, UGX)

@@ -9,6 +9,7 @@ import phonenumbers
 import pytest
 
 from kibubu_client import phones
+from kibubu_client.country_clock import COUNTRY_CLOCKS
 from kibubu_client.phones import REGION_OF, MsisdnError, normalise, read_phone
 
 KENYAN = [
@@ -120,17 +121,17 @@ def test_the_longest_spelling() -> None:
     assert "at most 40" in said("0712345678".ljust(phones.PHONE_CHARACTERS_MAX + 1))
 
 
-@pytest.mark.parametrize("currency", REGION_OF)
+@pytest.mark.parametrize("currency", COUNTRY_CLOCKS)
 def test_a_national_form_is_of_the_currencys_country_and_a_stored_number_is_itself_in_all(currency: str) -> None:
     example = phonenumbers.example_number_for_type(REGION_OF[currency], phonenumbers.PhoneNumberType.MOBILE)
     assert example is not None
     stored = f"{example.country_code}{example.national_number}"
     assert len(phones.national(stored, currency)) < len(stored)
     assert read_phone(phones.national(stored, currency), currency) == stored
-    assert {read_phone(stored, other) for other in (*REGION_OF, "USD")} == {stored}
+    assert {read_phone(stored, other) for other in (*COUNTRY_CLOCKS, "USD")} == {stored}
 
 
-@pytest.mark.parametrize(("currency", "region"), REGION_OF.items())
+@pytest.mark.parametrize(("currency", "region"), [(one, one[:2]) for one in COUNTRY_CLOCKS])
 def test_a_mobile_number_at_home_is_written_as_the_library_writes_it(currency: str, region: str) -> None:
     number = phonenumbers.example_number_for_type(region, phonenumbers.PhoneNumberType.MOBILE)
     written = phonenumbers.format_number(number, phonenumbers.PhoneNumberFormat.NATIONAL)

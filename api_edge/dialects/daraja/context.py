@@ -17,7 +17,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 from api_edge.fields import Fields
 from api_edge.refusals import refused
 from api_edge.request import Request
-from kibubu_client.country_clock import HOME, clock_of
+from kibubu_client.country_clock import clock_of, home_clock
 
 Kind = Literal["stk", "b2c", "b2b", "reversal", "enquiry", "standingorder"]
 _ID = re.compile(r"(?:ws_CO|AG_[0-9]{8})_([0-9a-f]{32})")
@@ -44,7 +44,7 @@ def checkout_id(operation: Operation) -> str:
 
 
 def conversation_id(operation: Operation) -> str:
-    return f"AG_{HOME.local(operation.create_time_ns):%Y%m%d}_{operation.operation_id.hex()}"
+    return f"AG_{home_clock().local(operation.create_time_ns):%Y%m%d}_{operation.operation_id.hex()}"
 
 
 def operation_id_in(text: str) -> bytes:

@@ -12,6 +12,7 @@ from api_edge.amounts import amount_minor
 from api_edge.dialects.gsma.errors import absent, refused
 from api_edge.dialects.gsma.interface import PARAMETERS, Json
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 
 Identifiers = Sequence[Json]
 """The key-value pairs that together identify one account."""
@@ -52,7 +53,7 @@ def minor_of(body: Json, amount_field: str = "amount", currency_field: str = "cu
     if currency_field not in body:
         raise absent(currency_field)
     if body[currency_field] not in CURRENCIES:
-        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, currency_field, f"must be one of {', '.join(CURRENCIES)}")
+        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, currency_field, f"must be {CURRENCY_RULE}")
     return amount_minor(body[amount_field].removesuffix("."), body[currency_field], amount_field)
 
 

@@ -21,6 +21,7 @@ from api_edge.dialects.mtn.parsing import own_account, party_in, reference_id, u
 from api_edge.fields import Fields
 from api_edge.refusals import RefusedError, invalid, not_found
 from api_edge.request import Request
+from kibubu_client.country_clock import COUNTRY_CLOCKS
 from kibubu_client.phones import currency_of_phone, normalised
 
 ReadOrder = Callable[[Request, Fields], Awaitable[Order]]
@@ -66,7 +67,9 @@ async def remit(request: Request, fields: Fields) -> Order:
     order = _pay(request, fields, "payee")
     pay = order.pay
     currency = currency_of_phone(normalised(pay.payee.number, pay.currency)) if pay.payee.kind == "msisdn" else ""
-    if currency not in ("", pay.currency):
+    # Many countries use dollars or euros beside their own currency, so these are converted only for some payees.
+    is_converted = pay.currency not in ("USD", "EUR") or currency in COUNTRY_CLOCKS
+    if is_converted and currency not in ("", pay.currency):
         pay.purpose, pay.payee_currency = operations.PURPOSE_INTERNATIONAL, currency
     return order
 

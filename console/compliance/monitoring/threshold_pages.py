@@ -71,7 +71,7 @@ def _show(ctx: RequestContext) -> Response:
     shown = msgspec.structs.asdict(in_force(own, currency, day))
     mark = "," if ctx.language == "fr" else "."
     values = {
-        name: currency.plain(value).replace(",", "").replace(".", mark) if name.endswith("_minor") else value
+        name: currency.decimal(value).replace(".", mark) if name.endswith("_minor") else value
         for name, value in shown.items()
     }
     ctx.record("looked", PATH)

@@ -25,6 +25,7 @@ from console.finance.bank.statement import (
 from kibubu_client.amounts import whole_minor
 from kibubu_client.bank_references import references_of_parts, terms_of_entry
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from kibubu_process.saved_text import unicode_encoding
 from kibubu_tables.problems import TableError, quoted
 from kibubu_tables.text_files import decoded
@@ -115,7 +116,7 @@ def _page(element: Element) -> Page:
         raise TableError("must name its account in Acct/Id")
     currency = _text(element, "Acct/Ccy") or next((one.get("Ccy", "") for one in closing.findall("Amt")), "")
     if currency not in CURRENCIES:
-        raise TableError(f"Ccy: is {quoted(currency)}, and must be one of {', '.join(CURRENCIES)}")
+        raise TableError(f"Ccy: is {quoted(currency)}, and must be {CURRENCY_RULE}")
     lines, last_day = _lines(element, currency), _day(closing, "Dt")
     is_of_the_one_before = openings is balances.get("PRCD")
     days = [last_day if is_of_the_one_before else _day(opening, "Dt"), last_day, *(line.day for line in lines)]

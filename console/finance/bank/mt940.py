@@ -26,6 +26,7 @@ from console.finance.bank.statement import (
 from kibubu_client.amounts import whole_minor
 from kibubu_client.bank_references import REVERSAL, kind_of_line
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from kibubu_process.saved_text import unicode_encoding
 from kibubu_tables.problems import TableError, quoted
 from kibubu_tables.text_files import HEAD_BYTES
@@ -128,7 +129,7 @@ def _balance(field: Field) -> tuple[date, str, int]:
     balance = _parsed(number, "60F", text).data["final_opening_balance"]
     currency = balance.amount.currency.upper()
     if currency not in CURRENCIES:
-        raise TableError(f"line {number}: is in {quoted(currency)}, and must be in one of {', '.join(CURRENCIES)}")
+        raise TableError(f"line {number}: is in {quoted(currency)}, which must be {CURRENCY_RULE}")
     return date.fromordinal(balance.date.toordinal()), currency, _minor(number, balance.amount, currency)
 
 

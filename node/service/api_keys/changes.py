@@ -6,6 +6,7 @@ from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutBusinessAccountReque
 from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from node.payments.kinds import BUSINESS_KEYS
 from node.service.api_keys import limits
 from node.service.api_keys.records import BoundAccount, BusinessAccount, StoredKey, hash_of
@@ -110,7 +111,7 @@ def bound_account(store: LedgerStore, account: KeyAccount) -> BoundAccount:
     if kind not in BUSINESS_KEYS:
         raise InvalidRequestError(f"account: must be one of {', '.join(BUSINESS_KEYS)}, not {kind[:40]!r}")
     if currency not in CURRENCIES:
-        raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}, not {currency[:40]!r}")
+        raise InvalidRequestError(f"currency: must be {CURRENCY_RULE}, not {currency[:40]!r}")
     account_number = store.account_by_handle(CURRENCIES[currency].number, kind, number)
     if not account_number:
         raise InvalidRequestError(f"account: there is no {kind} {number} in {currency}")

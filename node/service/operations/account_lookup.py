@@ -8,7 +8,7 @@ from typing import NamedTuple
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_NO_CONSENT, REASON_NOT_FOUND, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
 
-from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import normalised
 from node.ledger.columns import Column
 from node.service.operations import parties
@@ -34,21 +34,21 @@ def find(view: LedgerView, key: Key, party: Party, currency: str = "") -> Party 
         return next(filter(None, (one.account_of(view, key, party, currency) for one in DELEGATIONS)), None)
     if (own := parties.named_account(key, party, currency)) is not None:
         currency = own.currency
-    for letters in [currency] if currency else _currencies(key, party):
+    for letters in [currency] if currency else _currencies(view, key, party):
         found = parties.find(view, key, party, letters)
         if view.parties.kind_of(found.account_number) in NUMBER_KEYS:
             return found
     return None
 
 
-def _currencies(key: Key, party: Party) -> list[str]:
+def _currencies(view: LedgerView, key: Key, party: Party) -> list[str]:
     """Return the currencies in which to look for the party: the key's own, then those of its country code.
 
     Only a phone number with a country code is looked up abroad, because 0772000001 is a different person there.
     """
-    abroad = CURRENCIES if party.kind == "msisdn" else ()
+    abroad = view.store.currencies if party.kind == "msisdn" else ()
     digits = "".join(filter(str.isdecimal, party.number)).removeprefix("00")
-    fitting = (letters for letters in abroad if normalised(party.number, letters) == digits)
+    fitting = (one.letters for one in abroad if normalised(party.number, one.letters) == digits)
     return list(dict.fromkeys([*(own.currency for own in key.accounts), *fitting]))
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_client.country_clock import HOME
+from kibubu_client.country_clock import home_clock
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.tiers import DAY_S, NS
@@ -50,7 +50,7 @@ class NameLookups:
         """Return whether this is the payer's one unrecorded look-up on this node, and use it up if so."""
         if payer >= len(self._free):
             self._free.frombytes(bytes(8 * (payer + _GROWTH - len(self._free))))
-        period = hash((last_paid_ns, HOME.day_number(self._time_ns()))) & 0xFFFF_FFFF
+        period = hash((last_paid_ns, home_clock().day_number(self._time_ns()))) & 0xFFFF_FFFF
         lookup, before = period << 32 | hash(number) & 0xFFFF_FFFF, self._free[payer]
         if before >> 32 != period:
             self._free[payer] = before = lookup

@@ -12,6 +12,7 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from node.ledger.commands import content_of
 from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX, KEY_FORM
 from node.ledger.history import Document
@@ -340,7 +341,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
 
     def _tariff(self, currency: str, time_ns: int) -> Tariff | None:
         if currency not in CURRENCIES:
-            raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}, not {currency[:40]!r}")
+            raise InvalidRequestError(f"currency: must be {CURRENCY_RULE}, not {currency[:40]!r}")
         if time_ns < 0:
             raise InvalidRequestError("time_ns: must be a time after 1970, or 0 for now")
         return self._tariffs.in_force(CURRENCIES[currency].number, time_ns or self._time_ns())

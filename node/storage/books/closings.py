@@ -23,8 +23,8 @@ from typing import Any
 
 import numpy as np
 
-from kibubu_client.country_clock import Clock
-from kibubu_client.currencies import CURRENCIES, clock_of_ledger
+from kibubu_client.country_clock import COUNTRY_CLOCKS, Clock, home_clock
+from kibubu_client.currencies import clock_of_ledger
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.records import reference_of
 from node.ledger.rows import Rows
@@ -44,10 +44,8 @@ from node.storage.disk.checksums import verified_value
 
 NAME = "days"
 ROWS_IN_VALUE = 681  # fills almost exactly four LMDB pages
-_CLOCKS = sorted({one.clock for one in CURRENCIES.values()})
-OFFSETS_S = [clock.offset_s for clock in _CLOCKS]
 _DAYS_MAX = 0xFFFF_FFFF
-_KEY, _ENTRIES = struct.Struct(">HIQ"), struct.Struct("<QQ")
+_KEY, _ENTRIES = struct.Struct(">hIQ"), struct.Struct("<QQ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,18 +59,23 @@ class Closing:
     posted: Int64s  # (n, 4): ledger, account kind, and all-time posted debits and credits
 
 
+def offsets_s() -> list[int]:
+    """Return every UTC offset at which some ledger's days may end."""
+    return sorted({clock.offset_s for clock in (*COUNTRY_CLOCKS.values(), home_clock())})
+
+
 def day_of(timestamp_ns: int, offset_s: int) -> int:
     return Clock(offset_s // 60).day_number(timestamp_ns)
 
 
 def next_end_ns(timestamp_ns: int) -> int:
-    """Return the next local midnight in any supported country."""
-    return min(clock.midnight_ns(timestamp_ns, days_later=1) for clock in _CLOCKS)
+    """Return the next local midnight of any ledger."""
+    return min(day_start_ns(day_of(timestamp_ns, offset_s) + 1, offset_s) for offset_s in offsets_s())
 
 
 def ended_between(before_ns: int, after_ns: int) -> Iterator[tuple[int, int]]:
     """Yield (offset, day) for each local day that was open at `before_ns` and has ended by `after_ns`."""
-    for offset_s in OFFSETS_S:
+    for offset_s in offsets_s():
         day = day_of(before_ns, offset_s)
         if day < day_of(after_ns, offset_s):
             yield offset_s, day

@@ -13,7 +13,7 @@ from kibubu_client.currencies import clock_of_ledger
 from node.ledger.columns import Column
 from node.ledger.history import AppliedBatch, Int64s
 from node.storage.archive.catalog import ArchiveError
-from node.storage.books.closings import OFFSETS_S, Closing, day_of, is_of, items
+from node.storage.books.closings import Closing, day_of, is_of, items, offsets_s
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.postings import added_up, by_kind, moves_of, postings_of
 from node.storage.books.row_sums import MOVE_ACCOUNT, SLICE_ACCOUNTS, SUM_LEDGER
@@ -49,7 +49,7 @@ class DayBackfill:
 
     def _pass(self) -> Iterator[int]:
         ledgers = np.unique(self._store.posted_now()[1][:, SUM_LEDGER]).tolist()
-        for offset_s in OFFSETS_S:
+        for offset_s in offsets_s():
             if not any(clock_of_ledger(ledger).offset_s == offset_s for ledger in ledgers):
                 continue  # no account has this offset; once one does, the next pass backfills it
             while self._has_room() and (missing := self._first_missing(offset_s)) is not None:

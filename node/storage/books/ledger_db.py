@@ -35,6 +35,7 @@ from typing import Any, TypeVar
 import lmdb
 import numpy as np
 
+from kibubu_client.country_clock import HOME, Clock
 from node.ledger.columns import COLUMN_COUNT
 from node.ledger.history import (
     AppliedBatch,
@@ -559,6 +560,14 @@ class LedgerDb:
             txn.drop(self._db["pending"], delete=False)
             for db, key, value in items:
                 txn.put(key, add_checksum(key, value), db=self._db[db])
+
+    def home_clock(self) -> Clock:
+        """Return the operator's clock by which the stored days end."""
+        return Clock(int(bytes(minutes))) if (minutes := self._get("meta", b"utc_offset")) else HOME
+
+    def set_home_clock(self, clock: Clock) -> None:
+        with self._env.begin(write=True, db=self._db["meta"]) as txn:
+            txn.put(b"utc_offset", add_checksum(b"utc_offset", b"%d" % clock.offset_minutes))
 
     def write_day(self, items: Iterable[tuple[bytes, bytes]]) -> None:
         """Store a backfilled day's closing in one transaction."""

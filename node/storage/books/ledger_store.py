@@ -17,7 +17,8 @@ from typing import Protocol
 
 import numpy as np
 
-from kibubu_client.currencies import clock_of_ledger
+from kibubu_client.country_clock import COUNTRY_CLOCKS, home_clock
+from kibubu_client.currencies import BY_NUMBER, Currency, clock_of_ledger, currency_of_ledger
 from node.ledger import generation, ruleset
 from node.ledger.columns import Column
 from node.ledger.counting import by_kind_and_outcome
@@ -30,7 +31,7 @@ from node.ledger.tiers import Tiers
 from node.storage.books import closings, personal_data
 from node.storage.books.checkpoint_times import BUSY_TIMES, CheckpointSlots
 from node.storage.books.customer_keys import split_keys
-from node.storage.books.ledger_db import Checkpoint, LedgerDb
+from node.storage.books.ledger_db import Checkpoint, ForeignDataError, LedgerDb
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
 from node.storage.books.ledger_snapshot import DurableState
 from node.storage.books.memtable import Memtable
@@ -118,15 +119,14 @@ class LedgerStore(LedgerReader):
         self._applying = threading.Lock()
         self._applied_position = self._durable.position
         self._day_ends_ns = closings.next_end_ns(self._state.timestamp_ns)
-        self._day_offsets_s: set[int] = set()
-        self._accounts_noted = 0
-        self._note_ledgers()
+        self._accounts_total = self._state.accounts_total
+        self._noted = (0, frozenset[int]())  # a number of accounts, and their ledgers
+        self._check_time_zone()
         self._active = Memtable(self._state.ids)
         self._flushing: Memtable | None = None
         self._writer: Background | None = None
         self._writer_error: BaseException | None = None
         self.on_failure: Callable[[BaseException], None] = lambda error: None  # called at once, on the writer's thread
-        self._accounts_total = self._state.accounts_total
         self._profiles_version = 0
         self._documents_version = 0
         self._kind_versions: dict[str, int] = {}
@@ -175,6 +175,12 @@ class LedgerStore(LedgerReader):
     def accounts_total(self) -> int:
         """Return the number of accounts whose entries are fully applied, so that each has its row and its profile."""
         return self._accounts_total
+
+    @property
+    def currencies(self) -> list[Currency]:
+        """Return the currencies that have an account, in the order of CURRENCIES."""
+        ledgers = self._ledgers()
+        return [currency for ledger, currency in BY_NUMBER.items() if ledger in ledgers]
 
     @property
     def transfers_total(self) -> int:
@@ -268,20 +274,36 @@ class LedgerStore(LedgerReader):
         """Begin the closings of the days that have ended, before the first entry of a new day is applied."""
         state = self._state
         if state.position:
-            self._note_ledgers()
+            in_use = {clock_of_ledger(ledger).offset_s for ledger in self._ledgers()}
             for offset_s, day in closings.ended_between(state.timestamp_ns, timestamp_ns):
                 first = self.position_at(closings.day_start_ns(day, offset_s))
-                accounts = state.accounts_total if offset_s in self._day_offsets_s else 0
+                accounts = state.accounts_total if offset_s in in_use else 0
                 finish = closings.begin_closing(state.rows, accounts, offset_s, day, first, state.position)
                 self._active.closings.append(finish)
         self._day_ends_ns = closings.next_end_ns(timestamp_ns)
 
-    def _note_ledgers(self) -> None:
-        """Add the UTC offsets of newly created accounts' currencies to the set of offsets in use."""
-        first, self._accounts_noted = self._accounts_noted + 1, self._state.accounts_total
-        for begin in range(first, self._accounts_noted + 1, _NOTED_AT_ONCE):
-            counts = np.bincount(self._state.columns[begin : begin + _NOTED_AT_ONCE, Column.LEDGER])
-            self._day_offsets_s.update(clock_of_ledger(ledger).offset_s for ledger in np.flatnonzero(counts).tolist())
+    def _ledgers(self) -> frozenset[int]:
+        """Return the ledgers that have an account. Any thread may call this, and it reads only the new accounts."""
+        (noted, ledgers), total = self._noted, self._accounts_total
+        for begin in range(noted + 1, total + 1, _NOTED_AT_ONCE):
+            counts = np.bincount(self._state.columns[begin : min(begin + _NOTED_AT_ONCE, total + 1), Column.LEDGER])
+            ledgers = ledgers.union(np.flatnonzero(counts).tolist())
+        self._noted = total, ledgers
+        return ledgers
+
+    def _check_time_zone(self) -> None:
+        """Store the operator's UTC offset, or raise ForeignDataError if stored days depend on a different one."""
+        ledgers, stored = self._ledgers(), self._db.home_clock()
+        if stored == home_clock():
+            return
+        affected = sorted({currency_of_ledger(ledger).letters for ledger in ledgers} - set(COUNTRY_CLOCKS))
+        if affected or (self._durable.position and stored not in COUNTRY_CLOCKS.values()):
+            self._db.close()
+            raise ForeignDataError(
+                f"operator.time_zone: is {home_clock()}, but must stay at {stored}, where the stored days of "
+                f"{', '.join(affected) or 'this ledger'} end"
+            )
+        self._db.set_home_clock(home_clock())
 
     def _share_full(self) -> float:
         active, config = self._active, self._config
@@ -308,7 +330,7 @@ class LedgerStore(LedgerReader):
         if self._db.row_store.stale is not None:  # A reader on another thread may have found it.
             raise self._db.row_store.stale
         self._drop_stored_rows()
-        self._note_ledgers()  # so that little is left for the end of the day
+        self._ledgers()  # so that little is left for the end of the day
         due = self._host.monotonic() - self._last_checkpoint_at >= self._config.checkpoint_interval_s
         is_busy = self._busy_moments.has_come(now_ns, self._active.bytes_held) or self._share_full() >= 0.5
         if due or is_busy or self._bound.is_due(self.accounts_total, self.rows_held):

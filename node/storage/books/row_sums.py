@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from kibubu_client.country_clock import HOME
+from kibubu_client.country_clock import COUNTRY_CLOCKS, home_clock
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind
 from node.ledger.commands import LEDGER_MAX
@@ -29,9 +29,7 @@ MOVED_FIELDS = 3
 MOVE_ACCOUNT, MOVE_BALANCE, MOVE_REFERENCE = range(MOVED_FIELDS)
 SLICE_ACCOUNTS = 16_384
 _NEVER = (1 << 63) - 1
-_OFFSETS: Int64s = np.array(  # each ledger's UTC offset in seconds; the first row is the default
-    [(0, HOME.offset_s), *((one.number, one.clock.offset_s) for one in CURRENCIES.values())], np.int64
-)
+_FIXED_OFFSETS = [(CURRENCIES[letters].number, clock.offset_s) for letters, clock in COUNTRY_CLOCKS.items()]
 _AHEAD = 64  # the prefetch distance; only some accounts have rows in the pool
 
 
@@ -93,6 +91,8 @@ class RowScan:
 
     def __init__(self, rows: Rows, accounts: int, since: int = _NEVER, offset_s: int = 0) -> None:
         self._rows, self._since, self._offset_s = rows, since, offset_s
+        # Each ledger's UTC offset in seconds. The first row is the default.
+        self._offsets: Int64s = np.array([(0, home_clock().offset_s), *_FIXED_OFFSETS], np.int64)
         self._is_seen = np.frombuffer(mmap.mmap(-1, accounts + 1, mmap.MAP_PRIVATE), bool)  # zeroed as it is used
         self._sums: Int64s = np.empty((min(accounts, LEDGER_MAX * len(AccountKind)), SUM_FIELDS), np.int64)
         self._moved: Int64s = np.empty((accounts if since != _NEVER else 0, MOVED_FIELDS), np.int64)
@@ -117,7 +117,7 @@ class RowScan:
     def _add(self, numbers: Int64s) -> None:
         rows, numbers = self._rows, numbers.astype(np.int64)  # A read-only array would need another compilation.
         if not _add_rows(
-            rows.pool, rows.places, rows.heads, rows.sorts, numbers, self._is_seen, self._since, _OFFSETS,
+            rows.pool, rows.places, rows.heads, rows.sorts, numbers, self._is_seen, self._since, self._offsets,
             self._offset_s, self._sums, self._moved, self._used,
         ):  # fmt: skip
             raise BrokenHistoryError("an account has an unknown ledger or kind")

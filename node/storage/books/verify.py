@@ -144,7 +144,7 @@ class _Days:
 
     def __init__(self, report: VerifyReport, snapshot: Snapshot, state: LedgerState) -> None:
         self._report, self._snapshot, self._state = report, snapshot, state
-        self._firsts = dict.fromkeys(closings.OFFSETS_S, 1)
+        self._firsts = dict.fromkeys(closings.offsets_s(), 1)
         self._found = 0
 
     def before(self, stored: AppliedBatch) -> None:

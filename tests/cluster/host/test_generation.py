@@ -124,7 +124,7 @@ MISTAKES = {
     "hosts.c.address: must be a DNS name": PLAN.replace("127.0.7.3", "c:7111"),
     "hosts: must be tables": PLAN.replace("hosts.c", 'hosts."../c"'),
     "staff[1]: must be 1 to 20": PLAN.replace("baraka", "b" * 21),
-    "currency: must be one of": PLAN.replace("UGX", "XXX"),
+    "currency: must be the ISO": PLAN.replace("UGX", "XXX"),
     "mtn.open: is for development": PLAN + "edge.gateways.mtn.open = true",
     "browser_phone: is for development": PLAN + "edge.development.browser_phone = true",
     "sandbox: is for development": PLAN + "api.development.sandbox = true",

@@ -197,7 +197,7 @@ day = 1500
         (b"", r"tier: there must be \[\[tier\]\] tables"),
         (TIERS.replace(b"number = 1", b"number = 64"), r"tier\[0\].number: must be a whole number from 1 to 63, is 64"),
         (TIERS + TIERS, r"tier\[1\].number: 1 is there twice"),
-        (TIERS.replace(b"KES", b"XYZ"), r"tier\[0\].currency: must be one of"),
+        (TIERS.replace(b"KES", b"XYZ"), r"tier\[0\].currency: must be the ISO"),
         (TIERS.replace(b"180", b"841"), r"tier\[0\].utc_offset_minutes: must be a whole number from -720 to 840"),
         (TIERS.replace(b"1500", b"0"), r"tier\[0\].day: must be more than 0, is 0; leave it out for no limit"),
         (TIERS.replace(b"1500", b"1.5"), r"tier\[0\].day: must be whole KES or a text"),

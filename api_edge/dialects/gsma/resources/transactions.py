@@ -32,7 +32,7 @@ from api_edge.dialects.gsma.values import (
     without,
 )
 from api_edge.request import raise_refusal
-from kibubu_client.phones import REGION_OF, country_of, normalised
+from kibubu_client.phones import country_of, currency_of_country, normalised
 
 CALLERS_REFERENCE = "requestingOrganisationTransactionReference"
 REFERENCE_CHARACTERS_MAX = 140  # the part that payer and payee see; responses echo the caller's whole text
@@ -77,7 +77,6 @@ PURPOSES = {
 }
 _DECISIONS = {"approved": pb.DECISION_APPROVE, "rejected": pb.DECISION_REJECT, "cancelled": pb.DECISION_CANCEL}
 _CHANGES = dict.fromkeys(("transactionStatus", "billPaymentStatus"), reader({"enum": list(_DECISIONS)}))
-_CURRENCY_OF_COUNTRY = {country: currency for currency, country in REGION_OF.items()}
 _NO_CURRENCY = "XXX"  # ISO 4217
 
 
@@ -186,14 +185,10 @@ def visible_reference(body: Json) -> str:
 def currency_abroad(pay: Pay, receiving_country: str) -> str:
     """Return the currency of the receiving country, which defaults to the country of the payee's phone number."""
     country = receiving_country or country_of(normalised(pay.payee.number, pay.currency))
-    if country not in _CURRENCY_OF_COUNTRY:
+    if not (currency := currency_of_country(country)):
         field = "receivingCountry" if receiving_country else "creditParty"
-        raise refused(
-            common.REASON_CURRENCY_NOT_SUPPORTED,
-            field,
-            f"must be in one of these countries: {', '.join(_CURRENCY_OF_COUNTRY)}",
-        )
-    return _CURRENCY_OF_COUNTRY[country]
+        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, field, "must be in a country whose currency is supported")
+    return currency
 
 
 def type_of(kind: int, payee: Party) -> str:

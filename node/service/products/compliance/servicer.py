@@ -11,7 +11,6 @@ from kibubu.compliance.v1 import compliance_pb2_grpc
 from kibubu.feed.v1.feed_pb2 import OutsidePayment
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.documents import KEY_FORM
@@ -106,9 +105,8 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
         """
         if not (msisdn := normalised(party.number, party.currency)):
             return []
-        found = self._holders(
-            [one for ledger in BY_NUMBER if (one := self._store.account_by_handle(ledger, "msisdn", msisdn))]
-        )
+        accounts = (self._store.account_by_handle(one.number, "msisdn", msisdn) for one in self._store.currencies)
+        found = self._holders([one for one in accounts if one])
         is_phone, words = msisdn in party.number.replace(" ", ""), set(party.name.casefold().split())
         return [one for one in found if is_phone or words & set(one.name.casefold().split())]
 

@@ -13,6 +13,7 @@ import numpy as np
 from kibubu.customers.v1 import personal_data_pb2 as pb
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.commands import FORMER, PHONE
@@ -48,7 +49,7 @@ def find_person(store: LedgerStore, wanted: pb.Person) -> Person:
             raise InvalidRequestError("account_number: must be the number of a customer's wallet")
         return holder_of(store, account)
     if wanted.currency not in CURRENCIES:
-        raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}")
+        raise InvalidRequestError(f"currency: must be {CURRENCY_RULE}")
     return _by_phone(store, wanted.currency, wanted.msisdn) if wanted.msisdn else _by_id(store, wanted)
 
 

@@ -170,7 +170,9 @@ class CustomerStates:
     def holders_of(self, typed_id_number: str) -> list[int]:
         """Return the open accounts whose current ID has this number."""
         number = read_id_number(typed_id_number)
-        kinds = ((currency, Identity(kind, number, "")) for currency in CURRENCIES for kind in ID_KINDS if number)
+        kinds = (
+            (one.letters, Identity(kind, number, "")) for one in self.store.currencies for kind in ID_KINDS if number
+        )
         return sorted({self._holder(claim) for one in kinds for claim in claims_on(self.store, *one)} - {0})
 
     def first_account(self, currency: str, account: int) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.feed.v1.feed_pb2 import ACCOUNT_CHANGE_NUMBER_CHANGED
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_client.phones import normalised
+from kibubu_client.phones import is_abroad, normalised
 from node.ledger.columns import AccountKind, Column
 from node.ledger.commands import PHONE
 from node.ledger.tiers import NS
@@ -19,7 +19,6 @@ from node.service.approvals.staff_rules import kind_of
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.fraud import rules
 from node.service.payments.holdings import funds_minor
-from node.service.payments.number_types import is_abroad
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore

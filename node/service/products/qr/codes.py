@@ -7,7 +7,7 @@ import re
 import unicodedata
 from typing import NamedTuple
 
-from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.currencies import CURRENCIES
 from node.service.products.qr import emv
 from node.service.products.qr.emv import CodeError
 from node.service.products.qr.terms import Terms
@@ -53,7 +53,7 @@ def write(code: Code, name: str, terms: Terms) -> str:
         "28": emv.template({"00": terms.scheme, "01": code.number}),
         "52": terms.merchant_category,
         "53": f"{currency.number:03d}",
-        "54": currency.plain(code.amount_minor).replace(",", "") if is_dynamic else "",
+        "54": currency.decimal(code.amount_minor) if is_dynamic else "",
         "58": terms.country,
         "59": _in_ascii(name)[:NAME_CHARACTERS_MAX].strip() or code.number,
         "60": terms.city,
@@ -78,8 +78,8 @@ def read(text: str, terms: Terms) -> Code:
     numbers = {account["01"] for account in accounts if account.get("01")}
     if len(numbers) != 1 or own.get("01") not in _KINDS:
         raise CodeError("must name exactly one till, paybill or agent")
-    currency = next((one for number, one in BY_NUMBER.items() if f"{number:03d}" == objects.get("53")), None)
-    if currency is None or currency.letters != terms.currency:
+    currency = CURRENCIES[terms.currency]
+    if objects.get("53") != f"{currency.number:03d}":
         raise CodeError(f"is not for a payment in {terms.currency}")
     extras = emv.read_template(objects.get("62", ""))
     reference = next((extras[tag] for tag in ("01", "05") if extras.get(tag, "") not in ("", ASK_PAYER)), "")

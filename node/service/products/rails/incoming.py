@@ -132,7 +132,9 @@ class IncomingPayments:
             raise InvalidRequestError(f"amount_minor: must be from 0 to {AMOUNT_MINOR_MAX}")
         if (amendment.amount_minor or amendment.currency) and amendment.currency not in CURRENCIES:
             raise InvalidRequestError("currency: must be a known currency code")
-        if not any(routes.partner_account(self._store, one, amendment.partner) for one in CURRENCIES):
+        if not any(
+            routes.partner_account(self._store, one.letters, amendment.partner) for one in self._store.currencies
+        ):
             raise InvalidRequestError("partner: must have an account")
         return Facts(
             partner=amendment.partner, reference=amendment.reference, is_trust_deposit=amendment.is_trust_deposit,

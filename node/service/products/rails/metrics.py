@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from kibubu_client.currencies import CURRENCIES
 from node.service.product import NodeParts
 from node.service.products.rails import routes
 from node.service.products.rails.engine import OutgoingEngine
@@ -51,7 +50,7 @@ class RailsMetrics(Collector):
         )
         if self._guard.is_ready():
             reviews = Counter(one.currency for _, one in open_reviews(self._view.store))
-            for currency in CURRENCIES:
+            for currency in (one.letters for one in self._view.store.currencies):
                 if account := routes.system_account(self._view.store, currency, routes.SUSPENSE):
                     suspense.add_metric([currency], -routes.prepaid_minor(self._view.store, account))
                 if account or reviews[currency]:
@@ -65,7 +64,7 @@ class RailsMetrics(Collector):
     ) -> set[str]:
         """Add the balances of the configured partners, and return their names."""
         store, names = self._view.store, set[str]()
-        for plan in filter(None, (self._engine.routes.in_force(currency, now_ns) for currency in CURRENCIES)):
+        for plan in filter(None, (self._engine.routes.in_force(one.letters, now_ns) for one in store.currencies)):
             names.update(plan.partners)
             for name, partner in plan.partners.items():
                 if account := routes.partner_account(store, plan.currency, name):

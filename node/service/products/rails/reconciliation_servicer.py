@@ -114,7 +114,8 @@ class ReconciliationServicer(reconciliation_pb2_grpc.ReconciliationServiceServic
         async with self._guard.call("ListReconciledDays", context, leader_only=True):
             await self._barrier()
             response, now_ns = pb.ListReconciledDaysResponse(), self._view.time_ns()
-            for currency in [_check_currency(request.currency)] if request.currency else CURRENCIES:
+            in_use = [one.letters for one in self._store.currencies]
+            for currency in [_check_currency(request.currency)] if request.currency else in_use:
                 if (plan := routes.routes_of(self._view).in_force(currency, now_ns)) is not None:
                     response.partners.extend(self._days(name, currency, now_ns) for name in plan.partners)
             return response

@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from itertools import product
 
-from kibubu_client.currencies import CURRENCIES
 from node.ledger.tiers import DAY_S, NS
 from node.service.payments.view import LedgerView
 from node.service.products.rails import routes, states
@@ -97,8 +96,9 @@ class SettledSearch:
 
     def _pages(self, wanted: set[tuple[str, str]]) -> Iterator[list[Outgoing]]:
         view, today = self._view, datetime.fromtimestamp(self._view.time_ns() // 10**9, UTC)
-        for ago, partner, currency in product(range(SEARCHED_DAYS), sorted({name for name, _ in wanted}), CURRENCIES):
-            account = routes.partner_account(view.store, currency, partner)
+        partners = sorted({name for name, _ in wanted})
+        for ago, partner, currency in product(range(SEARCHED_DAYS), partners, view.store.currencies):
+            account = routes.partner_account(view.store, currency.letters, partner)
             after_key = prefix = states.day_prefix(account, today - timedelta(days=ago))
             while account and wanted and (page := PROGRESS.page(view.store, after_key, PAGE_MAX, f"{prefix}g")):
                 ids = {(partner, one.provider_reference): one.payment_id for one in (each.value for each in page)}

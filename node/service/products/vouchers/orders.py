@@ -21,7 +21,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from kibubu_client.phones import normalised
+from kibubu_client.phones import is_abroad, normalised
 from node.ledger import layout
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
@@ -36,7 +36,6 @@ from node.service.limits import VOUCHERS_SHOWN_MAX
 from node.service.payments import plain_orders
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.history import id_as_reference, id_of, receipt_text, reference_text
-from node.service.payments.number_types import is_abroad
 from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
 from node.service.payments.view import LedgerView
 from node.service.products.vouchers import wrong_secrets

@@ -60,9 +60,9 @@ async def test_the_object_is_there_at_once_with_the_type_of_the_path(gsma: Calle
 
 async def test_what_cannot_be_done_fails_by_its_field_and_can_be_read(gsma: Caller, api: Api) -> None:
     body, account = payment(api.shop, api.customer), gsma.path(api.customer)
-    pounds, nobody = {"amount": "5", "currency": "GBP"}, named("accountid", "999")
+    dinars, nobody = {"amount": "5", "currency": "TND"}, named("accountid", "999")
     cases = [
-        (PAY_OUT, body | pounds, "currencyNotSupported", "currency"),
+        (PAY_OUT, body | dinars, "currencyNotSupported", "currency"),
         (PAY_OUT, body | {"amount": "10.005"}, "formatError", "amount"),
         (PAY_OUT, body | {"amount": "9" * 18}, "formatError", "amount"),
         (PAY_OUT, body | {"creditParty": named("msisdn", "+44012345678")}, "identifierError", "creditParty"),
@@ -80,7 +80,7 @@ async def test_what_cannot_be_done_fails_by_its_field_and_can_be_read(gsma: Call
             "idDocumentNotSupported",
             "identity[0].identityKyc.idDocument",
         ),
-        (f"{account}/authorisationcodes", pounds, "currencyNotSupported", "currency"),
+        (f"{account}/authorisationcodes", dinars, "currencyNotSupported", "currency"),
         (f"{account}/debitmandates", {"startDate": "2030-01-02", "endDate": "2030-01-01"}, "formatError", "endDate"),
         (
             f"{account}/links",

@@ -77,7 +77,7 @@ async def test_a_key_without_the_right_stores_no_failed_operation(gsma: Caller) 
         (reader, "/quotations", quotation),
         (reader, f"{gsma.path(api.customer)}/debitmandates", TERMS | {"payee": iban}),
         (collector, "/transactions/type/disbursement", out),
-        (collector, "/transactions/UAV0000000/reversals", {"type": "reversal", "amount": "1", "currency": "GBP"}),
+        (collector, "/transactions/UAV0000000/reversals", {"type": "reversal", "amount": "1", "currency": "TND"}),
     ]
     for key, path, body in requests:
         assert (await gsma.refusal("POST", path, body, auth=key))[0] == 401, path

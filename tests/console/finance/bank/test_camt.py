@@ -99,7 +99,7 @@ def test_a_table_is_no_xml():
         ("BkToCstmrStmt", "Other", "has no BkToCstmrStmt"),
         ("CLBD", "FWAV", "Stmt 'S1': must have the balances"),
         ("01-234 56", "", "must name its account"),
-        ("KES", "CHF", "Ccy: is 'CHF', and must be one of"),
+        ("KES", "TND", "Ccy: is 'TND', and must be the ISO"),
         ('"KES">1500', '"USD">1500', "Ntry 1, Amt: must be in KES, is in 'USD'"),
         ("250.50", "250,50", "Ntry 2, Amt: must be an amount in KES, is '250,50'"),
         ("250.50", "250.505", "Ntry 2, Amt"),

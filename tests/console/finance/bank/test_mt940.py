@@ -77,7 +77,7 @@ def test_a_long_or_wrapped_reference_stays_whole():
         (":60F:C261101KES1000,00", ":13D:2611011200+0300", "not an intraday report, MT942"),
         (":64:", f"{LAST}:64:", "line 10: there is no opening balance"),
         ("01-234 56", "", "must name its account"),
-        ("KES", "CHF", "line 4: is in 'CHF'"),
+        ("KES", "TND", "line 4: is in 'TND'"),
         ("KES2249", "UGX2249", "must be an amount in UGX"),
         ("KES2249", "USD2249", "line 9: must be in KES"),
         ("KES1000,00", "KES1.000,00", "line 4: must be a balance"),

@@ -57,7 +57,7 @@ async def test_refusals_name_the_field_and_move_nothing(shop: Shop) -> None:
         (changed(out, reference="x" * (REFERENCE_CHARACTERS_MAX + 1)), "invalid", "reference", False),
         (changed(out, reference="a\nb"), "invalid", "reference", False),
         (changed(request, expire_s=EXPIRE_S_MAX + 1), "invalid", "expire_s", False),
-        (changed(out, currency="GBP"), "currency_not_supported", "currency", True),
+        (changed(out, currency="TND"), "currency_not_supported", "currency", True),
         (changed(request, payer=nobody), "payer_not_found", "payer", True),
         (changed(out, payee=nobody), "payee_not_found", "payee", True),
         (changed(out, payee=both), "payee_not_found", "payee", True),
