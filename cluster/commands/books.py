@@ -17,6 +17,7 @@ from kibubu_admin.money import money
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of, currency_of_ledger
+from kibubu_client.taxes import fee_text
 
 if TYPE_CHECKING:
     from kibubu_admin.reports import books
@@ -178,7 +179,7 @@ def receipt(code: str) -> None:
     kind = names.get(payment.kind, f"kind_{payment.kind}")  # the nodes may have a product that this command predates
     kind = kind if payment.kind else "manual_debit"
     payee = " ".join(part for part in (payment.payee, outcome.payee_name) if part)
-    fee = currency_of(payment.currency).plain(outcome.fee_minor)
+    fee = fee_text(outcome.fee_minor, outcome.taxes, currency_of(payment.currency))
     output.result(
         f"{outcome.receipt} {kind} of {money(payment.currency, outcome.amount_minor)} from"
         f" {payment.payer_msisdn or payment.payer} to {payee}{f' for {payment.reference}' if payment.reference else ''}"

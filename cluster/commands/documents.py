@@ -15,8 +15,10 @@ from cluster.errors import refused
 from cluster.json_fields import fields_of
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.money import AmountError, parse_amount_minor
+from kibubu_admin.reports import prices
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from kibubu_client.currencies import CURRENCIES, Currency
+from kibubu_client.taxes import fee_text
 
 if TYPE_CHECKING:
     from kibubu.config.v1 import config_pb2
@@ -112,28 +114,44 @@ def show_tariff(currency: str, at: datetime | None) -> None:
         found = _ask(caller, config_pb2.GetTariffRequest(currency=currency, time_ns=_time_ns(at)))
     if not found.found:
         raise click.ClickException(f"no tariff in {currency} is in force at that time")
+    excise = "" if found.taxes else f", excise {found.excise_percent} %"
     output.result(
-        f"{found.name}, {found.tariff_version}, excise {found.excise_percent} %: {found.source}",
+        f"{found.name}, {found.tariff_version}{excise}: {found.source}",
         **fields_of(found, "found") | {"currency": currency},
     )
+    for tax in found.taxes:
+        output.result(_tax_line(tax, CURRENCIES[currency]))
     for priced in found.tables:
-        output.result(_priced(priced, CURRENCIES[currency]))
+        output.result(_priced(priced, CURRENCIES[currency], is_flat=prices.is_flat(found, priced)))
 
 
-def _priced(priced: config_pb2.TariffTable, currency: Currency) -> Table:
+def _tax_line(tax: config_pb2.TariffTax, currency: Currency) -> str:
+    base = f"{'included in' if tax.is_included else 'added to'} the {'amount' if tax.is_on_amount else 'fee'}"
+    rates = "; ".join(prices.tax_rates(tax.table, currency)) + _rounding(tax.table, currency)
+    return f"tax {tax.name}: {rates}, paid into {tax.account}, {base} of {', '.join(tax.kinds) or 'every kind'}"
+
+
+def _rounding(priced: config_pb2.TariffTable, currency: Currency) -> str:
+    way = priced.rounding.replace("_", " ")
+    return f", rounded {way} to {currency.plain(priced.round_to_minor)}" if prices.has_rate(priced) else ""
+
+
+def _priced(priced: config_pb2.TariffTable, currency: Currency, *, is_flat: bool) -> Table:
     from rich.table import Table
 
-    what = "commission" if priced.is_commission else "payer's fee"
-    stop = f", may be stopped for {priced.stop_s} s" if priced.stop_s else ""
-    table = Table(title=f"{priced.kind}, {currency.letters}{stop}", title_justify="left")
-    for title in ("above", "up to", what, *([] if priced.is_commission else ["payee's fee"])):
-        table.add_column(title, justify="right")
+    fees = ["commission"] if priced.is_commission else ["payer's fee", "payee's fee"]
+    terms = _rounding(priced, currency) + (f", may be stopped for {priced.stop_s} s" if priced.stop_s else "")
+    if not is_flat and 0 < priced.customer_percent < 100:
+        terms += f", the payer bears {priced.customer_percent}%"
+    table = Table(title=f"{priced.kind}, {currency.letters}{terms}", title_justify="left")
+    for title in ("above", "up to", *(fees if is_flat else ["price", *(f"highest {one}" for one in fees)])):
+        table.add_column(title, justify="right", overflow="fold")
     above = f"from {currency.plain(priced.minimum_minor)}"
     for band in priced.bands:
-        amounts = [band.upto_minor, band.payer_fee_minor, band.payee_fee_minor]
-        cells = [currency.plain(minor) for minor in amounts[: 2 if priced.is_commission else 3]]
-        table.add_row(above, *cells)
-        above = cells[0]
+        upto, *cells = map(currency.plain, (band.upto_minor, band.payer_fee_minor, band.payee_fee_minor))
+        price = [] if is_flat else [prices.price_text(band.price, currency)]
+        table.add_row(above, upto, *price, *cells[: len(fees)])
+        above = upto
     return table
 
 
@@ -163,7 +181,6 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
         raise click.ClickException(
             f"{kind} of {currency} {amount}: the tariff has no price for this payment at that time"
         )
-    payer, payee = money.plain(found.payer_fee_minor), money.plain(found.payee_fee_minor)
     output.result(
         f"{kind} of {currency} {money.plain(amount_minor)} by tariff {found.tariff_version}:",
         kind=kind,
@@ -171,8 +188,12 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
         amount_minor=amount_minor,
         **fields_of(found, "found"),
     )
-    output.result(f"  payer's fee {payer}, of it excise {money.plain(found.payer_excise_minor)}")
-    output.result(f"  payee's fee {payee}, of it excise {money.plain(found.payee_excise_minor)}")
+    for party, fee_minor, excise_minor, taxes in (
+        ("payer", found.payer_fee_minor, found.payer_excise_minor, found.taxes),
+        ("payee", found.payee_fee_minor, found.payee_excise_minor, found.payee_taxes),
+    ):
+        excise = "" if found.taxes or found.payee_taxes else f", of it excise {money.plain(excise_minor)}"
+        output.result(f"  {party}'s fee {fee_text(fee_minor, taxes, money)}{excise}")
     output.result(f"  commission  {money.plain(found.commission_minor)}")
 
 

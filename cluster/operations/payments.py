@@ -21,6 +21,7 @@ from kibubu_admin.vocabulary import PAYMENT_KINDS
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
 from kibubu_client.errors import KibubuError
+from kibubu_client.taxes import fee_text
 
 _P = payments_pb2
 _OUTGOING = (
@@ -113,9 +114,10 @@ def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.
         parts[0] += f" ({answer.institution_name} {answer.payee_number})"
     if reference := answer.request_reference or payment.reference:
         parts[0] += f" for {reference}"
-    parts.append(f"fee {text(answer.fee_minor)}")
+    parts.append(f"fee {fee_text(answer.fee_minor, answer.taxes, currency_of(payment.currency))}")
     if answer.payee_fee_minor:
-        parts.append(f"the business pays a fee of {text(answer.payee_fee_minor)} out of the amount")
+        fee = fee_text(answer.payee_fee_minor, answer.payee_taxes, currency_of(payment.currency))
+        parts.append(f"the business pays a fee of {fee} out of the amount")
     if answer.stop_s:
         parts.append(f"may be stopped for {answer.stop_s} s")
     if answer.commission_minor:
@@ -162,7 +164,8 @@ def pay(
             why = f"{_earlier_text(outcome.earlier, payment.currency)}; --again, without --id, pays once more"
         raise RefusedError(outcome.status_name, why, moves_money=True)
     text = currency_of(payment.currency).plain
-    line = f"{outcome.status_name}: {money(payment.currency, outcome.amount_minor)}, fee {text(outcome.fee_minor)}"
+    fee = fee_text(outcome.fee_minor, outcome.taxes, currency_of(payment.currency))
+    line = f"{outcome.status_name}: {money(payment.currency, outcome.amount_minor)}, fee {fee}"
     line += f"; available {text(outcome.payer_available_minor)}; receipt {outcome.receipt or '-'}"
     if outcome.borrowed_minor:
         line += f"; borrowed {text(outcome.borrowed_minor)}"

@@ -80,6 +80,9 @@ class EventWriter:
             "commission_minor": outcome.commission_minor, "payee_currency": details.payee_currency or None,
             "payee_amount_minor": details.payee_amount_minor,
         }  # fmt: skip
+        for name, taxes in (("taxes", outcome.taxes), ("payee_taxes", outcome.payee_taxes)):
+            if taxes:
+                data[name] = [{"name": one.name, "amount_minor": one.amount_minor} for one in taxes]
         if self.has_personal_data:
             data |= {
                 "payer_name": details.payer_name, "payer_msisdn": payment.payer_msisdn,

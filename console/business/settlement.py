@@ -56,13 +56,15 @@ def _settle(ctx: RequestContext) -> Response:
         pay.amount_minor = ctx.amount_minor("amount", currency_of(letters))
     else:
         pay.amount_minor = balance_of(ctx, account).balance.available_minor
-        pay.amount_minor -= _fee_minor(ctx, pay) if pay.amount_minor > 0 else 0
+        pay.amount_minor -= _quote(ctx, pay).fee_minor if pay.amount_minor > 0 else 0
         if pay.amount_minor <= 0:
             raise RefusedError(N_("There is nothing to settle."))
         ctx.form["amount"] = plain(pay.amount_minor, currency_of(letters))  # the confirmed amount stays fixed
+    quote = _quote(ctx, pay)
     facts = [
         (N_("Amount"), money(letters, pay.amount_minor)),
-        (N_("Fee"), money(letters, _fee_minor(ctx, pay))),
+        (N_("Fee"), money(letters, quote.fee_minor)),
+        *((N_("Tax in the fee"), f"{tax.name} {money(letters, tax.amount_minor)}") for tax in quote.taxes),
         (N_("Pay to"), f"{bank.name}, {bank.institution_name} {bank.account}"),
     ]
     ctx.confirm(N_("Confirm this settlement?"), facts, f"/business/settle?account={account.account_number}")
@@ -70,6 +72,6 @@ def _settle(ctx: RequestContext) -> Response:
     return payouts.submitted(ctx, operation, f"/business/pay?account={account.account_number}")
 
 
-def _fee_minor(ctx: RequestContext, pay: pb.Pay) -> int:
+def _quote(ctx: RequestContext, pay: pb.Pay) -> pb.Transaction:
     quotation = payouts.operation_of(ctx, pb.Order(quotation=pay), f"{ctx.request_id.hex()}-quote-{pay.amount_minor}")
-    return quotation.transaction.fee_minor
+    return quotation.transaction

@@ -17,6 +17,7 @@ from starlette.responses import Response
 
 from console import labels
 from console.business.accounts import accepted, account_in_form, credential_of, masked, own_key, party_of
+from console.care.statements import tax_titles
 from console.errors import RefusedError
 from console.index.writer import RETURNS
 from console.languages import N_
@@ -92,23 +93,23 @@ class BusinessStatement:
         account, say, currency = self._account, self._ctx.say, self._currency
         lines_max = PDF_ROWS_MAX if ending == "pdf" else SHEET_ROWS_MAX
         lines = list(islice(self._lines(self.from_ns, self.to_ns), lines_max + 1))  # `download` refuses the extra line
-        rows = [self._row(line, ending) for line in reversed(lines)]
+        totals = self._summed(lines)
+        rows, taxes = [self._row(line, ending, totals) for line in reversed(lines)], tax_titles(self._ctx, totals)
         if with_balances:
-            totals = self._summed(lines)
             opening, closing = (Amount(minor, currency) for minor in (totals.opening_minor, totals.closing_minor))
-            rows.insert(0, ["", "", say(N_("Opening balance")), *[""] * 7, opening, ""])
-            rows.append(["", "", say(N_("Closing balance")), *[""] * 7, closing, ""])
+            rows.insert(0, ["", "", say(N_("Opening balance")), *[""] * 7, opening, "", *[""] * len(taxes)])
+            rows.append(["", "", say(N_("Closing balance")), *[""] * 7, closing, "", *[""] * len(taxes)])
         heading = f"{account.kind} {account.number}, {account.currency}, {self._period.replace('_', ' – ')}"
         name = f"{account.kind}-{account.account_number}-{self._period}"
-        response = download(Sheet(name, heading, [*map(say, _TITLES)], rows), ending)
+        response = download(Sheet(name, heading, [*map(say, _TITLES), *taxes], rows), ending)
         self._ctx.record("downloaded", f"/accounts/{account.account_number}", heading)
         return response
 
-    def _row(self, line: StatementLine, ending: str) -> list[Cell]:
+    def _row(self, line: StatementLine, ending: str, totals: Totals) -> list[Cell]:
         state = (ending != "pdf" and _CSV_STATES.get(line.state)) or _STATES[line.state][0]
         figures = (
             line.in_minor - line.out_minor, line.fee_minor, line.commission_minor, line.balance_minor,
-            line.reserved_minor,
+            line.reserved_minor, *totals.taxes_in(line),
         )  # fmt: skip
         return [
             time_text(line.timestamp_ns, self._account.currency), line.receipt, self._ctx.say(labels.kind(line.kind)),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 
 from kibubu.ledger.v1 import ledger_pb2
 from starlette.responses import Response
@@ -12,14 +13,14 @@ from console.care.accounts import account_in_path, statement_page
 from console.errors import not_found
 from console.index.writer import HOLDERS, handle_of
 from console.languages import N_
-from console.limits import PAGE_ROWS
+from console.limits import PAGE_ROWS, PDF_ROWS_MAX, SHEET_ROWS_MAX
 from console.navigation import READERS
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.paging import Paged
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.reports.customer_statement.reading import CustomerStatement
+from kibubu_admin.reports.customer_statement.reading import CustomerStatement, Totals
 from kibubu_client.currencies import currency_of_ledger
 
 pages = Pages()
@@ -51,9 +52,12 @@ def _statement(ctx: RequestContext) -> Response:
         heading = (
             f"{ctx.say(N_('Statement'))}: {account.name} {handle_of(account)}, {currency.letters}, {first} / {last}"
         )
-        rows = _rows(ctx, CustomerStatement(ctx.caller, account, from_ns, to_ns))
+        statement = CustomerStatement(ctx.caller, account, from_ns, to_ns)
+        lines_max = PDF_ROWS_MAX if ending == "pdf" else SHEET_ROWS_MAX  # with the balances, `download` refuses more
+        rows = _rows(ctx, statement, list(islice(statement.lines, lines_max)))
+        titles = [*map(ctx.say, _TITLES), *tax_titles(ctx, statement.totals)]
         name = f"statement-{handle_of(account)}-{first}-{last}"
-        response = download(Sheet(name, heading, [*map(ctx.say, _TITLES)], rows), ending)
+        response = download(Sheet(name, heading, titles, rows), ending)
         ctx.record("downloaded", here, heading)
         return response
     lines = statement_page(ctx, account.account_number, "after", PAGE_ROWS, from_ns, to_ns)
@@ -63,15 +67,22 @@ def _statement(ctx: RequestContext) -> Response:
     )
 
 
-def _rows(ctx: RequestContext, statement: CustomerStatement) -> Iterator[list[Cell]]:
+def tax_titles(ctx: RequestContext, totals: Totals) -> list[str]:
+    return [ctx.say(N_("In the fee: {tax}"), tax=name) for name in totals.taxes_minor]
+
+
+def _rows(
+    ctx: RequestContext, statement: CustomerStatement, lines: list[ledger_pb2.StatementLine]
+) -> Iterator[list[Cell]]:
     """Yield the lines, newest first, and then the opening and closing balances. The amounts add up to the balance."""
     currency, totals = statement.currency, statement.totals
-    for line in statement.lines:
+    for line in lines:
         amounts_minor = line.in_minor - line.out_minor, -line.fee_minor, line.commission_minor, line.balance_minor
         yield [
             time_text(line.timestamp_ns, currency.letters), line.receipt, ctx.say(labels.kind(line.kind)),
             line.other_name, line.other_number, line.reference, ctx.say(_STATES[line.state]),
             *(Amount(minor, currency) for minor in amounts_minor),
+            *(Amount(-minor, currency) for minor in totals.taxes_in(line)),
         ]  # fmt: skip
     for title, minor in ((N_("Opening balance"), totals.opening_minor), (N_("Closing balance"), totals.closing_minor)):
-        yield ["", "", ctx.say(title), *[""] * 7, Amount(minor, currency)]
+        yield ["", "", ctx.say(title), *[""] * 7, Amount(minor, currency), *[""] * len(totals.taxes_minor)]

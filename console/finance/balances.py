@@ -21,6 +21,7 @@ _OF_OPERATOR = (AccountKind.FEE_REVENUE, AccountKind.OTHER)
 _OF_SAVINGS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS)
 # These kinds have system accounts with different purposes.
 SHOWN_BY_NAME = (*_OF_PARTNERS, AccountKind.OTHER, *books.COUNTERPARTS)
+TAX_PREFIX = "tax-"  # Each tax of a tariff has a system account such as GHS/tax-vat.
 _NAMES = {
     "commissions": N_("Commission"), "vouchers": N_("Vouchers"), "suspense": N_("Suspense"), "airtime": N_("Airtime"),
     "liquidity": N_("Liquidity"), SANDBOX_FUNDS: N_("Sandbox test money"),
@@ -66,8 +67,16 @@ def day_number(day: date) -> int:
     return (day - EPOCH).days
 
 
+def is_tax_account(account: queries.Row) -> bool:
+    return account["kind"] == AccountKind.EXCISE_DUTY and _handle(account).startswith(TAX_PREFIX)
+
+
+def has_own_row(kind: int, account: queries.Row | None) -> bool:
+    return kind in SHOWN_BY_NAME or (account is not None and is_tax_account(account))
+
+
 def account_name(ctx: RequestContext, kind: int, account: queries.Row | None) -> str:
-    if account is None or kind not in SHOWN_BY_NAME:
+    if account is None or not has_own_row(kind, account):
         return ctx.say(labels.account_kind(kind))
     handle = _handle(account)
     return ctx.say(_NAMES[handle]) if handle in _NAMES else f"{account['name']} ({handle})"
@@ -92,10 +101,10 @@ def split_rows(ctx: RequestContext, totals: Sequence[books.TrialRow], first: dat
     for total in totals:
         kind, opening_minor = total.kind, total.balance_minor + total.span_debits_minor - total.span_credits_minor
         rest = [opening_minor, total.span_debits_minor, total.span_credits_minor]
-        named = (
-            _system_accounts(ctx, kind, first, last, rest) if kind in SHOWN_BY_NAME and ctx.parts.index.exists else []
-        )
-        for account, sums in named:
+        is_split = kind in (*SHOWN_BY_NAME, AccountKind.EXCISE_DUTY) and ctx.parts.index.exists
+        for account, sums in _system_accounts(ctx, kind, first, last, rest) if is_split else []:
+            if not has_own_row(kind, account):
+                continue
             rows.append(BalanceRow(kind, account["number"], account_name(ctx, kind, account), _handle(account), *sums))
             rest = [whole - part for whole, part in zip(rest, sums, strict=True)]
         if any(rest) or kind not in SHOWN_BY_NAME:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import date, timedelta
 from typing import NamedTuple
 
@@ -11,9 +11,10 @@ from starlette.responses import Response
 from console import labels
 from console.care.search import currencies_in_use
 from console.errors import RefusedError
-from console.finance.balances import SHOWN_BY_NAME, account_name, balance_rows, day_number
+from console.finance.balances import account_name, balance_rows, day_number, has_own_row
 from console.finance.bank.matching import EPOCH
 from console.finance.bank.scope import Scope
+from console.finance.taxes import TAX_TITLES, tax_rows, tax_wording
 from console.index import queries
 from console.languages import N_
 from console.limits import PAGE_ROWS, REPORT_DAYS_MAX, SHEET_ROWS_MAX
@@ -128,7 +129,7 @@ def _postings(ctx: RequestContext, first: date, last: date) -> list[_Posting]:
     return [
         _Posting(
             EPOCH + timedelta(days=row["day"]), row["code"], row["kind"],
-            row["account"] if row["kind"] in SHOWN_BY_NAME else 0,
+            row["account"] if has_own_row(row["kind"], accounts.get(row["account"])) else 0,
             account_name(ctx, row["kind"], accounts.get(row["account"])), row["transfers"], row["debits_minor"],
             row["credits_minor"],
         )
@@ -136,8 +137,8 @@ def _postings(ctx: RequestContext, first: date, last: date) -> list[_Posting]:
     ]  # fmt: skip
 
 
-def type_name(ctx: RequestContext, code: int) -> str:
-    return ctx.say(_TYPES[code]) if code in _TYPES else ctx.say(N_("Transfer with code {code}"), code=code)
+def type_name(ctx: RequestContext, code: int, worded: Callable[[str], str]) -> str:
+    return ctx.say(worded(_TYPES[code])) if code in _TYPES else ctx.say(N_("Transfer with code {code}"), code=code)
 
 
 @pages.get("/books/account", _ROLES)
@@ -146,9 +147,10 @@ def _account(ctx: RequestContext) -> Response:
     (first, last), row, currency = _period(ctx, 1), (ctx.number("kind"), ctx.number("account")), ctx.currency
     _require_index(ctx, last)
     own = [one for one in _postings(ctx, first, last) if (one.kind, one.account) == row]
+    worded = tax_wording(ctx, currency)
     name = own[0].name if own else account_name(ctx, row[0], None)
     rows: list[list[Cell]] = [
-        [str(one.day), type_name(ctx, one.code), one.transfers, *one.amounts(currency)] for one in own
+        [str(one.day), type_name(ctx, one.code, worded), one.transfers, *one.amounts(currency)] for one in own
     ]
     totals = [Amount(sum(one.amounts(currency)[side].minor for one in own), currency) for side in (0, 1)]
     rows.append([ctx.say(N_("Total")), "", "", *totals])
@@ -165,9 +167,10 @@ def _journal(ctx: RequestContext) -> Response:
     """Export a summary journal for the general ledger, with one balanced entry for each day and type of transfer."""
     (first, last), currency = _period(ctx, 1), ctx.currency
     _require_index(ctx, last, is_download=True)
+    worded = tax_wording(ctx, currency)
     rows: list[list[Cell]] = [
         [
-            f"{currency.letters}-{one.day:%Y%m%d}-{one.code}", str(one.day), type_name(ctx, one.code),
+            f"{currency.letters}-{one.day:%Y%m%d}-{one.code}", str(one.day), type_name(ctx, one.code, worded),
             one.account_code, one.name, currency.letters, *one.amounts(currency),
         ]
         for one in _postings(ctx, first, last)
@@ -199,7 +202,7 @@ def _commission(ctx: RequestContext) -> Response:
 
 @pages.get("/revenue", _ROLES)
 def _revenue(ctx: RequestContext) -> Response:
-    """Serve revenue, duty and commission by day and kind.
+    """Serve revenue, tax and commission by day and kind, and the total of each tax.
 
     A fee counts on the day on which it is posted, and a refunded fee counts against its reversal.
     """
@@ -207,6 +210,7 @@ def _revenue(ctx: RequestContext) -> Response:
     _require_index(ctx, last)
     with ctx.parts.index.reading() as db:
         found = queries.revenue(db, currency.number, day_number(first), day_number(last))
+        by_tax = tax_rows(ctx, db, currency, day_number(first), day_number(last))
     rows: list[list[Cell]] = [
         [
             str(EPOCH + timedelta(days=row["day"])), ctx.say(labels.kind(row["kind"])), row["payments"],
@@ -216,10 +220,13 @@ def _revenue(ctx: RequestContext) -> Response:
     ]  # fmt: skip
     totals = {name: sum(row[name] for row in found) for name in ("payments", *_SUMS)}
     rows.append([ctx.say(N_("Total")), "", totals["payments"], *(Amount(totals[name], currency) for name in _SUMS)])
-    sheet = _sheet(ctx, "revenue", ctx.say(N_("Revenue")), (first, last), _REVENUE_TITLES, rows)
-    return _downloaded(ctx, sheet) or ctx.page(
-        "finance/revenue.html", sheet=sheet, first=first, last=last, totals=totals, currencies=currencies_in_use(ctx)
-    )
+    worded = tax_wording(ctx, currency)
+    sheet = _sheet(ctx, "revenue", ctx.say(N_("Revenue")), (first, last), [*map(worded, _REVENUE_TITLES)], rows)
+    taxes = _sheet(ctx, "taxes", ctx.say(N_("Taxes")), (first, last), TAX_TITLES, by_tax)
+    return _downloaded(ctx, taxes if ctx.text("report") == "taxes" else sheet) or ctx.page(
+        "finance/revenue.html", sheet=sheet, taxes=taxes, worded=worded, first=first, last=last, totals=totals,
+        currencies=currencies_in_use(ctx),
+    )  # fmt: skip
 
 
 def _require_index(ctx: RequestContext, last: date, *, is_download: bool = False) -> None:

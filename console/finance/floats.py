@@ -9,9 +9,11 @@ from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, refused_by_ledger
+from console.finance.balances import TAX_PREFIX
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, REFUSALS, TAKEN, BankEvidence, Evidence, Shown
 from console.finance.bank.matches import Matches
 from console.finance.bank.scope import Scope
+from console.finance.taxes import tax_accounts
 from console.index import queries
 from console.languages import N_
 from console.limits import PAGE_ROWS
@@ -60,7 +62,7 @@ def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
     `kind` is a key of OUTLETS, with its number in the field `number`, or the name of one of the operator's own
     accounts.
     """
-    letters, is_own = ctx.currency.letters, kind in _OWN
+    letters, is_own = ctx.currency.letters, kind in _OWN or kind.startswith(TAX_PREFIX)
     if not is_own and kind not in OUTLETS:
         raise RefusedError(N_("Choose an option from the list."), field="kind")
     key, value = ("system", f"{letters}/{kind}") if is_own else (kind, ctx.needed("number", 32).replace(" ", ""))
@@ -84,8 +86,9 @@ def _form(ctx: RequestContext) -> Response:
     issued = paging.position(ctx)
     with ctx.parts.index.reading() as db:
         lately = queries.issues_lately(db, ctx.currency.number, skip=issued, count=PAGE_ROWS + 1)
+        taxes = {one["handle"].partition("/")[2]: one["name"] for one in tax_accounts(db, ctx.currency.number)}
     return ctx.page(
-        "finance/float.html", kinds=OUTLETS | _OWN, currencies=currencies_in_use(ctx), line=line,
+        "finance/float.html", kinds=OUTLETS | _OWN | taxes, currencies=currencies_in_use(ctx), line=line,
         lines=paging.by_key(lines, lambda _: skipped + _LINES_SHOWN, "bank_after", _LINES_SHOWN),
         lately=paging.by_key(lately, lambda _: issued + PAGE_ROWS),
         alone_minor=allowances_minor(ctx, ctx.currency)["float"],

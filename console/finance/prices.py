@@ -17,6 +17,7 @@ from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
 from kibubu_admin.access.console_users import FINANCE
 from kibubu_admin.money import plain
+from kibubu_admin.reports import prices
 from kibubu_admin.tables.documents import read_document
 from kibubu_admin.vocabulary import COMMAND_WAITS
 from kibubu_client.errors import InvalidRequestError
@@ -40,8 +41,7 @@ def _prices(ctx: RequestContext) -> Response:
     alone = {name: plain(minor, currency) for name, minor in allowances.allowances_minor(ctx, currency).items()}
     return ctx.page(
         "finance/prices.html", tariff=tariff, tiers=own_tiers, alone=alone, NAMES=allowances.NAMES,
-        kind_named=_kind_named,
-        currencies=currencies_in_use(ctx),
+        kind_named=_kind_named, prices=prices, currencies=currencies_in_use(ctx),
     )  # fmt: skip
 
 

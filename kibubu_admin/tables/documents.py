@@ -20,8 +20,9 @@ from kibubu_tables.table import AS_FOUND, ReadOptions, Table, read_table
 
 _TABLE_SUFFIXES = (".csv", ".tsv", ".txt", ".xlsx", ".xlsm", ".xls", ".ods")
 _AS_TABLE = {"tariff": (tariffs.COLUMNS, tariffs.content_of), "tiers": (tiers.COLUMNS, tiers.content_of)}
-_FIELD = re.compile(r"[a-z_.]+\[[0-9]+\]")
+_FIELD = re.compile(r"(?:[a-z_.]+\[[0-9]+\])+")
 _NUMBER = re.compile(r"(?:[A-Za-z]{3} ?)?[0-9][0-9., ]*(?:%|/=| ?[A-Za-z]{3})?")
+_ROUNDING = ("up", "down")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +68,9 @@ def _of_table(kind: str, path: Path, saved: ReadOptions) -> DocumentFile:
 def _check_unread(table: Table, ours: str) -> None:
     """Refuse an unknown column that holds numbers, because a misspelt title would silently drop a limit or a fee."""
     for at, title in table.unread().items():
-        if any(_NUMBER.fullmatch(cell) for line in table.lines for cell in line.cells[at : at + 1]):
-            rule = f"holds numbers but is not a known column: remove it, or rename it to one of {ours}"
+        cells = [cell for line in table.lines for cell in line.cells[at : at + 1]]
+        has_numbers = any(map(_NUMBER.fullmatch, cells))
+        if has_numbers or any(cell.lower() in _ROUNDING for cell in cells):
+            what = "numbers" if has_numbers else "a rounding"
+            rule = f"holds {what} but is not a known column: remove it, or rename it to one of {ours}"
             raise TableError(f"line {table.header.line}: column {quoted(title)} {rule}")

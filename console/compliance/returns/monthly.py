@@ -17,6 +17,7 @@ from console.finance.bank.coverage import position_on
 from console.finance.bank.reports import Reports
 from console.finance.bank.scope import Scope
 from console.finance.books import type_name
+from console.finance.taxes import TAX_TITLES, tax_rows, tax_wording
 from console.index import queries
 from console.languages import N_
 from console.limits import RETURN_READ_S_MAX
@@ -37,6 +38,7 @@ class MonthlyReturn:
 
     def __init__(self, ctx: RequestContext, month: Month) -> None:
         self._ctx, self._month = ctx, month
+        self._worded = tax_wording(ctx, month.currency)
         self._summary: _Rows = []
         self.warnings: list[str] = []
         # The other sources are read first, so that the index's snapshot does not stay open while they answer.
@@ -46,6 +48,7 @@ class MonthlyReturn:
         complaint_times = figures.complaint_times(ctx.parts.records, month)
         with ctx.parts.index.reading(RETURN_READ_S_MAX) as db:
             by_kind = _by_kind(db, month)
+            by_tax = tax_rows(ctx, db, month.currency, *month.ledger_and_days[1:])
             tie = tie_out(db, month, {kind: sums[1] for kind, sums in by_kind.items()}, trial)
             account_counts = figures.account_counts(db, month)
             reported, unknown = figures.reported_fraud(db, month, fraud_labels)
@@ -56,6 +59,8 @@ class MonthlyReturn:
             self._fraud(reported, stopped, unknown), self._complaints(complaints), self._incidents(),
             self._tie_out(tie), self._trial_balance(tie),
         ]  # fmt: skip
+        if by_tax:
+            details.append(self._sheet(N_("Taxes"), TAX_TITLES, by_tax))
         self.sheets = [self._first_sheet(), *details]
 
     def _sheet(self, name: str, titles: Iterable[str], rows: _Rows) -> Sheet:
@@ -97,7 +102,7 @@ class MonthlyReturn:
         self._summarise(N_("Payments"), count)
         self._summarise(N_("Value of payments"), *self._money(amounts_minor[0]))
         titles = N_("Kind"), N_("Payments"), N_("Amount"), N_("Revenue"), N_("Excise duty"), N_("Commission")
-        return self._sheet(N_("Payments"), titles, rows)
+        return self._sheet(N_("Payments"), map(self._worded, titles), rows)
 
     def _accounts(self, counts: dict[int, list[int]]) -> Sheet:
         customers, agents, *_ = counts.values()
@@ -183,9 +188,9 @@ class MonthlyReturn:
         if not tie.agrees:
             self.warnings.append(say(N_("The figures do not agree with the trial balance. Do not file this return.")))
         rows: _Rows = [
-            *([say(label), *self._money(minor)] for label, minor in tie.of_payments),
+            *([say(self._worded(label)), *self._money(minor)] for label, minor in tie.of_payments),
             *(
-                [say(N_("Not part of a payment: {type}"), type=type_name(ctx, code)), *self._money(minor)]
+                [say(N_("Not part of a payment: {type}"), type=type_name(ctx, code, self._worded)), *self._money(minor)]
                 for code, minor in tie.of_transfers.items()
             ),
             Total([say(N_("Total")), *self._money(tie.explained_minor)]),

@@ -80,6 +80,8 @@ def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
         pdf.set_font(FONT, style, size)
         pdf.multi_cell(0, size * 0.55, text=pdf.legible(text), align="L", new_x="LMARGIN", new_y="NEXT")
     _draw_summary(pdf, wording.summary(statement))
+    if note := wording.tax_note(statement):
+        pdf.multi_cell(0, 6, text=pdf.legible(note), align="L", new_x="LMARGIN", new_y="NEXT")
     if rows:
         _draw_payments(pdf, titles, rows)
     else:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -28,6 +28,7 @@ class Totals:
     fee_minor: int = 0
     commission_minor: int = 0
     closing_minor: int = 0
+    taxes_minor: dict[str, int] = field(default_factory=dict)  # within the fees, by name
 
     @property
     def opening_minor(self) -> int:
@@ -43,6 +44,12 @@ class Totals:
         self.out_minor += line.out_minor
         self.fee_minor += line.fee_minor
         self.commission_minor += line.commission_minor
+        for tax in line.taxes:
+            self.taxes_minor[tax.name] = self.taxes_minor.get(tax.name, 0) + tax.amount_minor
+
+    def taxes_in(self, line: StatementLine) -> list[int]:
+        """Return a line's amount of each tax, in the order of `taxes_minor`."""
+        return [sum(tax.amount_minor for tax in line.taxes if tax.name == name) for name in self.taxes_minor]
 
 
 class CustomerStatement:

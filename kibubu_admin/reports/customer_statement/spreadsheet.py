@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import csv
 import re
+from operator import itemgetter
 from pathlib import Path
+from tempfile import TemporaryFile
 
 from kibubu.ledger.v1.ledger_pb2 import StatementLine
 
@@ -19,16 +21,28 @@ _TITLES = (
     "time", "receipt", "kind", "name", "number", "reference", "in", "out", "fee", "commission", "balance", "currency",
     "status", "reserved",
 )  # fmt: skip
+_CELLS = itemgetter(*_TITLES)
 _PHONE = re.compile(r"^(0[0-9]{3,4})([0-9]{6})$", re.ASCII)
 
 
 def write_csv(path: Path, statement: CustomerStatement) -> None:
+    """Write the statement. Each tax adds a column, so the rows wait in a file until all taxes are known."""
     currency, totals = statement.currency, statement.totals
-    # Without the byte order mark Excel garbles every name that is not ASCII.
-    with atomic_path(path) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
-        writer = csv.DictWriter(file, _TITLES)
+    with (
+        atomic_path(path) as partial,
+        partial.open("w", encoding="utf-8-sig", newline="") as file,  # Excel needs the mark for names beyond ASCII.
+        TemporaryFile("w+", encoding="utf-8", newline="", dir=partial.parent) as body,
+    ):
+        csv.writer(body).writerows(
+            [*_CELLS(_row(line, currency)), *(plain(minor, currency) for minor in totals.taxes_in(line))]
+            for line in statement.lines
+        )
+        body.seek(0)
+        titles = [*_TITLES, *(no_formula(f"{name} in fee") for name in totals.taxes_minor)]
+        writer = csv.DictWriter(file, titles)
         writer.writeheader()
-        writer.writerows(_row(line, currency) for line in statement.lines)
+        zero = plain(0, currency)
+        csv.writer(file).writerows(row + [zero] * (len(titles) - len(row)) for row in csv.reader(body))
         for kind, minor in ((wording.OPENING, totals.opening_minor), (wording.CLOSING, totals.closing_minor)):
             writer.writerow({"kind": kind, "balance": plain(minor, currency), "currency": currency.letters})
 

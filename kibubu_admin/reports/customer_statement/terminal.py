@@ -23,6 +23,8 @@ def print_statement(console: Console, statement: CustomerStatement, period: str)
     for title, amount in wording.summary(statement).items():
         sums.add_row(title, amount)
     console.print(sums)
+    if note := wording.tax_note(statement):
+        console.print(Text(note))
 
 
 def _table(titles: list[str], rows: list[list[str]], terminal_width: int) -> Table:

@@ -9,6 +9,7 @@ from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_PAID, L
 
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_client.currencies import Currency
+from kibubu_client.taxes import taxes_of, taxes_text
 
 STATES = {LINE_STATE_PAID: "Completed", LINE_STATE_RESERVED: "Reserved", LINE_STATE_CANCELLED: "Cancelled"}
 OPENING, CLOSING = "Opening balance", "Closing balance"
@@ -43,6 +44,12 @@ def summary(statement: CustomerStatement) -> dict[str, str]:
     return {title: statement.currency.plain(minor) for title, minor in sums.items()}
 
 
+def tax_note(statement: CustomerStatement) -> str:
+    """Return the total of each tax, or "" if there is none. Call this only after all lines are read."""
+    taxes = tuple(statement.totals.taxes_minor.items())
+    return printable(f"The fees include {taxes_text(taxes, statement.currency)}.") if taxes else ""
+
+
 def table(lines: Sequence[StatementLine], currency: Currency) -> tuple[list[str], list[list[str]]]:
     """Return the titles and rows, text columns first. The commission column appears only if a commission was earned."""
     rows = [_cells(line, currency) for line in lines]
@@ -57,11 +64,12 @@ def other_number(line: StatementLine) -> str:
 
 def _cells(line: StatementLine, currency: Currency) -> dict[str, str]:
     not_paid = _NOT_PAID.get(line.state, "").format(currency.plain(line.reserved_minor))
+    taxes = f"Fee includes {taxes_text(taxes_of(line.taxes), currency)}" if line.taxes else ""
     amounts = {"In": line.in_minor, "Out": line.out_minor, "Fee": line.fee_minor, "Commission": line.commission_minor}
     return {
         "Time": f"{currency.clock.local(line.timestamp_ns):%d/%m/%Y %H:%M:%S}",
         "Receipt": line.receipt,
-        "Kind": _stacked(line.description, line.reference and f"Ref. {line.reference}", not_paid),
+        "Kind": _stacked(line.description, line.reference and f"Ref. {line.reference}", not_paid, taxes),
         "To or from": _stacked(line.other_name, other_number(line)),
         **{title: currency.plain(minor) if minor else "" for title, minor in amounts.items()},
         "Balance": currency.plain(line.balance_minor),
