@@ -30,9 +30,15 @@ class DestinationCalls(Calls):
 
     async def products(self, currency: str) -> frozenset[str]:
         """Return the optional products that are configured for this currency, such as "savings"."""
+        return frozenset((await self.list_products(currency)).products)
+
+    async def list_products(self, currency: str) -> payments_pb2.ListProductsResponse:
+        """Return the configured products, and the products and payment kinds that are closed to new business."""
         request = payments_pb2.ListProductsRequest(currency=currency)
-        response = await self._leader.call(PaymentsServiceStub, "ListProducts", request, self._deadline_s)
-        return frozenset(response.products)
+        response: payments_pb2.ListProductsResponse = await self._leader.call(
+            PaymentsServiceStub, "ListProducts", request, self._deadline_s
+        )
+        return response
 
     async def quote_outgoing(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
         """Return a quote with the recipient's name from the partner. Copy its `quote` into the payment."""

@@ -124,3 +124,4 @@ class Product:
     delegations: Sequence[Delegation] = ()
     transfer_texts: Mapping[int, tuple[str, str]] = field(default_factory=dict)  # by code: out and in, for statements
     is_offered: Callable[[LedgerView, str], bool] | None = None  # whether customers in this currency can use it now
+    is_closed: Callable[[LedgerView, str], bool] | None = None  # whether it serves only its existing business

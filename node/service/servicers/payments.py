@@ -14,6 +14,7 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.receipts import parse_receipt
+from node.payments.tariffs import KIND_NAMES
 from node.service.accounts import blocks
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.installed import PRODUCTS
@@ -123,12 +124,12 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         self, request: payments_pb2.ListProductsRequest, context: Any
     ) -> payments_pb2.ListProductsResponse:
         async with self._guard.call("ListProducts", context):
-            offered = (
-                name
-                for name, one in PRODUCTS.items()
-                if one.is_offered and one.is_offered(self._view, request.currency)
-            )
-            return payments_pb2.ListProductsResponse(products=offered)
+            view, currency = self._view, request.currency
+            offered = [name for name, one in PRODUCTS.items() if one.is_offered and one.is_offered(view, currency)]
+            closed = [name for name, one in PRODUCTS.items() if one.is_closed and one.is_closed(view, currency)]
+            if (tariff := view.tariffs.in_force(view.tariffs.ledger_of(currency), view.time_ns())) is not None:
+                closed += (name for kind, name in KIND_NAMES.items() if kind not in tariff.tables)
+            return payments_pb2.ListProductsResponse(products=offered, closed=closed)
 
     async def LookupPayment(
         self, request: payments_pb2.LookupPaymentRequest, context: Any

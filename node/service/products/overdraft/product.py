@@ -63,4 +63,5 @@ PRODUCT = Product(
         TransferCode.OVERDRAFT_WRITE_OFF: ("Overdraft written off", "Overdraft written off"),
     },
     is_offered=lambda view, currency: terms.terms_now(view, currency) is not None,
+    is_closed=lambda view, currency: (now := terms.terms_now(view, currency)) is not None and not now.limit_max_minor,
 )

@@ -98,6 +98,8 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             return PaymentStatus.TARIFF_MISSING
         if not action or opts_in == own.has_opted_in:
             return OK
+        if opts_in and not own.terms.limit_max_minor:
+            return PaymentStatus.TARIFF_MISSING
         if opts_in and self._store.columns.item(wallet, Column.FLAGS) & SHUT:
             return PaymentStatus.PAYER_FROZEN
         if opts_in and not own.debt_account:

@@ -69,7 +69,8 @@ class QrServicer(qr_pb2_grpc.QrServiceServicer):
             code = code._replace(signature=codes.signature_of(code, payee.account_number, view.key_ring.current))
         return pb.GetQrCodeResponse(
             code=codes.write(code, payee.name, terms), payee=payee, expire_time_ns=code.expire_time_s * NS,
-            ussd_code=terms.ussd_code, menu_key=terms.menu_key(payee.kind), has_payer_app=bool(terms.payer_apps),
+            ussd_code=terms.ussd_code, has_payer_app=bool(terms.payer_apps),
+            menu_key=terms.menu_keys(payee.kind)[0], submenu_keys=terms.menu_keys(payee.kind)[1:],
         )  # fmt: skip
 
 

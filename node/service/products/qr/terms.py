@@ -22,7 +22,8 @@ from node.service.settings.dated import Dated, DatedSetting
 EXPIRE_S_MAX = 30 * 86_400
 _Identifier = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9.-]{0,31}\Z")]
 PAYER_APPS_MAX = 100
-_MenuKey = Annotated[int, Meta(ge=1, le=97)]
+_Key = Annotated[int, Meta(ge=1, le=97)]
+_MenuKey = _Key | Annotated[tuple[_Key, ...], Meta(min_length=1, max_length=4)]  # a list leads through submenus
 
 
 class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -38,12 +39,13 @@ class Terms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True):
     agent_key: _MenuKey = 7
     payer_apps: Annotated[tuple[str, ...], Meta(max_length=PAYER_APPS_MAX)] = ()  # businesses that may pay any code
 
-    def menu_key(self, kind: str) -> int:
-        return {"till": self.till_key, "paybill": self.paybill_key, "agent": self.agent_key}[kind]
+    def menu_keys(self, kind: str) -> tuple[int, ...]:
+        keys = {"till": self.till_key, "paybill": self.paybill_key, "agent": self.agent_key}[kind]
+        return keys if isinstance(keys, tuple) else (keys,)
 
 
 def _check(terms: Terms) -> None:
-    if terms.agent_key in (terms.till_key, terms.paybill_key) or terms.till_key == terms.paybill_key:
+    if len({terms.menu_keys(kind) for kind in ("till", "paybill", "agent")}) < 3:
         raise ValueError("till_key, paybill_key and agent_key: must all be different")
     if not all(map(BUSINESS_FORM.fullmatch, terms.payer_apps)):
         raise ValueError("payer_apps: each must be the name of a business, as in its API keys")
@@ -68,8 +70,9 @@ def needed_terms(view: LedgerView, currency: str) -> Terms:
 def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
     """Compare the terms with those that they replace."""
     terms, changes = TERMS.parse(put.body), Changes()
-    if "payer_apps" in parse_toml(put.body) and present.store.rules < ATOMIC_GROUPS:
-        raise ValueError("payer_apps: a node still runs an older release; upgrade all nodes first")
+    for name, value in parse_toml(put.body).items():
+        if isinstance(value, list) and present.store.rules < ATOMIC_GROUPS:  # Release 0.3.0 has no list here.
+            raise ValueError(f"{name}: a node still runs an older release; upgrade all nodes first")
     before = TERMS(present.store).in_force(terms.currency, terms.effective_ns)
     for name in Terms.__struct_fields__:
         if name not in Dated.__struct_fields__ and (old := getattr(before, name, "none")) != getattr(terms, name):

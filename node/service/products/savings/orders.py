@@ -106,7 +106,7 @@ def _balances(view: LedgerView, payment: StagedPayment, context: Context) -> Pay
     if order.payer_account in context.blocked_accounts:  # Only staff can recover money from savings.
         return PaymentStatus.REFUSED_BY_FRAUD_CHECK
     terms = terms_now(view, view.tariffs.currency_of(order.ledger))
-    if terms is None:
+    if terms is None or not terms.balance_max_minor:
         return PaymentStatus.TARIFF_MISSING
     largest_minor = terms.balance_max_of(context.payer[Column.TIER] & TIER_MASK)
     _, *accounts = fund_accounts(view.store, order.payer_account)

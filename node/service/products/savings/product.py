@@ -53,4 +53,5 @@ PRODUCT = Product(
         TransferCode.SAVINGS_RELEASED: ("Moved to savings", "Locked savings released"),
     },
     is_offered=lambda view, currency: terms.terms_now(view, currency) is not None,
+    is_closed=lambda view, currency: (now := terms.terms_now(view, currency)) is not None and not now.balance_max_minor,
 )

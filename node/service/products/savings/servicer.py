@@ -126,6 +126,8 @@ class SavingsServicer(savings_pb2_grpc.SavingsServiceServicer):
         """Return the commands of a change and its notice, or a refusal, or OK if there is nothing to change."""
         view, store, action = self._view, self._view.store, request.action
         savings, old, commands = savings_of(view, wallet), CHOICES.read_or_empty(store, wallet), []
+        if not terms.balance_max_minor and action in (pb.SAVINGS_ACTION_OPEN, pb.SAVINGS_ACTION_START_LOCK):
+            return PaymentStatus.TARIFF_MISSING
         if action == pb.SAVINGS_ACTION_OPEN:
             new = opening(store, wallet, AccountKind.SAVINGS, "Savings")
             return OK if savings.savings_account else ([new], SavingsNotice(action))

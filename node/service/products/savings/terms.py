@@ -46,7 +46,7 @@ class SavingsTerms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True)
     bank: Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9 &.'-]{0,19}\Z")]
     bands: Annotated[tuple[InterestBand, ...], Meta(min_length=1, max_length=10)]
     withholding_tax_bps: _Rate
-    balance_max_minor: Annotated[int, Meta(ge=1, le=BALANCE_MINOR_MAX)] = BALANCE_MINOR_MAX
+    balance_max_minor: Annotated[int, Meta(ge=0, le=BALANCE_MINOR_MAX)] = BALANCE_MINOR_MAX  # 0 stops new savings
     locks: Annotated[tuple[LockTerm, ...], Meta(max_length=5)] = ()
     unlock_wait_days: Annotated[int, Meta(ge=0, le=90)] = 2
     tiers: tuple[TierMaximum, ...] = ()
@@ -87,6 +87,8 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
         raise ValueError("kind: some node still runs an older release, which has no savings; upgrade it first")
     if terms.interest_posting and store.rules < ATOMIC_GROUPS:
         raise ValueError("interest_posting: a node still runs an older release; upgrade all nodes first")
+    if not terms.balance_max_minor and store.rules < ATOMIC_GROUPS:
+        raise ValueError("balance_max_minor: a node still runs an older release; upgrade all nodes before you set 0")
     _check_accounts(store, terms.currency)
     timeline, currency = TERMS(store), CURRENCIES[terms.currency]
     before = timeline.in_force(terms.currency, terms.effective_ns)

@@ -76,4 +76,5 @@ PRODUCT = Product(
     jobs={JOB: lambda parts, *_: Job(OrderRun(parts).look, POLL_S)},
     paused_by_restore={JOB: SETTINGS.record.name},
     is_offered=lambda view, currency: settings_now(view, currency) is not None,
+    is_closed=lambda view, currency: (now := settings_now(view, currency)) is not None and not now.orders_max,
 )

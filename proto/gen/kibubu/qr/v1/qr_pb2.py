@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from kibubu.business.v1 import common_pb2 as kibubu_dot_business_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kibubu/qr/v1/qr.proto\x12\x0ckibubu.qr.v1\x1a\x1fkibubu/business/v1/common.proto\"\xbf\x01\n\x10GetQrCodeRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12*\n\x07\x61\x63\x63ount\x18\x02 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\x12\x11\n\treference\x18\x05 \x01(\t\x12\x10\n\x08\x65xpire_s\x18\x06 \x01(\r\"\xcd\x01\n\x11GetQrCodeResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x0c\n\x04\x63ode\x18\x02 \x01(\t\x12(\n\x05payee\x18\x03 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x16\n\x0e\x65xpire_time_ns\x18\x04 \x01(\x03\x12\x11\n\tussd_code\x18\x05 \x01(\t\x12\x10\n\x08menu_key\x18\x06 \x01(\r\x12\x15\n\rhas_payer_app\x18\x07 \x01(\x08\x32Y\n\tQrService\x12L\n\tGetQrCode\x12\x1e.kibubu.qr.v1.GetQrCodeRequest\x1a\x1f.kibubu.qr.v1.GetQrCodeResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kibubu/qr/v1/qr.proto\x12\x0ckibubu.qr.v1\x1a\x1fkibubu/business/v1/common.proto\"\xbf\x01\n\x10GetQrCodeRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12*\n\x07\x61\x63\x63ount\x18\x02 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\x12\x11\n\treference\x18\x05 \x01(\t\x12\x10\n\x08\x65xpire_s\x18\x06 \x01(\r\"\xe3\x01\n\x11GetQrCodeResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x0c\n\x04\x63ode\x18\x02 \x01(\t\x12(\n\x05payee\x18\x03 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x16\n\x0e\x65xpire_time_ns\x18\x04 \x01(\x03\x12\x11\n\tussd_code\x18\x05 \x01(\t\x12\x10\n\x08menu_key\x18\x06 \x01(\r\x12\x15\n\rhas_payer_app\x18\x07 \x01(\x08\x12\x14\n\x0csubmenu_keys\x18\x08 \x03(\r2Y\n\tQrService\x12L\n\tGetQrCode\x12\x1e.kibubu.qr.v1.GetQrCodeRequest\x1a\x1f.kibubu.qr.v1.GetQrCodeResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,7 +35,7 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETQRCODEREQUEST']._serialized_start=73
   _globals['_GETQRCODEREQUEST']._serialized_end=264
   _globals['_GETQRCODERESPONSE']._serialized_start=267
-  _globals['_GETQRCODERESPONSE']._serialized_end=472
-  _globals['_QRSERVICE']._serialized_start=474
-  _globals['_QRSERVICE']._serialized_end=563
+  _globals['_GETQRCODERESPONSE']._serialized_end=494
+  _globals['_QRSERVICE']._serialized_start=496
+  _globals['_QRSERVICE']._serialized_end=585
 # @@protoc_insertion_point(module_scope)

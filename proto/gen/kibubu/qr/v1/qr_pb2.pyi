@@ -3,8 +3,10 @@
 isort:skip_file
 """
 
+from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf.internal import containers as _containers
 from kibubu.business.v1 import common_pb2 as _common_pb2
 import builtins as _builtins
 import sys
@@ -75,6 +77,7 @@ class GetQrCodeResponse(_message.Message):
     USSD_CODE_FIELD_NUMBER: _builtins.int
     MENU_KEY_FIELD_NUMBER: _builtins.int
     HAS_PAYER_APP_FIELD_NUMBER: _builtins.int
+    SUBMENU_KEYS_FIELD_NUMBER: _builtins.int
     code: _builtins.str
     """the text to draw"""
     expire_time_ns: _builtins.int
@@ -91,6 +94,10 @@ class GetQrCodeResponse(_message.Message):
     def payee(self) -> _common_pb2.Party:
         """with the name from the ledger"""
 
+    @_builtins.property
+    def submenu_keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the keys that follow menu_key, if that key opens a submenu"""
+
     def __init__(
         self,
         *,
@@ -101,10 +108,11 @@ class GetQrCodeResponse(_message.Message):
         ussd_code: _builtins.str = ...,
         menu_key: _builtins.int = ...,
         has_payer_app: _builtins.bool = ...,
+        submenu_keys: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payee", b"payee", "refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "expire_time_ns", b"expire_time_ns", "has_payer_app", b"has_payer_app", "menu_key", b"menu_key", "payee", b"payee", "refusal", b"refusal", "ussd_code", b"ussd_code"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "expire_time_ns", b"expire_time_ns", "has_payer_app", b"has_payer_app", "menu_key", b"menu_key", "payee", b"payee", "refusal", b"refusal", "submenu_keys", b"submenu_keys", "ussd_code", b"ussd_code"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,1 @@
+"""The operator profile: one file with the brand, country, menu, limits and prices of a service."""
