@@ -43,6 +43,7 @@ from ussd_edge.limits import (
     HANDSETS_MAX,
 )
 from ussd_edge.menu import texts
+from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.paging import Screen
 from ussd_edge.metrics import StepMetrics
 from ussd_edge.readiness import probe
@@ -80,7 +81,7 @@ class EdgeSettings:
     sms_file: Path | None = None  # the SMS outbox's file, which the browser phone shows
     trusted_proxies: tuple[Network, ...] = ()  # proxies whose X-Forwarded-For header is trusted
     customer_care: str = ""
-    menu_numbering: str = "classic"
+    layout: Layout = CLASSIC
     refuse_dialled_pin: bool = False
 
 
@@ -121,9 +122,9 @@ class UssdApp:
     ) -> None:
         self._make_client, self._make_store, self._clock_ms = make_client, make_store, clock_ms
         self._settings = settings
-        self._words_of = load_words(currency_of(settings.currency), settings.customer_care, settings.menu_numbering)
+        self._words_of = load_words(currency_of(settings.currency), settings.customer_care, settings.layout)
         self._words = self._words_of[settings.default_language]
-        phone = BrowserPhone(settings.service_code, settings.gateways, settings.sms_file)
+        phone = BrowserPhone(settings.service_code, settings.gateways, settings.layout, settings.sms_file)
         self._phone = phone if settings.browser_phone else None
         self._routes = {PREFIX + name: _route_of(name, one) for name, one in settings.gateways.items()}
         self._warned: set[tuple[str, Refusal]] = set()
@@ -135,8 +136,8 @@ class UssdApp:
         """Connect to the nodes and the session store. Call it in the event loop, before any other method."""
         settings = self._settings
         self._client, self._store = client, store = self._make_client(), self._make_store()
-        records = records_in(store, Sealer(settings.session_key), self._clock_ms)
-        languages = LedgerLanguages(client, records, settings.currency, settings.default_language)
+        records = records_in(store, Sealer(settings.session_key, settings.layout.fingerprint), self._clock_ms)
+        languages = LedgerLanguages(client, records, settings.currency, settings.default_language, self._words_of)
         self.institutions = InstitutionCache(client, settings.currency)
         self._steps = Steps(
             client, records, self._words_of, languages, institutions=self.institutions,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gettext
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
@@ -20,6 +20,7 @@ from kibubu_client import Client, KibubuError, id_bytes, new_id
 from kibubu_client.currencies import Currency
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import LANGUAGE_DEADLINE_S, LANGUAGE_REMEMBERED_S_MAX, LANGUAGE_S_MAX, LANGUAGE_UNKNOWN_S_MAX
+from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.texts import ENGLISH, LANGUAGES, Sentences
 from ussd_edge.menu.words import Words
 from ussd_edge.records import Records
@@ -34,19 +35,22 @@ SOURCE_LANGUAGE = "en"  # the language of the source code
 _WRITTEN_WITHOUT_MARKS = frozenset({"yo"})
 
 
-def load_words(currency: Currency, customer_care: str = "", numbering: str = "classic") -> Mapping[str, Words]:
+def load_words(currency: Currency, customer_care: str = "", layout: Layout = CLASSIC) -> Mapping[str, Words]:
     """Return the screen texts by language. Raises OSError if a compiled catalogue is missing."""
     return MappingProxyType(
-        {language: Words(currency, _load(MENU_DOMAIN, language), customer_care, numbering) for language in LANGUAGES}
+        {
+            language: Words(currency, load_catalogue(MENU_DOMAIN, language), customer_care, layout, language)
+            for language in layout.languages
+        }
     )
 
 
 def load_sentences() -> Mapping[str, Sentences]:
     """Return the SMS texts by language. Raises OSError if a compiled catalogue is missing."""
-    return MappingProxyType({language: _load(SMS_DOMAIN, language) for language in LANGUAGES})
+    return MappingProxyType({language: load_catalogue(SMS_DOMAIN, language) for language in LANGUAGES})
 
 
-def _load(domain: str, language: str) -> Sentences:
+def load_catalogue(domain: str, language: str) -> Sentences:
     if language == SOURCE_LANGUAGE:
         return ENGLISH
     catalogue = gettext.translation(domain, FOLDER, [language])
@@ -74,7 +78,8 @@ class LedgerLanguages:
     If the store or the ledger is down, the choice may be lost, but the step succeeds.
     """
 
-    def __init__(self, client: Client, records: Records, currency: str, default: str) -> None:
+    def __init__(self, client: Client, records: Records, currency: str, default: str, offered: Collection[str]) -> None:
+        self._offered = offered
         self._client = client
         self._records = records
         self._currency = currency
@@ -89,13 +94,13 @@ class LedgerLanguages:
             stored = await self._records.get(("language", holder.msisdn), str, LANGUAGE_S_MAX)
         except StoreDownError:
             stored = None
-        if stored in LANGUAGES:
+        if stored and stored in self._offered:
             return stored
         try:
             chosen, seconds_max = await holder.language(), LANGUAGE_REMEMBERED_S_MAX
         except KibubuError:
             chosen, seconds_max = "", LANGUAGE_UNKNOWN_S_MAX
-        language = chosen if chosen in LANGUAGES else self._default
+        language = chosen if chosen in self._offered else self._default
         await self._remember(holder.msisdn, language, seconds_max)
         return language
 

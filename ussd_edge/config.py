@@ -12,6 +12,7 @@ from msgspec import Meta
 from redis.asyncio.connection import parse_url
 
 from kibubu_client import TlsFiles
+from kibubu_client.operator import current_operator
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.https import Https, ServerContext, server_context
@@ -30,7 +31,6 @@ from kibubu_process.settings import (
     TlsPaths,
     Traces,
     host_and_port,
-    one_of,
     secret_in,
 )
 from ussd_edge.app import EdgeSettings
@@ -38,8 +38,7 @@ from ussd_edge.gateway_config import GatewayTable, Rate, gateway_settings, unmet
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access
 from ussd_edge.limits import HANDSET_STEPS_PER_MINUTE_MAX, WORKERS_MAX
-from ussd_edge.menu.journeys import NUMBERINGS
-from ussd_edge.menu.texts import LANGUAGES
+from ussd_edge.menu_config import MenuSettings
 from ussd_edge.redis_servers import Replication
 from ussd_edge.sessions import SessionKeyError, load_key
 
@@ -77,7 +76,7 @@ class Development(Table, frozen=True):
     sms_file: Annotated[OptionalPath, "The file whose SMS messages the simulated phone shows."] = None
 
 
-class EdgeFile(Table, frozen=True):
+class EdgeFile(MenuSettings, frozen=True):
     nodes: Nodes
     currency: Annotated[str, IS_CURRENCY, "The currency of amounts in the menu."]
     service_code: Annotated[Text, "The USSD code that customers dial."]
@@ -89,15 +88,7 @@ class EdgeFile(Table, frozen=True):
         Meta(min_length=1, title="at least one table, such as [gateways.africastalking]"),
         f"One table for each gateway. NAME is one of {', '.join(GATEWAYS)}.",
     ]
-    default_language: Annotated[
-        str, one_of(LANGUAGES), "The menu's language for customers who have not chosen one."
-    ] = "en"
     customer_care: CustomerCare = ""
-    menu_numbering: Annotated[
-        str,
-        one_of(NUMBERINGS),
-        "The numbering of the main menu. Changing it breaks the short codes that customers have saved.",
-    ] = "classic"
     trusted_proxies: Annotated[Networks, "The proxies whose X-Forwarded-For header is trusted."] = ()
     behind_tls: Annotated[
         bool, "Declares that a TLS proxy or a VPN protects the gateways' requests, which contain PINs."
@@ -193,9 +184,9 @@ def _settings(file: EdgeFile) -> EdgeSettings:
         service_code=file.service_code,
         gateways={name: gateway_settings(name, gateway) for name, gateway in file.gateways.items()},
         session_key=session_key,
-        default_language=file.default_language,
+        default_language=file.first_language,
         customer_care=file.customer_care,
-        menu_numbering=file.menu_numbering,
+        layout=file.layout(current_operator().brand),
         refuse_dialled_pin=file.refuse_dialled_pin,
         browser_phone=file.development.browser_phone,
         sms_file=file.development.sms_file,

@@ -46,6 +46,13 @@ class DroppedSessions:
             kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.recap), kept.recap, kept.at_ms
         )
 
+    async def has_other_layout(self, msisdn: str) -> bool:
+        """Return whether an edge with another menu layout or session key showed the phone's last screen."""
+        try:
+            return await self._records.is_foreign(("dropped", msisdn))
+        except StoreDownError:
+            return False
+
     def _kept(self, origin: Origin, screen: Screen) -> StoredSession | None:
         if screen.outcome == PROCESSING and screen.ends:  # the next dial asks the ledger whether it was delivered
             return StoredSession(origin, screen.path[:-1], self._clock_ms(), tried=True)

@@ -50,6 +50,11 @@ class Records(ABC):
     async def put_session(self, context: Context, kept: StoredSession, seconds: int) -> None:
         await self.put(context, kept, seconds)
 
+    async def is_foreign(self, context: Context) -> bool:
+        """Return whether the context has a record that this edge cannot decrypt."""
+        stored = await self.store.get(store_key(*context)) if self.store.is_remote else None
+        return bool(stored and self.sealer.open_plain(stored, *context, now_ms=0, age_ms_max=0) is None)
+
 
 def records_in(store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> Records:
     return (_RemoteRecords if store.is_remote else _EmbeddedRecords)(store, sealer, clock_ms)

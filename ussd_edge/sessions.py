@@ -122,10 +122,13 @@ def load_key(path: Path) -> bytes:
 
 
 class Sealer:
-    """Encrypts and decrypts records. A record opens only with the `context` that it was sealed with."""
+    """Encrypts and decrypts records. A record opens only with the `context` that it was sealed with.
 
-    def __init__(self, key: bytes) -> None:
-        self._cipher = AESGCM(key)
+    Records contain menu keys, so they also open only with the fingerprint of the same menu layout.
+    """
+
+    def __init__(self, key: bytes, fingerprint: str = "") -> None:
+        self._cipher = AESGCM(hmac.digest(key, fingerprint.encode(), "sha256") if fingerprint else key)
         self._digest_key = hmac.digest(key, b"kibubu digest", "sha256")
 
     def digest(self, *parts: str) -> str:

@@ -86,7 +86,7 @@ class _Call(Struct, gc=False):
         typed, currency = [text_of(one) for one in self.inputs or ()], self.words.currency
         may_have_paid = (
             (self.inputs is None and step.phase is not Phase.BEGIN)
-            or has_pin(typed, currency, self.words.numbering)
+            or has_pin(typed, currency, self.words.layout)
             or any(not one or fields.SECRET.accepts(one, currency) for one in typed)
         )
         text = texts.BROKEN if may_have_paid else texts.BUSY
@@ -106,7 +106,7 @@ class Steps:
         self._languages = languages
         self._refuses_dialled_pin = refuses_dialled_pin
         self._words = words_of[languages.default]
-        self._currency, self._numbering = self._words.currency, self._words.numbering
+        self._currency, self._layout = self._words.currency, self._words.layout
         self._dropped = DroppedSessions(records)
         self._store_loss = StoreLossDetector(records.store, records.clock_ms)
         self._live: OrderedDict[Context, _Live] = OrderedDict()
@@ -255,7 +255,7 @@ class Steps:
                 call.kept = kept
                 return SessionPosition(kept.origin, step.inputs, kept.offered)
             origin = _origin_of(gateway, step, kept, live.holder.decided_ns)
-            if self._refuses_dialled_pin and has_pin(step.inputs, self._currency, self._numbering):
+            if self._refuses_dialled_pin and has_pin(step.inputs, self._currency, self._layout):
                 # A store that has just lost its data may have seen this session, and the PIN may have paid.
                 return None if await self._store_loss.is_new() else SessionPosition(origin, (), pin_dialled=True)
             dropped = None if step.inputs else await self._dropped.before(step.msisdn, origin)
@@ -287,7 +287,7 @@ class Steps:
         return replace(origin, doubted_ms=self._clock_ms() + DAY_S * 1_000)
 
     async def _begun(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition:
-        tail = dialled_inputs(step.tail or (), self._currency, self._numbering)
+        tail = dialled_inputs(step.tail or (), self._currency, self._layout)
         if tail is None:
             return SessionPosition(Origin(gateway.name, step.session_id), (), pin_dialled=True)
         now_ms = self._clock_ms()

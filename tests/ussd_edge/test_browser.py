@@ -14,7 +14,8 @@ async def test_it_is_served_where_it_is_wanted(node: Node, tmp_path: Path) -> No
     gateways = {name: GatewaySettings() for name in ("hubtel", "africastalking")}
     async with running_edge(tmp_path, node, gateways=gateways, browser_phone=True) as (_, client):
         settings = (await client.get("/phone/settings.json")).json()
-        assert settings == {"serviceCode": "*384*100#", "gateways": ["hubtel", "africastalking"]}
+        assert (settings["serviceCode"], settings["gateways"]) == ("*384*100#", ["hubtel", "africastalking"])
+        assert (settings["brand"], settings["keys"]["pay_request"]) == ("Kibubu", "9*3")
         page = await client.get("/phone")
         assert page.headers["content-security-policy"].startswith("default-src 'self'")
         linked = set(re.findall(r'(?:href|src)="(/[^"]+)"', page.text))

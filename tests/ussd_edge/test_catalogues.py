@@ -25,7 +25,7 @@ NUMBERS = {language: str(number) for number, language in enumerate(LANGUAGES, 1)
 
 
 def fields(text: str) -> set[str]:
-    return {name for _, name, _, _ in string.Formatter().parse(text) if name is not None}
+    return {name for _, name, _, _ in string.Formatter().parse(text) if name not in (None, "brand")}
 
 
 def texts_of(one: str | tuple[str, ...] | list[str]) -> list[str]:

@@ -15,6 +15,7 @@ from ussd_edge.__main__ import report_settings
 from ussd_edge.config import load_config
 from ussd_edge.guard import Access
 from ussd_edge.limits import ANSWER_MS_MAX
+from ussd_edge.menu.layouts import RELEASED
 from ussd_edge.redis_servers import Replication
 
 GOOD = """
@@ -199,7 +200,7 @@ def test_pins_in_the_clear_are_told_and_not_refused(tmp_path: Path, caplog: pyte
 def test_an_edge_without_a_number_to_call_starts_and_says_so(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     config = load_config(write(tmp_path, 'customer_care = "234"\nmenu_numbering = "withdraw_second"' + GUARDED))
     report_settings(config, CollectorRegistry())
-    assert (config.settings.customer_care, config.settings.menu_numbering) == ("234", "withdraw_second")
+    assert (config.settings.customer_care, config.settings.layout) == ("234", RELEASED["withdraw_second"])
     assert "customer_care" not in caplog.text
     report_settings(load_config(write(tmp_path, GUARDED)), CollectorRegistry())
     assert "customer_care" in caplog.text

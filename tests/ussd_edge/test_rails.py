@@ -24,6 +24,7 @@ from tests.ussd_edge.wires import AfricasTalking, Arkesel, Shown, Wire
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu.answers import Answer, Institution, Rails
 from ussd_edge.menu.asks import AskProfile, AskRails
+from ussd_edge.menu.layouts import RELEASED
 from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.menu.session import run_menu
 from ussd_edge.menu.state import Phone
@@ -66,7 +67,7 @@ def texts_of(streets: Streets, shards: int = 1) -> list[str]:
 
 
 def shown_with(rails: Rails, *inputs: str, numbering: str = "classic") -> str:
-    asking = run_menu(inputs, Phone("254712000001", load_words(KES, numbering=numbering), "en", 1_000))
+    asking = run_menu(inputs, Phone("254712000001", load_words(KES, layout=RELEASED[numbering]), "en", 1_000))
     answers = {AskRails: Answer("ok", rails=rails), AskProfile: Answer("ok", profile=CUSTOMER)}
     try:
         ask = next(asking)

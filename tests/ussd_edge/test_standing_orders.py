@@ -34,7 +34,8 @@ async def test_an_order_is_created_paused_resumed_and_cancelled(streets: Streets
         for at, (inputs, expected) in enumerate((
             (("6", "101", "1"), "101 is paused"), (("5",), "101: Otieno 500.00 (paused)"),
             (("5", "101", PIN), "101 is active"), (("7", "101", "1"), "101 is cancelled"), (("7",), "no such"),
-            (("2", "999999", "50", "1", "5"), "not found"), (("4", "50", "1", "32"), "from 1 to 31"),
+            (("2", "999999", "50", "1", "5"), "not found"), (("4",), "not available"),
+            (("2", "123456", "50", "1", "32"), "from 1 to 31"),
         )):  # fmt: skip
             assert expected in (await typed(streets, edge, wire(session=f"next{at}"), *MENU, *inputs)).text
     assert sum("Standing order 101" in text for text in texts_of(streets, shards=3)) == 4

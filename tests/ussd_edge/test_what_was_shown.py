@@ -18,6 +18,7 @@ from tests.ussd_edge.test_steps import Down
 from tests.ussd_edge.town import DirectReads
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Shown, replay
 from ussd_edge.menu import texts
+from ussd_edge.menu.layouts import RELEASED
 from ussd_edge.sessions import Sealer
 from ussd_edge.store import EmbeddedStore
 
@@ -198,7 +199,7 @@ async def test_a_node_of_an_earlier_release_gives_the_plain_menu(streets: Street
 
 
 async def test_an_operator_may_number_the_main_menu_otherwise(streets: Streets) -> None:
-    async with streets.edge(menu_numbering="withdraw_second") as edge:
+    async with streets.edge(layout=RELEASED["withdraw_second"]) as edge:
         first = "1 Send money\n2 Withdraw cash\n3 Buy airtime\n4 Pay till\n5 Pay bill\n6 Check balance\n7 My account"
         assert first in (await Arkesel(session="a").dial(edge)).text
         assert (await Arkesel(session="b").dial(edge, "2*20001*500")).text.startswith("Withdraw KES 500.00")

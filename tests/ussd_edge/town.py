@@ -138,8 +138,8 @@ class DirectClient:
     async def manage_savings(self, request: Any) -> Any:
         return await SavingsServicer(self.parts).ManageSavings(request, _Context())
 
-    async def products(self, currency: str) -> frozenset[str]:
-        return frozenset((await self._call("ListProducts", p.ListProductsRequest(currency=currency))).products)
+    async def list_products(self, currency: str) -> Any:
+        return await self._call("ListProducts", p.ListProductsRequest(currency=currency))
 
     async def quote_outgoing(self, payment: p.Payment) -> Any:
         async with self.partner.answering():

@@ -10,6 +10,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from urllib.parse import parse_qs
 
+from kibubu_client.operator import current_operator
+from ussd_edge.menu.layouts import ITEMS, Layout
+from ussd_edge.menu.tree import Journey
 from ussd_edge.sms.gateways.file_sink import newest_for
 
 PATH = "/phone"
@@ -35,9 +38,14 @@ class BrowserPhone:
     outbox writes.
     """
 
-    def __init__(self, service_code: str, gateways: Iterable[str], sms_file: Path | None = None) -> None:
+    def __init__(
+        self, service_code: str, gateways: Iterable[str], layout: Layout, sms_file: Path | None = None
+    ) -> None:
         self._sms_file = sms_file
-        settings = json.dumps({"serviceCode": service_code, "gateways": list(gateways)}).encode()
+        keys = {name: "*".join(layout.keys_to(one)) for name, one in ITEMS.items() if isinstance(one, Journey)}
+        operator = current_operator()
+        own = {"brand": operator.brand, "country": operator.country, "keys": keys}
+        settings = json.dumps({"serviceCode": service_code, "gateways": list(gateways), **own}).encode()
         self._answers = {path: ((_FOLDER / name).read_bytes(), kind) for path, (name, kind) in _FILES.items()}
         self._answers[f"{PATH}/settings.json"] = (settings, b"application/json")
 

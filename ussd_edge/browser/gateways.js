@@ -47,7 +47,7 @@ export const GATEWAYS = {
   arkesel: {
     label: "Arkesel",
     call: (s, typed) => json("/ussd/arkesel", {
-      sessionID: s.id, userID: "KIBUBU", newSession: typed === null, msisdn: s.msisdn, userData: typed ?? dialled(s),
+      sessionID: s.id, userID: "SIMULATOR", newSession: typed === null, msisdn: s.msisdn, userData: typed ?? dialled(s),
       network: "MTN",
     }),
     read: async (answer) => {
@@ -58,7 +58,7 @@ export const GATEWAYS = {
   nalo: {
     label: "Nalo",
     call: (s, typed) => json("/ussd/nalo", {
-      USERID: "KIBUBU", MSISDN: s.msisdn, USERDATA: typed ?? dialled(s).replaceAll("#", ""), MSGTYPE: typed === null,
+      USERID: "SIMULATOR", MSISDN: s.msisdn, USERDATA: typed ?? dialled(s).replaceAll("#", ""), MSGTYPE: typed === null,
       NETWORK: "MTN", SESSIONID: s.id,
     }),
     read: async (answer) => {

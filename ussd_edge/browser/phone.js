@@ -9,13 +9,16 @@ const PEOPLE = [["Wanjiku", "254712000001"], ["Otieno", "254712000002"], ["An ag
 const TAP_MS = 900; // within this time, the same key selects the next letter
 const ENTRY_MAX = 160;
 const PERIOD_S = 120, PERIOD_NGN = 6.98; // the Nigerian regulator's price for a period that has begun
-const PAY_A_REQUEST = "9*3"; // the keys of "Pay a request"
 const PROMPT_MS = 60_000; // an older payment request does not open by itself
 const TWICE = new Set("^{}\\[~]|€"); // take two septets
 
 const $ = (id) => document.getElementById(id);
 const settings = await (await fetch("/phone/settings.json")).json();
 const code = settings.serviceCode.replace(/^\*|#$/g, "");
+const { brand, keys } = settings;
+const isKenya = settings.country === "KE"; // the demo's numbers are Kenyan
+document.title = `${brand}: a phone`;
+$("operator").textContent = brand;
 
 let session = null; // {id, gateway, msisdn, code, tail, inputs, state, startedAt, screens, waiting, ended}
 let entry = "";
@@ -35,11 +38,12 @@ for (const [digit, small] of KEYS) {
 for (const name of settings.gateways.filter((one) => one in GATEWAYS)) {
   $("gateway").append(new Option(GATEWAYS[name].label, name));
 }
-for (const tail of ["", "*1*0712000002*500", "*2*123456*300", "*5", "*6"]) {
+const payments = isKenya ? [`*${keys.send_money}*0712000002*500`, `*${keys.pay_till}*123456*300`] : [];
+for (const tail of ["", ...payments, `*${keys.balance}`, `*${keys.language}`]) {
   const dialled = `*${code}${tail}#`;
   addButton("examples", dialled, () => { hangUp(); entry = dialled; call(); });
 }
-for (const [label, msisdn] of PEOPLE) {
+for (const [label, msisdn] of isKenya ? PEOPLE : []) {
   addButton("people", label, () => { hangUp(); $("msisdn").value = msisdn; changeOwner(); });
 }
 $("left").addEventListener("click", leftKey);
@@ -217,7 +221,7 @@ async function texts() {
 function ring(sms) {
   if (!sms || prompted.has(sms.id) || inSession() || entry || Date.now() - sms.made_ns / 1e6 > PROMPT_MS) return;
   const dialled = sms.text.match(/\*[\d*]+#/g)?.at(-1);
-  if (!dialled?.startsWith(`*${code}*${PAY_A_REQUEST}*`)) return;
+  if (!dialled?.startsWith(`*${code}*${keys.pay_request}*`)) return;
   prompted.add(sms.id);
   entry = dialled;
   call();

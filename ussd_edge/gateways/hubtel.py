@@ -6,6 +6,7 @@ of its field names differs between its documentation and its requests.
 
 from __future__ import annotations
 
+from kibubu_client.operator import current_operator
 from ussd_edge.gateways.fields import (
     choice_of,
     input_of,
@@ -57,7 +58,8 @@ def parse(call: HttpCall, service_code: str) -> Step:
 
 def render(step: Step, showing: OutgoingScreen) -> Reply:
     content = {
-        **step.echo, "Type": "Release" if showing.ends else "Response", "Message": showing.text, "Label": "Kibubu",
+        **step.echo, "Type": "Release" if showing.ends else "Response", "Message": showing.text,
+        "Label": current_operator().brand,
         "ClientState": showing.token, "DataType": "display" if showing.ends else "input", "FieldType": "text",
     }  # fmt: skip
     return json_reply(content)

@@ -6,15 +6,17 @@ from typing import Any, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from ussd_edge.deadlines import Deadlines
+from ussd_edge.dropped_sessions import DroppedSessions
 from ussd_edge.ledger import account, consents, customers, overdraft, savings, standing_orders
 from ussd_edge.ledger.institutions import InstitutionCache
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import HINT_DEADLINE_S
-from ussd_edge.menu.answers import NOT_APPLIED, UNKNOWN, Answer
+from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer
 from ussd_edge.menu.asks import (
     AskApproveConsent,
     AskBalance,
+    AskFirstQuote,
     AskForPayment,
     Asking,
     AskManageSavings,
@@ -104,6 +106,8 @@ class LedgerAnswers:
         kind = type(ask)
         if kind in _OF_MEMORY:
             return await self._shown.answer(ask)
+        if kind is AskFirstQuote and await DroppedSessions(self._records).has_other_layout(self._holder.msisdn):
+            return Answer(SESSION_LOST)  # the same keys may have led to the confirmation of another payment
         if kind in _HINTS:
             until_s = min(until_s, self._deadlines.loop.time() + HINT_DEADLINE_S)
         elif kind not in _READS:

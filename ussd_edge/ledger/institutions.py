@@ -40,14 +40,14 @@ class InstitutionCache:
         """Ask for the list, and return whether the ledger answered."""
         try:
             found = await self._client.institutions(self._currency)
-            products = await self._client.products(self._currency)
+            listed = await self._client.list_products(self._currency)
         except OlderReleaseError:
             self.answer = Answer("ok")
         except KibubuError:
             return False
         else:
             lists = _listed(found.billers), _listed(found.wallets), _listed(found.banks)
-            rails = Rails(found.has_airtime, *lists, products)
+            rails = Rails(found.has_airtime, *lists, frozenset(listed.products), frozenset(listed.closed))
             self.answer = Answer("ok", rails=rails)
         finally:
             self.was_asked.set()

@@ -41,7 +41,7 @@ def _voucher_line(words: Words, one: Voucher) -> str:
 
 
 def _line(words: Words, recent: StatementLine) -> str:
-    name = words.name(recent.name, recent.number, RECENT_NAME_SEPTETS_MAX) or texts.BRAND
+    name = words.name(recent.name, recent.number, RECENT_NAME_SEPTETS_MAX) or words.brand
     if recent.kind == Kind.BUY_AIRTIME:
         name = words(N_("Airtime"))
     elif recent.kind in OF_SAVINGS:

@@ -151,6 +151,7 @@ class Rails(Struct, frozen=True, gc=False):
     wallets: tuple[Institution, ...] = ()
     banks: tuple[Institution, ...] = ()
     products: frozenset[str] = frozenset()  # the optional products that are configured, such as "savings"
+    closed: frozenset[str] = frozenset()  # the tariff's missing tables, and the products that take no new business
 
     def wallet_of(self, msisdn: str) -> Institution | None:
         """Return the provider with the longest prefix of this number, or None."""

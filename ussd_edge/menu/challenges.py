@@ -19,7 +19,7 @@ _OLD_PAYEE = N_("Enter the last 3 digits of a number you paid long ago, not rece
 _ID = N_("For your safety, enter the last 3 digits of your ID number.")
 _YES_OR_NO = (N_("1 Yes"), N_("2 No"))
 _TALKED_INTO = (N_("1 A stranger or 'customer care' told me to pay"),)
-_ELSE = (N_("9 Ask Kibubu to check"), N_("0 Do not pay"))
+_ELSE = (N_("9 Ask {brand} to check"), N_("0 Do not pay"))
 _QUESTIONS: dict[int, tuple[str, tuple[str, ...]]] = {
     1: (_STRANGER, _YES_OR_NO),
     2: (_MONEY_BACK, _YES_OR_NO),

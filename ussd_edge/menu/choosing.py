@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from ussd_edge.menu import consents, journeys, savings, savings_menu, standing_orders, texts
 from ussd_edge.menu import standing_order_journeys as orders
 from ussd_edge.menu.asks import Asking, AskPaymentRequests
-from ussd_edge.menu.journeys import place_of
 from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.state import MenuState
 from ussd_edge.menu.tree import Journey, Menu
@@ -43,7 +42,7 @@ def take(at: MenuState, text: str) -> Asking[None]:
 def _chosen(at: MenuState, text: str) -> Asking[Mark]:
     """Decide on a choice. If later inputs exist, the first decision is lost and the list may have changed since."""
     accepted, currency = (*at.accepted, text), at.words.currency
-    then = place_of(accepted)
+    then = at.words.layout.place_of(accepted)
     if then.is_last and any(then.field.accepts(one, currency) for one in at.ahead[:1]):
         return InputResult(accepted=accepted)  # the action itself may have removed the number from the list
     listed = yield from _LISTED[at.place.node](at)

@@ -66,7 +66,7 @@ def approve(at: MenuState, pin: str) -> Asking[Mark]:
         return at.failed(answer)
     if answer.secret:
         return at.end(N_("Your code is {code}. It is like cash: show it only where you pay."), code=answer.secret)
-    return at.done(N_("Permission given. You can cancel it under My account."))
+    return at.done(N_("Permission given. You can cancel it under {permission_menu}."))
 
 
 def end(at: MenuState, _: str) -> Asking[Mark]:

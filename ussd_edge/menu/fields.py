@@ -101,6 +101,6 @@ OLD_PIN = replace(PIN, prompt=N_("Enter old PIN"), accepts=_matches(r"[0-9]{4}(?
 
 # The ledger validates these fields more strictly.
 NAMES = Field(N_("Enter full name as on the ID"), _matches("[^0-9?]{3,}"), N_("Enter at least two names, in letters."))
-ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z /-]{4,30}"), N_("Invalid ID number."))
+ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z ./-]{4,30}"), N_("Invalid ID number."))
 OWN_ID_NUMBER = replace(ID_NUMBER, prompt=N_("Enter your ID number"), is_secret=True)
 BIRTH_DATE = Field(N_("Enter date of birth, e.g. 31121990"), _matches("[0-9 ./-]{6,10}"), N_("Invalid date of birth."))

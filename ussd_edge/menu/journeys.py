@@ -1,21 +1,18 @@
-"""This module defines the menu tree. Its leaves are journeys: a few input fields, usually followed by the PIN.
+"""This module defines the journeys of the menu: a few input fields, usually followed by the PIN.
 
-An item's key is its position in the tree. People save codes that dial straight through, so new items are added only at
-the end. menus.py decides which items a phone is shown.
+layouts.py gives them their keys, and menus.py decides which of them a phone is shown.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from msgspec import Struct
 
 from kibubu_client.amounts import typed_minor
-from kibubu_client.currencies import Currency
-from ussd_edge.menu import abroad, fields, savings_menu, standing_order_journeys, texts
+from ussd_edge.menu import abroad, fields
 from ussd_edge.menu.fields import AMOUNT, NUMBER, Field, payee_of
 from ussd_edge.menu.orders import Kind, Order
-from ussd_edge.menu.overdraft_items import OVERDRAFT
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.tree import Caller, Journey, MakeOrder, Menu
 
@@ -122,46 +119,13 @@ SETTLE = Journey(SETTLE_FLOAT.item, (AMOUNT,), _settlement)
 
 AIRTIME = Menu(N_("Buy airtime"), N_("Airtime for"), (Journey(N_("My number"), (AMOUNT,), _own_airtime), OTHER_AIRTIME))
 CONSENTS = Menu(N_("Permissions"), N_("Permissions"), (ALLOW_A_BUSINESS, END_A_CONSENT))
-ACCOUNT = Menu(N_("My account"), N_("My account"), (
-    STATEMENT, RETURN_A_PAYMENT, PAY_A_REQUEST, REFUSE_A_REQUEST, CHANGE_PIN, LOCK, STOP_A_PAYMENT, PIN_FORGOTTEN,
-    VOUCHER_SECRET, FORGET_BILLER, CONSENTS, COLLECT_VOUCHER, TOKENS,
-))  # fmt: skip
 AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER, SETTLE_FLOAT))
 BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT, SETTLE))
 
-SAVINGS = savings_menu.MENU
-
-STANDING_ORDERS = standing_order_journeys.MENU
-
-SAVE_AND_BORROW = Menu(N_("Save and borrow"), N_("Save and borrow"), (SAVINGS, OVERDRAFT, STANDING_ORDERS))
-HOME = Menu("", texts.BRAND, (
-    SEND, PAY_TILL, PAY_BILL, AIRTIME, BALANCE, LANGUAGE, WITHDRAW, SEND_VOUCHER, ACCOUNT, AGENT, BUSINESS, SEND_ABROAD,
-    PAY_AGAIN, LOCK, HELP, OPEN_ACCOUNT, NOT_ME, PAY_UTILITY, SEND_TO_WALLET, SEND_TO_BANK, SAVE_AND_BORROW,
-))  # fmt: skip
 OF_KIND = {
     Kind.SEND_MONEY: SEND, Kind.PAY_TILL: PAY_TILL, Kind.PAY_BILL: PAY_BILL, Kind.BUY_AIRTIME: OTHER_AIRTIME,
     Kind.CASH_OUT: WITHDRAW,
 }  # fmt: skip
-
-# For each numbering, the main menu's keys that it moves, mapped to their positions in the tree. 9 is "My account" in
-# every numbering, because SMS messages contain codes that begin with it.
-NUMBERINGS: Mapping[str, Mapping[str, str]] = {
-    "classic": {},
-    "withdraw_second": {
-        "2": "7", "3": "4", "4": "2", "5": "3", "6": "5", "7": "9", "8": "6", "18": "8", "19": "18", "20": "19",
-        "21": "20", "22": "21",
-    },
-}  # fmt: skip
-_KEYS = tuple(str(number) for number in range(1, 22))  # ASCII digits only, without leading zeros
-
-
-def path_to(journey: Journey, menu: Menu = HOME) -> tuple[str, ...]:
-    """Return the keys that lead from `menu` to the journey, or () if it is not in that menu."""
-    for number, item in enumerate(menu.items, 1):
-        below = path_to(journey, item) if isinstance(item, Menu) else ()
-        if item is journey or below:
-            return (str(number), *below)
-    return ()
 
 
 class Place(Struct, frozen=True, gc=False):
@@ -171,13 +135,6 @@ class Place(Struct, frozen=True, gc=False):
     field: Field = fields.CHOICE
     given: tuple[str, ...] = ()
     is_last: bool = False  # the next input completes the journey
-
-    def read(self, text: str, currency: Currency, numbering: str) -> str | None:
-        """Return the input in its accepted form, or None if it is invalid here."""
-        if isinstance(self.node, Journey):
-            return text if self.field.accepts(text, currency) else None
-        key = NUMBERINGS[numbering].get(text, text) if self.node is HOME else text
-        return key if key in _KEYS[: len(self.node.items)] else None
 
     @property
     def form(self) -> tuple[Field, ...]:
@@ -199,15 +156,3 @@ class Place(Struct, frozen=True, gc=False):
         """Return the payment order, or None if this is not a payment or its fields are incomplete."""
         make = self.node.order if self.is_last and isinstance(self.node, Journey) else None
         return make(self.given, who) if make else None
-
-
-def place_of(accepted: Sequence[str]) -> Place:
-    node: Menu | Journey = HOME
-    depth = 0
-    while isinstance(node, Menu):
-        if depth == len(accepted):
-            return Place(node)
-        node, depth = node.items[int(accepted[depth]) - 1], depth + 1
-    given = tuple(accepted[depth:])
-    is_last = len(given) >= len(node.fields)
-    return Place(node, node.last if is_last else node.fields[len(given)], given, is_last)

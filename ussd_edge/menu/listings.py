@@ -73,7 +73,7 @@ def _last_payment(at: MenuState, answer: Answer) -> Choices:
         journey = journeys.OF_KIND[order.kind]
         given = (order.payee, order.reference, amount) if order.kind is Kind.PAY_BILL else (order.payee, amount)
         what = at.words((journeys.AIRTIME if order.kind is Kind.BUY_AIRTIME else journey).item)
-        yield f"{what}: {amount} {_name(at, last.name, order.payee)}", (*journeys.path_to(journey), *given)
+        yield f"{what}: {amount} {_name(at, last.name, order.payee)}", (*at.words.layout.path_to(journey), *given)
 
 
 def _returnable(at: MenuState, answer: Answer) -> Choices:

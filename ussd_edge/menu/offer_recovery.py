@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from ussd_edge.menu import fields, quoting
-from ussd_edge.menu.answers import NOT_APPLIED, NOT_MADE, UNKNOWN, Answer, Offer
+from ussd_edge.menu.answers import NOT_APPLIED, NOT_MADE, SESSION_LOST, UNKNOWN, Answer, Offer
 from ussd_edge.menu.asks import AskDroppedPayment, AskFirstQuote, Asking, AskQuote
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.state import MenuState
@@ -28,6 +28,8 @@ def is_readable(at: MenuState, order: Order, text: str) -> Asking[bool]:
     is_pin, quote = fields.PIN.accepts(text, at.words.currency), Answer(NOT_MADE)
     if at.offer is None:
         quote = yield AskFirstQuote(order, at.screen)
+        if quote.status == SESSION_LOST:
+            return False
         if quote.status in _UNANSWERED:
             return is_pin and at.is_newest  # a corrected amount would count as a wrong PIN, and pay nothing
         if (yield from quoting.may_go_on(at, quote.status)):

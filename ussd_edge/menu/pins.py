@@ -124,7 +124,7 @@ def _set(at: MenuState, pin: str) -> Asking[Mark]:
         return at.failed(answer, changes=not is_first_entry)
     if is_first_entry:
         return InputResult("", at.accepted, at.permit, digest)
-    if at.place.node in (journeys.HOME, journeys.OPEN_ACCOUNT):
+    if at.place.node in (at.words.layout.home, journeys.OPEN_ACCOUNT):
         return at.done(_OPENED)
     if at.place.node in (journeys.CHANGE_PIN, journeys.PIN_FORGOTTEN):
         return at.done(texts.PIN_CHANGED)

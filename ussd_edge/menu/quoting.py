@@ -12,7 +12,6 @@ from kibubu_client import phones
 from ussd_edge.menu import fields, journeys, menus, payment_texts, texts
 from ussd_edge.menu.answers import NO_CASH, Answer, Institution, Offer
 from ussd_edge.menu.asks import AskIdentity, Asking, AskOffer, AskQuote, AskRails, AskReturnable
-from ussd_edge.menu.journeys import path_to, place_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
@@ -78,7 +77,7 @@ def _provider_of_payee(at: MenuState) -> Asking[Institution | None]:
 
 
 def _to_provider(at: MenuState, provider: Institution) -> tuple[str, ...]:
-    return (*path_to(journeys.SEND_TO_WALLET), provider.id, *at.place.given[:2])
+    return (*at.words.layout.path_to(journeys.SEND_TO_WALLET), provider.id, *at.place.given[:2])
 
 
 def has_cents_in_cash(at: MenuState, order: Order) -> bool:
@@ -114,7 +113,7 @@ def _question(at: MenuState, order: Order, quote: Answer) -> View:
 
 
 def _go_on(at: MenuState, offer: Offer) -> None:
-    at.accepted, at.place, at.offer = offer.goes_on, place_of(offer.goes_on), None
+    at.accepted, at.place, at.offer = offer.goes_on, at.words.layout.place_of(offer.goes_on), None
 
 
 def _correcting(at: MenuState, offer: Offer) -> View:
@@ -178,7 +177,7 @@ def to_correct(at: MenuState, order: Order, quote: Answer) -> Asking[Offer | Non
     if order.institution:  # the number follows the list of institutions
         return replace(offer, field_index=1)
     if may_go_abroad(at, status):
-        return Offer(goes_on=(*path_to(journeys.SEND_ABROAD), *at.place.given))
+        return Offer(goes_on=(*at.words.layout.path_to(journeys.SEND_ABROAD), *at.place.given))
     if status == "payee_is_registered":
         return _or_instead(at, offer, journeys.SEND, order.payee)
     if status == "payee_not_found" and order.kind is Kind.SEND_MONEY:
@@ -229,4 +228,4 @@ def _or_instead(at: MenuState, offer: Offer, journey: Journey, payee: str, line:
     amount = () if journey is journeys.PAY_BILL else given[-1:]
     rest = given[1:] if journey is at.place.node else amount
     text = f"{offer.text}\n{INSTEAD} {line or at.words(journey.item)}"
-    return replace(offer, text=text, choices={INSTEAD: (*path_to(journey), payee, *rest)})
+    return replace(offer, text=text, choices={INSTEAD: (*at.words.layout.path_to(journey), payee, *rest)})

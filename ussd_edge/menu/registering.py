@@ -32,7 +32,7 @@ _FIELD_OF = {
     "id_kind_not_taken": fields.ID_KIND, "id_number_malformed": fields.ID_NUMBER,
     "id_used_before": fields.ID_NUMBER, "birth_date_malformed": fields.BIRTH_DATE, "too_young": fields.BIRTH_DATE,
 }  # fmt: skip
-_REGISTERED = N_("Registered. Ask {number} to dial Kibubu and set a PIN with their ID number before depositing.")
+_REGISTERED = N_("Registered. Ask {number} to dial {brand} and set a PIN with their ID number before depositing.")
 
 
 def id_kind_name(words: Words, kind: str) -> str:

@@ -50,14 +50,14 @@ _QUESTIONS: Mapping[Journey | Menu, str] = {
     j.ASK_FOR_PAYMENT: N_("Request {amount} from {number}?"),
     j.FORGET_BILLER: N_("Remove {bill}?"),
 }
-_HELP = N_("Sent to a wrong number or forgot your PIN? See My account. We never call for your PIN. {only_care}")
-_HELP_TO_JOIN = N_("Look for a shop with the Kibubu sign, and take your ID.")
+_HELP = N_("Sent to a wrong number or forgot your PIN? See {help_menu}. We never call for your PIN. {only_care}")
+_HELP_TO_JOIN = N_("Look for a shop with the {brand} sign, and take your ID.")
 
 
 def view(at: MenuState) -> Asking[View]:
     words, place = at.words, at.place
     if place.node is j.LANGUAGE:
-        names = (f"{key} {to_gsm(name)}" for key, name in enumerate(LANGUAGES.values(), 1))
+        names = (f"{key} {to_gsm(LANGUAGES[code])}" for key, code in enumerate(words.layout.languages, 1))
         return at.view(words(N_("Choose a language")), *names)
     if place.node is j.HELP:
         if (yield AskProfile()).profile.has_account:

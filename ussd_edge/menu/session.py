@@ -40,42 +40,42 @@ from ussd_edge.menu import (
 )
 from ussd_edge.menu.answers import Offer
 from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskPaymentRequests, AskProfile
-from ussd_edge.menu.journeys import place_of
+from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.marks import Input, InputResult, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.state import BACK, GO_ON, HOME, MenuState, Phone, initial_state, last_view
-from ussd_edge.menu.texts import LANGUAGES, N_
+from ussd_edge.menu.texts import N_
 from ussd_edge.menu.tree import Menu
 
 _ZERO_AND_PIN = re.compile("0[0-9]{4}")
 _NOT_LISTED = ((fields.REQUEST, "request_not_found"), (fields.RETURN, "original_not_found"))
 
 
-def dialled_inputs(tail: Sequence[str], currency: Currency, numbering: str = "classic") -> tuple[str, ...] | None:
+def dialled_inputs(tail: Sequence[str], currency: Currency, layout: Layout = CLASSIC) -> tuple[str, ...] | None:
     """Return the inputs dialled after the service code, up to the first that is invalid, a confirmation or a list key.
 
     Returns None if they reach the PIN, because the phone's call log would show it.
     """
     accepted: list[str] = []
     for at, raw in enumerate(tail):
-        text, place = raw.strip(), place_of(accepted)
+        text, place = raw.strip(), layout.place_of(accepted)
         if place.field.is_secret:
             return None
         if place.field in (fields.YES, fields.STOP) or listings.is_key(place.field, text):
             return tuple(tail[:at])
-        read = place.read(text, currency, numbering)
+        read = layout.read(place, text, currency)
         if text in (BACK, HOME) or read is None:
             return tuple(tail[: at + 1])
         accepted = [] if place.field is fields.LANGUAGE else [*accepted, read]
     return tuple(tail)
 
 
-def has_pin(dialled: Sequence[str], currency: Currency, numbering: str) -> bool:
+def has_pin(dialled: Sequence[str], currency: Currency, layout: Layout) -> bool:
     """Return whether inputs that were dialled at once contain a PIN, or may contain one after a list key or a
     mistake.
     """
-    known = dialled_inputs(dialled, currency, numbering)
+    known = dialled_inputs(dialled, currency, layout)
     return known is None or any(fields.OLD_PIN.accepts(one.strip(), currency) for one in dialled[len(known) :])
 
 
@@ -227,11 +227,11 @@ def _turns_page(at: MenuState) -> Asking[bool]:
 def _take(at: MenuState, text: str) -> Asking[None]:
     """Handle an input anywhere but at a payment's confirmation screen."""
     place = at.place
-    read = place.read(text, at.words.currency, at.words.numbering)
+    read = at.words.layout.read(place, text, at.words.currency)
     if read is None:
         yield from _take_other(at, text)
     elif place.field is fields.LANGUAGE:
-        chosen = list(LANGUAGES)[int(read) - 1]
+        chosen = at.words.layout.languages[int(read) - 1]
         at.speak(chosen if chosen in at.phone.words_of else at.language)
         at.go(())
     elif place.is_last:
@@ -252,10 +252,10 @@ def _take_other(at: MenuState, text: str) -> Asking[None]:
     place = at.place
     if listings.is_key(place.field, text):
         yield from listings.choose(at, text)
-    elif place.node is journeys.HOME and fields.OWN_ID_NUMBER.accepts(text, at.words.currency):
+    elif not at.accepted and fields.OWN_ID_NUMBER.accepts(text, at.words.currency):
         yield from at.settle(text, pins.first_by_id(at, text))
     elif place.node is journeys.PIN_FORGOTTEN and text == pins.CANCEL:
-        at.go(journeys.path_to(journeys.NOT_ME))  # confirm first, because cancelling a reset bars the next one
+        at.go(at.words.layout.path_to(journeys.NOT_ME))  # confirm first, because cancelling a reset bars the next one
     elif text == GO_ON and all(text_of(one) == NEXT for one in at.path[:-1]):
         yield from _refuse_go_on(at)
     else:
@@ -308,5 +308,6 @@ def _payment_view(at: MenuState, order: Order) -> Asking[View]:
         return view
     # The customer cannot know the right number without the list, so show it again. A correction accepts the ledger's
     # numbers, not list keys.
-    before = replace(at, place=place_of(at.filled_in[:-1]), notice=view.lines[0], is_list_lost=not order.request)
+    place = at.words.layout.place_of(at.filled_in[:-1])
+    before = replace(at, place=place, notice=view.lines[0], is_list_lost=not order.request)
     return replace((yield from listings.view(before)), outcome=view.outcome)

@@ -10,7 +10,7 @@ from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Offer
 from ussd_edge.menu.asks import Asking, AskInputResult, AskOffer
 from ussd_edge.menu.fields import Field
-from ussd_edge.menu.journeys import Place, place_of
+from ussd_edge.menu.journeys import Place
 from ussd_edge.menu.marks import Challenged, Input, InputResult, Mark, StaleQuote, Stoppable, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, View, pages
@@ -22,7 +22,6 @@ from ussd_edge.septets import SCREEN_SEPTETS_MAX
 BACK, HOME = "0", "00"
 GO_ON = "99"  # continues or stops a payment; nobody presses it by habit
 _REJECTED = "?"  # replaces an invalid input in a path, because the input may have been a PIN
-_START = place_of(())
 
 
 class Phone(Struct, frozen=True, gc=False):
@@ -42,10 +41,10 @@ class MenuState(Struct, gc=False):
     phone: Phone
     language: str
     words: Words  # the texts of `language`
+    place: Place
     inputs: Sequence[Input] = ()
     path: list[Input] = []  # the inputs up to and including the one being read
     accepted: tuple[str, ...] = ()
-    place: Place = _START
     screen: int = 0  # the number of inputs before the current screen; paging and retries do not change it
     page: int = 0
     notice: str = ""  # shown above the screen
@@ -106,7 +105,8 @@ class MenuState(Struct, gc=False):
 
     def go(self, accepted: tuple[str, ...], notice: str = "") -> None:
         """Move to a new screen, and clear the state of the previous one."""
-        self.accepted, self.place, self.screen, self.notice = accepted, place_of(accepted), len(self.path), notice
+        self.accepted, self.screen, self.notice = accepted, len(self.path), notice
+        self.place = self.words.layout.place_of(accepted)
         self.offer = self.tries_left = self.question = self.paid = None
         self.is_stoppable = self.is_list_lost = self.is_astray = False
         self.permit = self.digest = ""
@@ -200,7 +200,8 @@ class MenuState(Struct, gc=False):
 
 def initial_state(phone: Phone, inputs: Sequence[Input] = (), *, is_resumed: bool = False) -> MenuState:
     """Return the state before the first input."""
-    return MenuState(phone, phone.language, phone.words_of[phone.language], inputs, may_be_resumed=is_resumed)
+    words = phone.words_of[phone.language]
+    return MenuState(phone, phone.language, words, Place(words.layout.home), inputs, may_be_resumed=is_resumed)
 
 
 def last_view(text: str, outcome: str) -> View:

@@ -19,7 +19,6 @@ def N_(text: str) -> str:  # noqa: N802
     return text
 
 
-BRAND = "Kibubu"
 BACK, HOME, EXIT, MORE = N_("Back"), N_("Home"), N_("Exit"), N_("More")  # extraction misses N_ within an f-string
 NUMBER, NOT_A_NUMBER = N_("Enter phone number"), N_("Invalid phone number.")
 PIN, NOT_A_PIN = N_("Enter PIN"), N_("A PIN has 4 digits.")
@@ -39,11 +38,11 @@ PAYEE_CHANGED = N_("This number has a new owner. Nothing was paid.")
 NAME_WITHHELD = N_("Name not shown.")
 NOT_PAID = N_("Nothing was paid.")
 BALANCE_AFTER = N_("Balance {balance}.")
-NO_ACCOUNT = N_("You have no Kibubu account yet. Take your ID to any agent.")
+NO_ACCOUNT = N_("You have no {brand} account yet. Take your ID to any agent.")
 LOCKED = N_("The account is blocked. Nothing can be paid from it. {care}")
 PIN_CHANGED = N_("Your PIN has been changed.")
 NO_TOKENS = N_("You have no prepaid tokens.")
-GOODBYE = N_("Thank you for using Kibubu.")
+GOODBYE = N_("Thank you for using {brand}.")
 TOO_LONG = N_("Too much was entered. Please dial again.")
 LOST = N_("The session has ended. If you were paying, check your balance before you pay again.")
 BUSY = N_("The service is busy. Nothing was paid. Please try again.")

@@ -7,29 +7,44 @@ import re
 from kibubu_client import phones
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import Currency
-from ussd_edge.menu import texts
+from kibubu_client.operator import current_operator
+from ussd_edge.menu import journeys, texts
+from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.texts import N_, Sentences
 from ussd_edge.septets import shortened, to_gsm
 
 NAME_SEPTETS_MAX = 24
 _PLAIN_NAME = re.compile(r"[A-Za-z]+(?: [A-Za-z0-9]+)*")  # such a name needs no conversion
 _MINUTE_NS = 60_000_000_000
+_MENUS_OF = {  # each placeholder stands for the main menu's items that lead to these journeys
+    "{help_menu}": (journeys.RETURN_A_PAYMENT, journeys.PIN_FORGOTTEN),
+    "{reversal_menu}": (journeys.RETURN_A_PAYMENT,),
+    "{permission_menu}": (journeys.END_A_CONSENT,),
+    "{voucher_menu}": (journeys.VOUCHER_SECRET,),
+}
 
 
 class Words(Sentences):
-    """The texts and formats of one language. `numbering` is the main menu's, and one of journeys.NUMBERINGS."""
+    """The texts and formats of one language, with the operator's brand and menu layout."""
 
     def __init__(
-        self, currency: Currency, sentences: Sentences, customer_care: str = "", numbering: str = "classic"
+        self,
+        currency: Currency,
+        sentences: Sentences,
+        customer_care: str = "",
+        layout: Layout = CLASSIC,
+        language: str = "",
     ) -> None:
-        super().__init__(sentences.translate, sentences.plural)
-        self.currency, self.customer_care, self.numbering = currency, customer_care, numbering
+        super().__init__(lambda text: self._with_names(sentences.translate(text)), sentences.plural)
+        self._known.update(layout.titles.get(language, {}))
+        self.brand = current_operator().brand
+        self.currency, self.customer_care, self.layout = currency, customer_care, layout
         self.back = (f"0 {self(texts.BACK)}", f"00 {self(texts.HOME)}")
         self.more, self.exit = self(texts.MORE), (f"0 {self(texts.EXIT)}",)
         self._prepared: dict[str, str] = {}  # bounded by the size of the catalogue
         self._clock = clock_of(currency.letters)
         # Never say "call us" without a number: a customer who has to ask for it may get a swindler's.
-        no_number = N_("Ask a Kibubu agent.")
+        no_number = N_("Ask a {brand} agent.")
         self._everywhere = {
             "currency": currency.letters,
             "care": self(N_("Call us: {number}.") if customer_care else no_number).format(number=customer_care),
@@ -37,6 +52,17 @@ class Words(Sentences):
                 number=customer_care
             ),
         }
+
+    def _with_names(self, text: str) -> str:
+        """Fill in the brand and the names of menu items. None of them can contain a brace."""
+        for name, items in _MENUS_OF.items():
+            if name in text:
+                menus = dict.fromkeys(self(self.layout.items_to(one)[0].item).rstrip("?") for one in items)
+                text = text.replace(name, " / ".join(menus))
+        if "{forgot_pin}" in text:
+            way = self.layout.items_to(journeys.PIN_FORGOTTEN)
+            text = text.replace("{forgot_pin}", ", ".join(self(one.item) for one in way))
+        return text.replace("{brand}", self.brand)
 
     def say(self, template: str, **values: object) -> str:
         """Translate the template and fill in the values. The operator's own values are filled in only once."""

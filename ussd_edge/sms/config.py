@@ -14,6 +14,7 @@ from msgspec import Meta
 
 from kibubu_client import TlsFiles
 from kibubu_client.country_clock import HOME, OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
+from kibubu_client.operator import current_operator
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.operator_table import OperatorTable
 from kibubu_process.settings import (
@@ -32,7 +33,7 @@ from kibubu_process.settings import (
     one_of,
     secret_in,
 )
-from ussd_edge.menu.texts import LANGUAGES
+from ussd_edge.menu_config import MenuSettings
 from ussd_edge.smpp.link import Login
 from ussd_edge.smpp.link_config import SEPARATE, LinkTable, tls_context
 from ussd_edge.sms.formatting import GRAMMARS, SHORT, Style
@@ -83,7 +84,7 @@ class SmppGateway(LinkTable, frozen=True, tag="smpp"):
     delivery_reports: Annotated[bool, "Request a delivery report for each message."] = False
 
 
-class SmsFile(Table, frozen=True):
+class SmsFile(MenuSettings, frozen=True):
     nodes: Nodes
     book_file: Annotated[FilePath, "The SQLite file with the outbox's feed position and queue. Do not delete it."]
     listen: Listen
@@ -107,8 +108,7 @@ class SmsFile(Table, frozen=True):
         between(60, 30 * 86_400),
         "Older messages are not sent, but are kept for a week. To send them, raise this value and restart.",
     ] = AGE_S_DEFAULT
-    brand: Annotated[Text, 'The service\'s name in messages, as in "New Kibubu balance is ...".'] = "Kibubu"
-    default_language: Annotated[str, one_of(LANGUAGES), "The language for customers who have not chosen one."] = "en"
+    brand: Annotated[Text, "The service's name in messages, if it differs from `operator.brand`."] = ""
     utc_offset_minutes: Annotated[
         Annotated[int, _OFFSET] | None,
         Meta(title=_OFFSET.title),
@@ -166,8 +166,9 @@ def load_config(path: Path, start: str = "") -> SmsConfig:
 
 def _settings(file: SmsFile, start: object) -> OutboxSettings:
     style = Style(
-        brand=file.brand,
-        default_language=file.default_language,
+        brand=file.brand or current_operator().brand,
+        default_language=file.first_language,
+        layout=file.layout(current_operator().brand),
         clock=None if file.utc_offset_minutes is None else Clock(file.utc_offset_minutes),
         service_code=file.service_code,
         customer_care=file.customer_care,

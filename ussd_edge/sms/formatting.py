@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from kibubu_client import phones
 from kibubu_client.country_clock import Clock, clock_of
 from kibubu_client.currencies import currency_of
+from kibubu_client.operator import current_operator
+from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.texts import N_, Sentences
+from ussd_edge.menu.tree import Journey
 from ussd_edge.septets import BASIC, shortened, to_gsm
 from ussd_edge.sms.limits import NAME_SEPTETS_MAX
 
@@ -25,13 +28,14 @@ _CALL_US, _GO_TO_AN_AGENT = N_("Call us: {number}."), N_("Go to an agent.")
 class Style:
     """The operator's settings for the wording of SMS messages."""
 
-    brand: str = "Kibubu"
+    brand: str = field(default_factory=lambda: current_operator().brand)
     default_language: str = "en"
     clock: Clock | None = None  # None uses each recipient's country
     service_code: str = ""  # such as *384*100#
     customer_care: str = ""
     grammar: str = SHORT
     masks_payer_numbers: bool = False  # in messages to merchants
+    layout: Layout = CLASSIC
 
 
 class SmsFormatter:
@@ -39,7 +43,8 @@ class SmsFormatter:
 
     def __init__(self, words_of: Mapping[str, Sentences], style: Style, language: str, currency: str) -> None:
         self.style, self.currency = style, currency
-        self.language = language if language in words_of else style.default_language
+        is_offered = language in words_of and language in style.layout.languages
+        self.language = language if is_offered else style.default_language
         self._words = words_of[self.language]
         self._clock = style.clock or clock_of(currency)
         self._always = {"brand": style.brand, "menu": style.service_code or style.brand}
@@ -82,9 +87,9 @@ class SmsFormatter:
             }
         return self._moment
 
-    def dial(self, sentence: str, keys: Sequence[str]) -> str:
+    def dial(self, sentence: str, journey: Journey, *inputs: str) -> str:
         """Return the sentence with a code that dials straight to that menu item, or "" without a service code."""
-        code = self.style.service_code
+        code, keys = self.style.service_code, (*self.style.layout.keys_to(journey), *inputs)
         return self.say(sentence, code="*".join((code.rstrip("#"), *keys)) + "#") if code else ""
 
 

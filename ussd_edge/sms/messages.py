@@ -11,7 +11,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu.abroad import language_of
-from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET, path_to
+from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET
 from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING
 from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.septets import abridged, length, shortened, to_gsm
@@ -265,10 +265,10 @@ def _what_next(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter
         sentence = sentences.DECIDED_BY if decide_by_ns else sentences.SMS_WILL_FOLLOW
         yield writer.say(sentence, **writer.moment(decide_by_ns))
     if side.sentence == sentences.REVERSAL_ASKED_OF_YOU:
-        yield writer.dial(sentences.TO_ANSWER, (*path_to(RETURN_A_PAYMENT), str(details.return_number)))
+        yield writer.dial(sentences.TO_ANSWER, RETURN_A_PAYMENT, str(details.return_number))
     # never the withdrawal code itself: with the receipt, the SMS would be worth cash
     if side.sentence == sentences.VOUCHER:
-        yield writer.dial(sentences.TO_SEE_THE_SECRET, path_to(VOUCHER_SECRET))
+        yield writer.dial(sentences.TO_SEE_THE_SECRET, VOUCHER_SECRET)
 
 
 def _ending(

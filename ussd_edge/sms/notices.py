@@ -7,7 +7,7 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
 
-from ussd_edge.menu.journeys import ALLOW_A_BUSINESS, END_A_CONSENT, PAY_A_REQUEST, PIN_FORGOTTEN, path_to
+from ussd_edge.menu.journeys import ALLOW_A_BUSINESS, END_A_CONSENT, PAY_A_REQUEST, PIN_FORGOTTEN
 from ussd_edge.menu.texts import N_
 from ussd_edge.references import shown_reference
 from ussd_edge.sms.formatting import SmsFormatter, joined, readable
@@ -74,7 +74,7 @@ def requested(request: payments_pb2.PayRequest, writer: SmsFormatter) -> str:
     asks = _ASKS_OF_KIND.get(request.kind, _ASKS_FOR if reference else _ASKS)
     return joined(
         writer.say(asks, name=name, amount=writer.money(request.amount_minor), reference=reference),
-        writer.dial(_TO_PAY, (*path_to(PAY_A_REQUEST), str(request.number))),
+        writer.dial(_TO_PAY, PAY_A_REQUEST, str(request.number)),
     )
 
 
@@ -82,11 +82,11 @@ def of_consent(consent: consents_pb2.PhoneConsent, writer: SmsFormatter) -> str:
     """Return the SMS about a consent. The terms would not fit, so it gives the code of the screen that shows them."""
     name, number = readable(consent.business_name) or consent.business_number, str(consent.number)
     if consent.state == consents_pb2.CONSENT_STATE_WAITING:
-        to_read = writer.dial(N_("To read it, dial {code}."), (*path_to(ALLOW_A_BUSINESS), number))
+        to_read = writer.dial(N_("To read it, dial {code}."), ALLOW_A_BUSINESS, number)
         return joined(writer.say(_ASKS_CONSENT, name=name), to_read)
     if consent.state == consents_pb2.CONSENT_STATE_CANCELLED:
         return writer.say(N_("Permission {number} for {name} is cancelled."), name=name, number=number)
-    to_cancel = writer.dial(_TO_CANCEL, (*path_to(END_A_CONSENT), number))
+    to_cancel = writer.dial(_TO_CANCEL, END_A_CONSENT, number)
     return joined(writer.say(_ALLOWED, name=name, number=number), to_cancel)
 
 
@@ -114,6 +114,6 @@ def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: SmsFormat
     return writer.say(
         _CHANGES[account.change],
         help=writer.where_to_get_help,
-        cancel=writer.dial(_TO_CANCEL, path_to(PIN_FORGOTTEN)),
+        cancel=writer.dial(_TO_CANCEL, PIN_FORGOTTEN),
         **writer.moment(account.due_time_ns or timestamp_ns),
     )

@@ -5,7 +5,6 @@ from __future__ import annotations
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from kibubu_client.country_clock import date_of_day
-from ussd_edge.menu.journeys import path_to
 from ussd_edge.menu.standing_order_journeys import CANCEL, RESUME, shown_payee
 from ussd_edge.menu.texts import N_
 from ussd_edge.sms.formatting import SmsFormatter, joined, readable
@@ -31,7 +30,7 @@ def text_of(event: pb.StandingOrderEvent, writer: SmsFormatter) -> str:
     name = (readable(order.payee_name) or payee) if payee else writer.say(N_("my savings"))
     number, amount = str(order.number), writer.money(terms.amount_minor)
     fields = {"number": number, "amount": amount, "name": name, "date": f"{date.day}/{date.month}/{date:%y}"}
-    to_resume = writer.dial(N_("Dial {code}."), (*path_to(RESUME), number))
+    to_resume = writer.dial(N_("Dial {code}."), RESUME, number)
     if event.occasion == pb.OCCASION_NOT_PAID:
         if event.status_name in NOTIFIED_REFUSALS:  # The payment's own SMS reports these.
             return ""
@@ -41,9 +40,7 @@ def text_of(event: pb.StandingOrderEvent, writer: SmsFormatter) -> str:
     if order.state == pb.ORDER_STATE_NEEDS_PIN:
         return joined(writer.say(_DUE, **fields), writer.say(_NEEDS_PIN), to_resume)
     if order.state == pb.ORDER_STATE_ACTIVE:
-        return joined(
-            writer.say(_DUE, **fields), writer.dial(N_("To cancel, dial {code}."), (*path_to(CANCEL), number))
-        )
+        return joined(writer.say(_DUE, **fields), writer.dial(N_("To cancel, dial {code}."), CANCEL, number))
     if order.state == pb.ORDER_STATE_REQUESTED:
         return joined(writer.say(_ASKED, **fields), to_resume)
     return writer.say(_PAUSED if order.state == pb.ORDER_STATE_PAUSED else _CANCELLED, **fields)

@@ -43,9 +43,10 @@ def test_business_prints_its_own_poster_and_operations_print_any(office, outlets
     assert code_on(owner) == codes.Code("KES", "till", till.number)
     assert office.bank.leader.view.parties.name_of(till.account) in page
     assert f"Dial *384*100# and choose 2. Enter the number {till.number}." in page
-    with_app = SAMPLE + b'payer_apps = ["wallet-app"]'
+    with_app = SAMPLE + b'payer_apps = ["wallet-app"]\ntill_key = [4, 2]'
     office.bank.town.document("qr", TERMS.check_document("", with_app), with_app)
     assert ("Scan the code" in page, "Scan the code" in owner.get("/business/poster")) == (False, True)
+    assert "choose 4 &gt; 2." in owner.last.text
     owner.get("/business/poster", account=agent.account)
     assert owner.last.status_code == 404
     office.index()

@@ -9,7 +9,7 @@ import pytest
 from tests.ussd_edge.phone import KES, SmallLedger, screen
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu.answers import Profile
-from ussd_edge.menu.journeys import NUMBERINGS
+from ussd_edge.menu.layouts import RELEASED
 
 PROFILES = {
     "customer": Profile(is_known=True, is_agent=False, is_business=False, has_paid=True),
@@ -21,10 +21,10 @@ PROFILES = {
 }
 
 
-@pytest.mark.parametrize("numbering", NUMBERINGS)
+@pytest.mark.parametrize("numbering", RELEASED)
 @pytest.mark.parametrize("profile", PROFILES.values(), ids=PROFILES)
 def test_main_menu_keys_ascend(numbering: str, profile: Profile) -> None:
-    words_of = load_words(KES, numbering=numbering)
+    words_of = load_words(KES, layout=RELEASED[numbering])
     pages: list[str] = []
     while not pages or "\n98 More" in pages[-1]:
         pages.append(screen(["98"] * len(pages), SmallLedger(), words_of=words_of, profile=profile).text)

@@ -47,7 +47,7 @@ def test_who_is_sent_for_help_is_told_the_number_or_sent_to_an_agent(language: s
     assert {"pin_locked", "pin_wrong_and_now_locked", "payer_frozen", "refused_by_fraud_check"} < set(need_help)
     for status in need_help:
         assert refused(with_number, Answer(status)).endswith(" 0800720.")
-        assert refused(without, Answer(status)).endswith(without("Ask a Kibubu agent."))
+        assert refused(without, Answer(status)).endswith(without("Ask a {brand} agent."))
 
 
 def test_pending_airtime_is_never_reported_as_not_paid() -> None:

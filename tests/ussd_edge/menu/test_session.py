@@ -93,7 +93,7 @@ def test_back_and_home_work_at_every_place(name: str, depth: int) -> None:
     assert screen([*so_far, "00"], recorder) == home
     back = screen([*so_far, "0"], recorder)
     if depth == 0:
-        assert (back.text, back.ends) == (texts.GOODBYE, True)
+        assert (back.text, back.ends) == ("Thank you for using Kibubu.", True)
     else:
         assert back == screen(so_far[:-1], recorder)
         # What was taken back may be given again, and the journey ends as if nothing had been.
