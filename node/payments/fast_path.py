@@ -16,28 +16,37 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.compiled import merged, njit
 from node.ledger.history import Int64s
 from node.ledger.statuses import PaymentKind, PinVerdict, TransferCode
+from node.payments.prices import CUSTOMER_PERCENTS, PPM, Price, Rounding
 from node.payments.tariffs import Tariff
 
 # The words of a payment's row. `clear` fills in the fees, in the order of tariffs.Fee, and the payer's shortfall.
 ID_LO, ID_HI, PAYER, PAYEE, AMOUNT, HASH, TABLE, FEE_MAX, REFUSES_REPEAT, PIN, REFERENCE = range(11)
 FEE, EXCISE, PAYEE_FEE, PAYEE_EXCISE, COMMISSION, SHORTFALL = range(13, 19)
 BORROWED, FUNDING_LEGS = range(19, 21)  # of a product that covers the shortfall
-ROW = struct.Struct("<4Qq2Qq2Q24s64x")
+TAXES_MAX = 5
+TAXES, PAYEE_TAXES = 21, 21 + TAXES_MAX  # the amount of each of the table's taxes
+ROW = struct.Struct(f"<4Qq2Qq2Q24s{64 + 16 * TAXES_MAX}x")
 ROW_WORDS = ROW.size // 8
 NO_FEE_MAX = (1 << 63) - 1
-LEGS_MAX = 6
+LEGS_MAX = 8
 FIRST_TRANSFER = 8  # the word of records.PAYMENT that holds first_transfer, kind and legs
 
 # The words of a table, which holds what all payments of one kind, currency and fee bearer share. Its tariff bands are
 # `bands[T_FIRST:T_END]`.
-T_KIND, T_SCORED_AS, T_CODE, T_LEDGER, T_FEES, T_EXCISE, T_COMMISSIONS, T_VERSION = range(8)
+T_KIND, T_SCORED_AS, T_CODE, T_LEDGER, T_FEES, T_TAX_COUNT, T_COMMISSIONS, T_VERSION = range(8)
 T_STOP_S, T_WAITS_S, T_STATUS, T_PAYER_KINDS, T_PAYEE_KINDS, T_MINIMUM, T_FIRST, T_END, T_SIGNER = range(8, 17)
+T_TAXES, TAX_WORDS = 17, 5  # Each tax has its account, its mark and three words of its name.
+
+# The words of a band: its upper amount, and a `Price` for the fee, the payee's share of it and the commission. Each tax
+# follows with `is_on_amount`, `is_included` and a `Price`.
+_B_FEE, _B_SHARE, _B_COMMISSION, _B_TAXES, _B_TAX_WORDS = 1, 8, 15, 22, 9
+_BAND_WORDS = _B_TAXES + TAXES_MAX * _B_TAX_WORDS
 
 # The results of `clear`. LEFT sends the payment to the staged path.
 LEFT, CLEARED, CLEARED_UNLESS_REPEATED = range(3)
 
-_SAFE_MINOR = 1 << 61  # the sum of two such amounts fits in a word
-FREE = np.array([[_SAFE_MINOR, 0, 0, 0, 0, 0]], np.int64)  # the bands of a kind that has no price
+_SAFE_MINOR = 1 << 57  # such an amount, its fee and all their taxes fit in a word
+FREE = np.array([[_SAFE_MINOR] + [0] * (_BAND_WORDS - 1)], np.int64)  # the bands of a kind that has no price
 _OWN_MOVE = int(TransferCode.SAVINGS_RELEASED)  # A savings deposit has this code, which leaves LAST_OUT alone.
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _CANNOT_PAY = _SHUT | int(AccountFlag.PIN_LOCKED | AccountFlag.PIN_TEMPORARY)
@@ -47,18 +56,55 @@ _PAYEE_FEE, _COMMISSION = int(TransferCode.PAYEE_FEE), int(TransferCode.COMMISSI
 
 
 def bands_of(tariff: Tariff, kind: PaymentKind, bearer: str) -> Int64s:
-    """Return a tariff's bands as rows of an upper amount and its `Fee`. Other amounts are left to the staged path."""
-    table, commissions = tariff.tables[kind], tariff.commissions.get(kind)
-    uppers = {*table.uppers_minor}
-    if commissions is not None:
-        uppers |= {commissions.minimum_minor - 1, *commissions.uppers_minor}
-    bands = []
-    for upper in sorted(one for one in uppers if table.minimum_minor <= one <= table.uppers_minor[-1]):
-        fee = tariff.fee(kind, upper, bearer) or (0, 0, upper, 0, 0)  # the payee's fee would take the whole amount
-        if max(upper, *fee) >= _SAFE_MINOR:
+    """Return a tariff's bands as rows. Other amounts are left to the staged path."""
+    table, commissions, bands = tariff.tables[kind], tariff.commissions.get(kind), []
+    percent, duty_ppm = CUSTOMER_PERCENTS.get(bearer, table.customer_percent), tariff.excise_percent * PPM // 100
+    for upper in tariff.uppers_minor(kind):
+        fee, commission = table.price_at(upper), commissions.price_at(upper) if commissions else Price()
+        if percent is None:
+            share = Price(table.shares(upper)[1])
+        else:
+            share = Price(rate_ppm=(100 - percent) * PPM // 100, rounding=Rounding.DOWN)
+        taxes = [(tax.is_on_amount, tax.is_included, tax.table.price_at(upper)) for tax in tariff.taxes_by_kind[kind]]
+        taxes = taxes or [(False, True, Price(rate_ppm=duty_ppm, whole_ppm=PPM + duty_ppm))]
+        if max(upper, fee.fixed_minor, commission.fixed_minor, *(tax[2].fixed_minor for tax in taxes)) >= _SAFE_MINOR:
             break
-        bands.append((upper, *fee))
-    return np.array(bands, np.int64).reshape(-1, 6)
+        words = [upper, *fee, *share, *commission, *(word for tax in taxes for word in (*tax[:2], *tax[2]))]
+        bands.append(words + [0] * (_BAND_WORDS - len(words)))
+    return np.array(bands, np.int64).reshape(len(bands), _BAND_WORDS)
+
+
+@merged
+def _price(band: Any, at: int, base: int) -> Any:
+    """Do what `Price.of` does. The base is divided before it is multiplied, so that nothing overflows."""
+    price, rate, step = band[at], band[at + 1], band[at + 4]
+    if rate and base:
+        divisor = band[at + 6] * step
+        bias = min(divisor * band[at + 5] // 2, divisor - 1)
+        price += (base // divisor * rate + (base % divisor * rate + bias) // divisor) * step
+    return min(max(price, band[at + 2]), band[at + 3])
+
+
+@merged
+def _charge(row: Any, band: Any, tax_count: int) -> None:
+    """Fill in a row's fees, taxes and commission, as `Tariff.fee` does."""
+    amount = row[AMOUNT]
+    whole, row[COMMISSION] = _price(band, _B_FEE, amount), _price(band, _B_COMMISSION, amount)
+    payees = _price(band, _B_SHARE, whole)
+    for is_payee in range(2):
+        share = total = net = payees if is_payee else whole - payees
+        for tax in range(tax_count):
+            at, due = _B_TAXES + tax * _B_TAX_WORDS, 0
+            is_on_amount, is_included = band[at], band[at + 1]
+            if not is_on_amount or is_included == is_payee:
+                due = _price(band, at + 2, amount if is_on_amount else share)
+            if is_included and not is_on_amount:
+                due = min(due, net)
+                net -= due
+            else:
+                total += due
+            row[TAXES + is_payee * TAXES_MAX + tax] = due
+        row[FEE + 2 * is_payee], row[EXCISE + 2 * is_payee] = total, total - net
 
 
 @njit
@@ -77,8 +123,7 @@ def clear(
             band += 1
         if amount < tables[table, T_MINIMUM] or band == tables[table, T_END]:
             continue
-        for at in range(5):
-            rows[i, FEE + at] = bands[band, 1 + at]
+        _charge(rows[i], bands[band], tables[table, T_TAX_COUNT])
         if rows[i, PAYEE_FEE] >= amount or rows[i, FEE] > rows[i, FEE_MAX]:
             continue
         if rows[i, COMMISSION] and not tables[table, T_COMMISSIONS]:
@@ -108,6 +153,17 @@ def _leg(legs: Any, at: int, debit: int, credit: int, amount: int, code: int) ->
     return at + 1
 
 
+@merged
+def _tax_legs(legs: Any, end: int, row: Any, table: Any, amounts: int, code: int) -> int:
+    for tax in range(table[T_TAX_COUNT]):
+        due, at = row[amounts + tax], T_TAXES + tax * TAX_WORDS
+        if due:
+            legs[end, 9], legs[end, 12] = table[at + 1], table[at + 2]
+            legs[end, 13], legs[end, 14] = table[at + 3], table[at + 4]
+            end = _leg(legs, end, row[PAYER], table[at], due, code)
+    return end
+
+
 @njit
 def write(
     rows: Any, tables: Any, decision: int, scores_ppm: Any, sights: Any, model: int, thresholds: int, records: Any,
@@ -126,8 +182,8 @@ def write(
         end = _leg(legs, end, payer, payee, row[AMOUNT] - row[PAYEE_FEE], table[T_CODE])
         end = _leg(legs, end, payer, table[T_FEES], row[FEE] - row[EXCISE], _FEE)
         end = _leg(legs, end, payer, table[T_FEES], row[PAYEE_FEE] - row[PAYEE_EXCISE], _PAYEE_FEE)
-        end = _leg(legs, end, payer, table[T_EXCISE], row[PAYEE_EXCISE], _PAYEE_FEE)
-        end = _leg(legs, end, payer, table[T_EXCISE], row[EXCISE], _EXCISE_DUTY)
+        end = _tax_legs(legs, end, row, table, PAYEE_TAXES, _PAYEE_FEE)
+        end = _tax_legs(legs, end, row, table, TAXES, _EXCISE_DUTY)
         end = _leg(legs, end, table[T_COMMISSIONS], payee, row[COMMISSION], _COMMISSION)
         flags = layout.PENDING if table[T_STATUS] else 0  # Any status but OK means that the money is reserved.
         for at in range(first, end):
@@ -135,7 +191,8 @@ def write(
             legs[at, 7], legs[at, 8] = row[ID_LO], row[ID_HI]
             legs[at, layout.W_TIMEOUT_LEDGER] = table[T_WAITS_S] | table[T_LEDGER] << 32
             legs[at, layout.W_CODE_FLAGS] |= (flags | layout.LINKED if at + 1 < end else flags) << 16
-            legs[at, 12], legs[at, 13], legs[at, 14] = row[REFERENCE], row[REFERENCE + 1], row[REFERENCE + 2]
+            if not legs[at, 9]:  # A named tax keeps its name.
+                legs[at, 12], legs[at, 13], legs[at, 14] = row[REFERENCE], row[REFERENCE + 1], row[REFERENCE + 2]
         record = records[i]
         record[0], record[1], record[2], record[3] = row[ID_LO], row[ID_HI], payer, payee
         record[4], record[5], record[6], record[7] = row[AMOUNT], row[FEE], row[EXCISE], row[HASH]

@@ -1,4 +1,4 @@
-"""Builds the packed, linked transfers of a payment: principal, fee, excise duty and commission.
+"""Builds the packed, linked transfers of a payment: principal, fee, taxes and commission.
 
 The legs succeed or fail together. All functions here are pure.
 """
@@ -15,6 +15,7 @@ from msgspec import Struct
 from node.ledger.records import TransferFlag, leg_id, split_id
 from node.ledger.statuses import TransferCode
 from node.payments.tariffs import Fee
+from node.payments.taxes import TAX_MARK
 
 HOLD_TIMEOUT_S = 24 * 3_600  # a held payment that no analyst decides expires after this time
 _LINKED, _PENDING = int(TransferFlag.LINKED), int(TransferFlag.PENDING)
@@ -34,6 +35,7 @@ class Parties(NamedTuple):  # a named tuple, because a frozen dataclass takes fo
     ledger: int
     commissions: int = 0  # the account from which the operator pays agents
     agent: int = 0
+    taxes: Sequence[int] = ()  # the accounts of the payee's named taxes, and then of the payer's
 
 
 class Leg(Struct, frozen=True, gc=False):
@@ -64,7 +66,7 @@ def pack_legs(
 ) -> bytes:  # fmt: skip
     """Pack a payment's legs as one linked chain.
 
-    The legs pay the principal to the payee, the net fees to the revenue account, the duty to the tax account, and the
+    The legs pay the principal to the payee, the net fees to the revenue account, each tax to its account, and the
     commission from the operator to the agent. The payee's share of the fee is deducted from the principal.
 
     `hold_s` reserves the funds for that many seconds instead of moving them, and `waits` reserves them until they are
@@ -77,10 +79,17 @@ def pack_legs(
         legs.append((payer, parties.fees, fee.fee_minor - excise_minor, _FEE, ledger))
     if payee_net_minor:
         legs.append((payer, parties.fees, payee_net_minor, _PAYEE_FEE, ledger))
-    if fee.payee_excise_minor:  # a separate leg, because it counts as part of the amount sent
-        legs.append((payer, parties.excise, fee.payee_excise_minor, _PAYEE_FEE, ledger))
-    if excise_minor:
-        legs.append((payer, parties.excise, excise_minor, _EXCISE_DUTY, ledger))
+    names = {}
+    if parties.taxes:  # The payee's taxes have the code of its fee, because they count as part of the amount sent.
+        codes = [_PAYEE_FEE] * len(fee.payee_taxes) + [_EXCISE_DUTY] * len(fee.taxes)
+        for tax, account, of_tax in zip(fee.payee_taxes + fee.taxes, parties.taxes, codes, strict=True):
+            names[len(legs)] = tax.name.encode()
+            legs.append((payer, account, tax.amount_minor, of_tax, ledger))
+    else:
+        if fee.payee_excise_minor:
+            legs.append((payer, parties.excise, fee.payee_excise_minor, _PAYEE_FEE, ledger))
+        if excise_minor:
+            legs.append((payer, parties.excise, excise_minor, _EXCISE_DUTY, ledger))
     if fee.commission_minor:
         legs.append((parties.commissions, parties.agent, fee.commission_minor, _COMMISSION, ledger))
     if more:
@@ -91,9 +100,10 @@ def pack_legs(
     packed = b""
     for number, (debit, credit, minor, of_leg, ledger) in enumerate(legs):
         id_lo, id_hi = split_id(leg_id(payment_id, number) if number or not first_id else first_id)
+        mark, narrative = (TAX_MARK, names[number]) if number in names else (0, reference)
         packed += _TRANSFER.pack(
-            id_lo, id_hi, debit, credit, minor, 0, 0, group_lo, group_hi, 0,
-            hold_s, ledger, of_leg, flags | _LINKED if number < last else flags, 0, reference,
+            id_lo, id_hi, debit, credit, minor, 0, 0, group_lo, group_hi, mark,
+            hold_s, ledger, of_leg, flags | _LINKED if number < last else flags, 0, narrative,
         )  # fmt: skip
     return packed
 

@@ -5,8 +5,9 @@ Changes that are probably mistakes are flagged, such as a price that disappears 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from decimal import Decimal
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -15,7 +16,9 @@ from kibubu_client.currencies import CURRENCIES, Currency
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms
-from node.payments.tariffs import KIND_NAMES, Table, Tariff
+from node.payments.prices import NO_LIMIT, PPM, Price, Table
+from node.payments.tariffs import KIND_NAMES, Tariff
+from node.payments.taxes import Tax
 
 TIMES_UNUSUAL = 10  # the effect of a misplaced decimal point
 _AGENT = int(AccountKind.AGENT)
@@ -69,8 +72,9 @@ def tariff_changes(before: Tariff | None, after: Tariff) -> Changes:
         changes.add(f"the first prices in {after.currency}: {', '.join(KIND_NAMES[kind] for kind in after.tables)}")
     else:
         _compare_settings(changes, before, after)
-        _compare_tables(changes, before.tables, after.tables, _Reader(currency, "", _fees))
-        _compare_tables(changes, before.commissions, after.commissions, _Reader(currency, "commission.", _commission))
+        _compare_tables(changes, before.tables, after.tables, currency, "")
+        _compare_tables(changes, before.commissions, after.commissions, currency, "commission.")
+    _compare_taxes(changes, before.taxes if before else (), after.taxes, currency)
     circle = circle_text(after)
     if circle and circle != (circle_text(before) if before is not None else ""):
         changes.add(circle)
@@ -104,67 +108,94 @@ def _compare_settings(changes: Changes, before: Tariff, after: Tariff) -> None:
             changes.add(f"{KIND_NAMES[kind]}: may be stopped for {old_s} s -> {new_s} s")
 
 
-Amounts = tuple[int, ...]  # one payment's fee for each party that pays one
+class _Charge(NamedTuple):
+    text: str
+    price: Price | None = None
 
 
-def _fees(table: Table, at: int) -> Amounts:
-    return (table.fees_minor[at], table.payee_fees_minor[at] if table.payee_fees_minor else 0)
+def _charge_at(table: Table, amount_minor: int, currency: Currency) -> _Charge:
+    if not table.minimum_minor <= amount_minor <= table.uppers_minor[-1]:
+        return _Charge("no price")
+    price = table.price_at(amount_minor)
+    if price.rate_ppm:
+        share = f", {table.customer_percent} % of it by the payer" if table.payee_fees_minor else ""
+        return _Charge(_formula(price, currency) + share, price)
+    payer, payee = table.shares(amount_minor)
+    share = f" and {currency.plain(payee)} by the payee" if payee else ""
+    return _Charge(currency.plain(payer) + share, Price(payer + payee))
 
 
-def _commission(table: Table, at: int) -> Amounts:
-    return (table.fees_minor[at],)
+def _formula(price: Price, currency: Currency) -> str:
+    if not price.rate_ppm:
+        return currency.plain(price.of(0))
+    text = f"{currency.plain(price.fixed_minor)} + " if price.fixed_minor else ""
+    text += f"{Decimal(price.rate_ppm) * 100 / PPM} % rounded {price.rounding.name.lower().replace('_', ' ')}"
+    text += f" to {currency.plain(price.round_to_minor)}" if price.round_to_minor > 1 else ""
+    text += f", at least {currency.plain(price.minimum_minor)}" if price.minimum_minor else ""
+    return text + (f", at most {currency.plain(price.cap_minor)}" if price.cap_minor < NO_LIMIT else "")
 
 
-@dataclass(frozen=True, slots=True)
-class _Reader:
-    currency: Currency
-    prefix: str
-    amounts: Callable[[Table, int], Amounts]
+def _compare_taxes(changes: Changes, before: Sequence[Tax], after: Sequence[Tax], currency: Currency) -> None:
+    for name in dict.fromkeys(tax.name for tax in (*before, *after)):
+        old, new = ([tax for tax in side if tax.name == name] for side in (before, after))
+        was, now = ("; ".join(_tax_text(tax, currency) for tax in side) or "none" for side in (old, new))
+        has_jump = any(
+            _jump(one.table.price_at(minor), other.table.price_at(minor), minor)
+            for one, other in zip(old, new, strict=False)
+            for minor in other.table.uppers_minor
+        )
+        if was != now:
+            changes.add(f"tax {name}: {was} -> {now}", unusual=has_jump or not new)
 
-    def at(self, table: Table, amount_minor: int) -> Amounts | None:
-        """Return the fees for an amount, or None if the table has no price for it."""
-        if amount_minor < table.minimum_minor:
-            return None
-        band = next((at for at, upper in enumerate(table.uppers_minor) if amount_minor <= upper), None)
-        return self.amounts(table, band) if band is not None else None
 
-    def text(self, amounts: Amounts | None) -> str:
-        if amounts is None:
-            return "no price"
-        payer, payee = self.currency.plain(amounts[0]), self.currency.plain(amounts[-1])
-        return f"{payer} and {payee} by the payee" if len(amounts) > 1 and amounts[1] else payer
+def _tax_text(tax: Tax, currency: Currency) -> str:
+    bands = " / ".join(
+        _formula(price, currency) + (f" from {currency.plain(low + 1)}" if low else "")
+        for low, price in zip(tax.table.borders_minor, tax.table.prices, strict=False)
+    )
+    base = f"{'included in' if tax.is_included else 'added to'} the {'amount' if tax.is_on_amount else 'fee'}"
+    return f"{bands}, {base} of {', '.join(KIND_NAMES[kind] for kind in tax.kinds)}, paid to {tax.account}"
 
 
 def _compare_tables(
-    changes: Changes, before: Mapping[PaymentKind, Table], after: Mapping[PaymentKind, Table], read: _Reader
+    changes: Changes,
+    before: Mapping[PaymentKind, Table],
+    after: Mapping[PaymentKind, Table],
+    currency: Currency,
+    prefix: str,
 ) -> None:
     for kind, name in KIND_NAMES.items():
         old, new = before.get(kind), after.get(kind)
         if old is None and new is not None:
-            changes.add(f"{read.prefix}{name}: new")
+            changes.add(f"{prefix}{name}: new")
         elif old is not None and new is None:
-            changes.add(f"{read.prefix}{name}: no price any more", unusual=True)
+            changes.add(f"{prefix}{name}: no price any more", unusual=True)
         elif old is not None and new is not None:
-            for low, high, was, now in _pieces(old, new, read):
-                per_unit = read.currency.minor_per_unit
-                which = f"{low // per_unit + 1}-{high // per_unit}"  # as published: 101-500 means everything above 100
-                is_unusual = (was is not None and now is None) or _jump(was, now)
-                changes.add(f"{read.prefix}{name} {which}: {read.text(was)} -> {read.text(now)}", unusual=is_unusual)
+            for low, high, was, now in _pieces(old, new, currency):
+                unit = currency.minor_per_unit
+                # As published, 101-500 means everything above 100.
+                first = low // unit + 1 if low and not low % unit and not high % unit else Decimal(low + 1) / unit
+                is_unusual = was.price is not None and (now.price is None or _jump(was.price, now.price, high))
+                changes.add(
+                    f"{prefix}{name} {first}-{Decimal(high) / unit}: {was.text} -> {now.text}", unusual=is_unusual
+                )
 
 
-def _jump(was: Amounts | None, now: Amounts | None) -> bool:
-    return was is not None and now is not None and jumps(sum(was), sum(now))
+def _jump(was: Price, now: Price, amount_minor: int) -> bool:
+    """Compare the parts too, because a cap can hide a wrong rate."""
+    parts = [(one.of(amount_minor), one.fixed_minor, one.rate_ppm, one.minimum_minor) for one in (was, now)]
+    return any(map(jumps, *parts))
 
 
-def _pieces(old: Table, new: Table, read: _Reader) -> Iterator[tuple[int, int, Amounts | None, Amounts | None]]:
+def _pieces(old: Table, new: Table, currency: Currency) -> Iterator[tuple[int, int, _Charge, _Charge]]:
     """Yield (low, high, old price, new price) for each range of amounts whose price changed.
 
     A range excludes `low` and includes `high`. Adjacent ranges with the same prices are merged.
     """
-    borders = sorted({border for table in (old, new) for border in (table.minimum_minor - 1, *table.uppers_minor)})
-    pending: tuple[int, int, Amounts | None, Amounts | None] | None = None
+    borders = sorted({*old.borders_minor, *new.borders_minor})
+    pending: tuple[int, int, _Charge, _Charge] | None = None
     for low, high in pairwise(borders):
-        was, now = read.at(old, high), read.at(new, high)
+        was, now = _charge_at(old, high, currency), _charge_at(new, high, currency)
         if pending is not None and pending[2:] == (was, now):
             pending = (pending[0], high, was, now)
             continue
@@ -196,7 +227,7 @@ def reaches_floats(terms: KindTerms) -> bool:
 def best_circle(tariff: Tariff) -> Circle:
     """Return the most profitable circle of one deposit and one route back to an agent.
 
-    Only the amounts at the borders of tariff bands are tried, because prices change only there.
+    Only the amounts at which a band ends, or a percentage reaches its minimum or cap, are tried.
     """
     amounts = _borders_minor(tariff)
     return max(
@@ -238,12 +269,23 @@ def _cheapest_sends_minor(tariff: Tariff, amount_minor: int) -> int | None:
 
 def _borders_minor(tariff: Tariff) -> set[int]:
     tables = (*tariff.tables.values(), *tariff.commissions.values())
-    return {
-        minor
+    bends = {
+        (limit_minor - price.fixed_minor) * PPM // price.rate_ppm
         for table in tables
-        for upper in (table.minimum_minor, *table.uppers_minor)
-        for minor in (upper, upper + 1)
+        for price in table.prices
+        for limit_minor in (price.minimum_minor, price.cap_minor)
+        if price.rate_ppm and price.fixed_minor < limit_minor < NO_LIMIT
     }
+    return (
+        bends
+        | {border for tax in tariff.taxes for border in tax.table.borders_minor}
+        | {
+            minor
+            for table in tables
+            for upper in (table.minimum_minor, *table.uppers_minor)
+            for minor in (upper, upper + 1)
+        }
+    )
 
 
 def _circles(tariff: Tariff) -> list[tuple[PaymentKind, ...]]:

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from kibubu_client.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
-from node.payments.tariffs import STOP_S_MAX, Tariff, TariffError, excise_within, parse_tariff, tariff_of
+from node.payments.prices import STOP_S_MAX
+from node.payments.tariffs import Tariff, TariffError, excise_within, parse_tariff, tariff_of
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 
 KES = 404

@@ -108,6 +108,7 @@ class Statement:
             payer=own if pays else other,
             payee=other if pays else own,
             fee_minor=line.fee_minor,
+            taxes=line.taxes,
             description=line.description,
             reference=line.reference,
             receipt=line.receipt,

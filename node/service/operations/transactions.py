@@ -12,6 +12,7 @@ from node.payments.receipts import parse_receipt
 from node.service.operations.parties import outside_payee, outside_sender, party_of
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.history import receipt_text
+from node.service.payments.named_taxes import add_paid_taxes
 from node.service.payments.outside import outside_party
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -41,6 +42,8 @@ class Transactions:
         transaction.receipt, transaction.pay_time_ns = outcome.receipt, outcome.timestamp_ns
         transaction.amount_minor, transaction.payee_amount_minor = outcome.amount_minor, outcome.payee_amount_minor
         transaction.fee_minor, transaction.payee_fee_minor = outcome.fee_minor, outcome.payee_fee_minor
+        del transaction.taxes[:], transaction.payee_taxes[:]  # A quote or a reservation may have set them.
+        add_paid_taxes(transaction, payment.transfers)
         if end == layout.EXPIRED:
             raise RefusedError(
                 common.REASON_EXPIRED, "", "the money was reserved, but was released because nobody decided in time"

@@ -275,8 +275,10 @@ class PaymentHistory:
         """Return what the reversals of a remittance give its payer, in the payer's currency."""
         return self._beside_minor(payment_id, reversals, "converted-back", TransferCode.REVERSAL)
 
-    def fees_returned_minor(self, payment_id: int, reversals: int) -> int:
-        return self._beside_minor(payment_id, reversals, "fee-returned", TransferCode.FEE_RETURNED)
+    def was_fee_returned(self, payment_id: int, reversals: int) -> bool:
+        """A fee may consist only of taxes, so the first tax is looked at too."""
+        first_legs = ("fee-returned", TransferCode.FEE_RETURNED), ("excise-returned", TransferCode.EXCISE_RETURNED)
+        return any(self._beside_minor(payment_id, reversals, *one) for one in first_legs)
 
     def _beside_minor(self, payment_id: int, reversals: int, purpose: str, code: TransferCode) -> int:
         ids = (derived_id(payment_id, purpose, number) for number in range(reversals))

@@ -14,6 +14,7 @@ from node.payments.kinds import BUSINESS_KEYS, KindTerms
 from node.payments.tariffs import Tariffs
 from node.service.fraud.rules import Listed
 from node.service.limits import HANDLES_REMEMBERED_MAX, NAMES_REMEMBERED_MAX
+from node.service.settings.tariffs import usable_tax_account
 from node.storage.books.ledger_store import LedgerStore
 
 _INTERNAL = frozenset({*range(AccountKind.ISSUANCE, AccountKind.OTHER), *SUB_ACCOUNT_KINDS})
@@ -109,6 +110,9 @@ class PaymentParties:
                 if document is not None:
                     return billers.parse_biller(document.body)
         return ""
+
+    def tax_account(self, ledger: int, name: str) -> int:
+        return usable_tax_account(self._store, self.system(ledger, name))
 
     def can_pay_agents(self, ledger: int) -> bool:
         return self.system(ledger, "commissions") > 0

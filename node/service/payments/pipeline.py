@@ -26,7 +26,12 @@ from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.fraud.thresholds import Thresholds
-from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX, QUEUED_PAYMENTS_MAX
+from node.service.limits import (
+    PAYMENTS_IN_CALL_MAX,
+    PAYMENTS_IN_SCORE_MAX,
+    QUEUED_PAYMENTS_MAX,
+    TAXED_PAYMENTS_IN_SCORE_MAX,
+)
 from node.service.payments.calls import Call, Listener, Reply, Result, Retry, response_of, retry_needs_pin
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.fast_path.validation import FastValidator
@@ -209,8 +214,9 @@ class PaymentPipeline:
     def _start_batch(self) -> bool:
         """Start a micro-batch. Ready orders and new requests each get a share of it, so that neither starves."""
         ready = self._queue.ready
-        requests, callers = self._inbox.take(PAYMENTS_IN_SCORE_MAX - min(len(ready), PAYMENTS_IN_CALL_MAX))
-        batch = [ready.popleft() for _ in range(min(len(ready), PAYMENTS_IN_SCORE_MAX - len(requests)))]
+        size_max = TAXED_PAYMENTS_IN_SCORE_MAX if self._view.tariffs.has_taxes else PAYMENTS_IN_SCORE_MAX
+        requests, callers = self._inbox.take(size_max - min(len(ready), PAYMENTS_IN_CALL_MAX))
+        batch = [ready.popleft() for _ in range(min(len(ready), size_max - len(requests)))]
         watch = self._admission.revocations.watch()  # It must begin before any payment is validated.
         if requests:
             self._add_requests(requests, callers, batch)

@@ -14,6 +14,7 @@ from node.ledger.tiers import NS
 from node.payments.gsma import gsma_error
 from node.payments.kinds import Signer
 from node.service.limits import QUOTE_REMEMBERED_S, QUOTES_REMEMBERED_MAX
+from node.service.payments.named_taxes import add_taxes
 from node.service.payments.order import OK, Order
 from node.service.payments.stages.intake import order_to_quote
 from node.service.payments.stages.outcome import add_request_kind
@@ -57,6 +58,7 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         payee_account=order.payee_account if order.terms.payee_key and payment.payee else 0,
         earlier=view.repeats.to_quote(order, payment, now_ns) if order.refusal is OK else None,
     )
+    add_taxes(response, fee)
     if order.promise.hides_amount:
         response.amount_minor = response.commission_minor = 0
     if payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:

@@ -19,6 +19,7 @@ from node.service.accounts.sub_accounts import SubAccounts
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import id_of, original_of, reference_text
 from node.service.payments.long_references import whole_reference
+from node.service.payments.named_taxes import add_paid_taxes
 from node.service.payments.order import Order
 from node.service.payments.outside import outside_party
 from node.service.payments.repeats import RECORDED_AS, REPEATED
@@ -121,6 +122,7 @@ class StoredPayments:
             if terms.agent is not Agent.NEITHER:  # A reversal's commission leg goes back to the operator.
                 outcome.commission_minor = _sum_minor(stored.transfers, TransferCode.COMMISSION)
             outcome.payee_fee_minor = _payee_fee_minor(stored.transfers, outcome.excise_minor, terms)
+            add_paid_taxes(outcome, stored.transfers)
             if terms.ends_abroad:
                 last = stored.transfers[-1]
                 outcome.payee_amount_minor = int(last["amount_minor"])

@@ -20,8 +20,10 @@ from node.ledger.records import TRANSFER
 from node.ledger.statuses import CommandStatus, PaymentKind
 from node.ledger.tiers import KIND as TIERS
 from node.ledger.tiers import Tiers, parse_tiers
+from node.payments.prices import NO_LIMIT, Table
 from node.payments.tariff_changes import Changes
-from node.payments.tariffs import KIND_NAMES, Table, Tariff
+from node.payments.tariffs import KIND_NAMES, Tariff
+from node.payments.taxes import Tax
 from node.service import sources
 from node.service.accounts.freezes import check_legal_freezes, legal_refusals
 from node.service.accounts.legal_holds import check_unapplied_holds
@@ -32,7 +34,8 @@ from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import BUILT_IN, Proposals
 from node.service.fraud import rules
 from node.service.fraud.rules import NO_LISTS, FraudRules
-from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
+from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX, QUOTED_AMOUNTS_MAX
+from node.service.payments.named_taxes import add_taxes
 from node.service.products.fraud_review import lists
 from node.service.products.treasury.public import BankReferences, check_interest_approval
 from node.service.records.long_reads import long_read
@@ -307,8 +310,10 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             tariff = self._tariff(request.currency, request.time_ns)
             if tariff is None:
                 return config_pb2.GetTariffResponse()
-            tables = [_table(kind, table, is_commission=False) for kind, table in tariff.tables.items()]
-            tables += [_table(kind, table, is_commission=True) for kind, table in tariff.commissions.items()]
+            tables = [_fee_table(tariff, kind) for kind in tariff.tables]
+            tables += [
+                _table(table, KIND_NAMES[kind], is_commission=True) for kind, table in tariff.commissions.items()
+            ]
             return config_pb2.GetTariffResponse(
                 found=True,
                 name=tariff.name,
@@ -316,6 +321,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
                 excise_percent=tariff.excise_percent,
                 source=self._tariffs.source_of(tariff),
                 tables=tables,
+                taxes=[_tax(tax, tariff.currency) for tax in tariff.taxes],
             )
 
     async def QuoteTariff(self, request: config_pb2.QuoteTariffRequest, context: Any) -> config_pb2.QuoteTariffResponse:
@@ -324,12 +330,19 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             if kind is None:
                 known = ", ".join(KIND_NAMES.values())
                 raise InvalidRequestError(f"kind: must be one of {known}, not {request.kind[:40]!r}")
+            if len(request.amounts_minor) > QUOTED_AMOUNTS_MAX:
+                raise InvalidRequestError(f"amounts_minor: must be at most {QUOTED_AMOUNTS_MAX} amounts")
             await self._barrier()
             tariff = self._tariff(request.currency, request.time_ns)
-            fee = tariff.fee(kind, request.amount_minor) if tariff is not None else None
+            fee, *others = (
+                tariff.fee(kind, one) if tariff else None for one in (request.amount_minor, *request.amounts_minor)
+            )
+            fees_minor = [one.fee_minor if one else -1 for one in others]
             if tariff is None or fee is None:
-                return config_pb2.QuoteTariffResponse(tariff_version=tariff.version if tariff is not None else 0)
-            return config_pb2.QuoteTariffResponse(
+                return config_pb2.QuoteTariffResponse(
+                    tariff_version=tariff.version if tariff else 0, payer_fees_minor=fees_minor
+                )
+            response = config_pb2.QuoteTariffResponse(
                 found=True,
                 tariff_version=tariff.version,
                 payer_fee_minor=fee.fee_minor,
@@ -337,7 +350,10 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
                 payee_fee_minor=fee.payee_fee_minor,
                 payee_excise_minor=fee.payee_excise_minor,
                 commission_minor=fee.commission_minor,
+                payer_fees_minor=fees_minor,
             )
+            add_taxes(response, fee)
+            return response
 
     def _tariff(self, currency: str, time_ns: int) -> Tariff | None:
         if currency not in CURRENCIES:
@@ -353,15 +369,33 @@ def _list_changed(status: int) -> config_pb2.ChangeFraudListResponse:
     return config_pb2.ChangeFraudListResponse()
 
 
-def _table(kind: PaymentKind, table: Table, *, is_commission: bool) -> config_pb2.TariffTable:
-    payee_fees = table.payee_fees_minor or (0,) * len(table.fees_minor)
-    bands = [
-        config_pb2.TariffBand(upto_minor=upto, payer_fee_minor=payer, payee_fee_minor=payee)
-        for upto, payer, payee in zip(table.uppers_minor, table.fees_minor, payee_fees, strict=True)
-    ]
-    return config_pb2.TariffTable(
-        kind=KIND_NAMES[kind], is_commission=is_commission, minimum_minor=table.minimum_minor, bands=bands,
-        stop_s=table.stop_s,
+def _table(table: Table, kind: str = "", *, is_commission: bool = False) -> config_pb2.TariffTable:
+    shown = config_pb2.TariffTable(
+        kind=kind, is_commission=is_commission, minimum_minor=table.minimum_minor, stop_s=table.stop_s,
+        rounding=table.prices[0].rounding.name.lower(), round_to_minor=table.prices[0].round_to_minor,
+        customer_percent=table.customer_percent,
+    )  # fmt: skip
+    for upto_minor, fee_minor, one in zip(table.uppers_minor, table.fees_minor, table.prices, strict=True):
+        price = config_pb2.TariffPrice(
+            fixed_minor=one.fixed_minor, rate_ppm=one.rate_ppm, minimum_minor=one.minimum_minor,
+            cap_minor=one.cap_minor if one.cap_minor < NO_LIMIT else None,
+        )  # fmt: skip
+        shown.bands.add(upto_minor=upto_minor, payer_fee_minor=fee_minor * is_commission, price=price)
+    return shown
+
+
+def _fee_table(tariff: Tariff, kind: PaymentKind) -> config_pb2.TariffTable:
+    """An older client reads only each band's fees, so these are the most that a party can be charged."""
+    shown = _table(tariff.tables[kind], KIND_NAMES[kind])
+    for band, above_minor in zip(shown.bands, tariff.tables[kind].borders_minor, strict=False):
+        band.payer_fee_minor, band.payee_fee_minor = tariff.fees_max_minor(kind, above_minor, band.upto_minor)
+    return shown
+
+
+def _tax(tax: Tax, currency: str) -> config_pb2.TariffTax:
+    return config_pb2.TariffTax(
+        name=tax.name, account=f"{currency}/{tax.account}", is_on_amount=tax.is_on_amount, is_included=tax.is_included,
+        kinds=[KIND_NAMES[kind] for kind in tax.kinds], table=_table(tax.table),
     )  # fmt: skip
 
 

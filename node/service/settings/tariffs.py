@@ -8,11 +8,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import date
 
+from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.history import Document
 from node.payments.tariffs import DatedTariffs, Tariff, tariff_of
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "tariff"
+_SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
+
+
+def usable_tax_account(store: LedgerStore, account: int) -> int:
+    """Return the account, or 0 if it is missing, frozen, closed or not an account for taxes."""
+    is_for_taxes = store.columns.item(account, Column.KIND) == AccountKind.EXCISE_DUTY
+    return account if is_for_taxes and not store.columns.item(account, Column.FLAGS) & _SHUT else 0
 
 
 class TariffsInForce:
@@ -85,6 +93,10 @@ class TariffsInForce:
     @property
     def ledgers(self) -> set[int]:
         return self._now().ledgers
+
+    @property
+    def has_taxes(self) -> bool:
+        return self._now().has_taxes
 
     def currency_of(self, ledger: int) -> str:
         return self._now().currency_of(ledger)

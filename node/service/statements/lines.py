@@ -1,6 +1,6 @@
 """Combines a payment's legs in one account into a statement line, with its counterparty and its amounts.
 
-A line never includes a transfer's narrative, because narratives contain the names of makers and analysts.
+A line includes no narrative except a tax's name, because narratives contain the names of makers and analysts.
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ from collections.abc import Sequence
 from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_PAID, LINE_STATE_RESERVED, StatementLine
 
 from node.ledger import layout
-from node.ledger.records import TransferFlag
+from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KindTerms, terms_of
 from node.service.payments.history import PaymentHistory, receipt_text, reference_as_id
 from node.service.payments.long_references import whole_reference
 from node.service.payments.manual_debits import ManualReceipts
+from node.service.payments.named_taxes import tax_name
 from node.service.payments.outside import outside_party
 from node.service.statements.moves import Move
 from node.service.statements.names import Names, Party
@@ -84,15 +85,20 @@ class Lines:
         return (not self._to_ns or due_ns < self._to_ns) and self._store.pending_end(move.first_leg) == layout.EXPIRED
 
     def _add_amounts(self, line: StatementLine, moves: Sequence[Move]) -> None:
-        for move in moves:
+        for move in reversed(moves):
             gain_minor = move.gain_minor(self._account)
             if move.code == TransferCode.COMMISSION:
                 line.commission_minor += gain_minor
             elif move.code in _FEE_CODES:
                 line.fee_minor -= gain_minor
+                if move.code != TransferCode.PAYEE_FEE or gain_minor > 0:  # The payer only passes on the payee's taxes.
+                    _add_tax(line, move.leg.record, -gain_minor)
             elif gain_minor > 0:
                 line.in_minor += gain_minor + _payees_share_minor(move)
-                line.fee_minor += _payees_share_minor(move)
+                line.fee_minor += (share_minor := _payees_share_minor(move))
+                for leg in move.payment.transfers if share_minor and move.payment is not None else ():
+                    if int(leg["code"]) == TransferCode.PAYEE_FEE:
+                        _add_tax(line, leg, int(leg["amount_minor"]))
             else:
                 line.out_minor += _payees_share_minor(move) - gain_minor
                 line.fee_minor -= _payees_share_minor(move)
@@ -136,6 +142,11 @@ class Lines:
             sent = self._past.paid_by(original)  # A voucher's sender knows it by the receipt for sending it.
             return receipt_text(self._store, sent if int(sent.record["payer_account"]) == self._account else original)
         return "" if terms.reference_is_payee else whole_reference(self._store, payment)
+
+
+def _add_tax(line: StatementLine, leg: Records, amount_minor: int) -> None:
+    if name := tax_name(leg):
+        line.taxes.add(name=name, amount_minor=amount_minor)
 
 
 def _payees_share_minor(move: Move) -> int:

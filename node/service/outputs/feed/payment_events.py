@@ -6,6 +6,7 @@ equal what single_events.py builds record by record, and a test compares the two
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
 
@@ -21,10 +22,12 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.ledger.tiers import NS
 from node.payments.kinds import KINDS, Agent, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
+from node.payments.taxes import TAX_MARK
 from node.service.accounts.sub_accounts import OWN_MOVE
 from node.service.outputs.feed import transfer_events
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.long_references import CUT_BYTES_MIN
+from node.service.payments.named_taxes import TAX_FIELDS, packed_taxes
 from node.service.payments.stages.outcome import STATUS_NAMES, model_name
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore
@@ -95,6 +98,7 @@ class PaymentColumns:
         outcome = {
             "position": self._positions, "receipt": self._receipts, "status": records["status"],
             "payee_fee_minor": self._payee_fees_minor * (records["status"] != 0),
+            **{field: tuple(map(packed_taxes, names, amounts)) for field, names, amounts in self._taxes()},
         }  # fmt: skip
         return {
             "state": np.where(records["status"], feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_DONE),
@@ -136,10 +140,29 @@ class PaymentColumns:
             "payer_available_minor": self._balances(records["payer_account"], outcomes)[1],
             "payee_available_minor": self._balances(records["payee_account"], outcomes)[1],
         }  # fmt: skip
-        return feed_pb2.PlainPayments(
+        plain = feed_pb2.PlainPayments(
             currency=self._currencies, receipt=[*map(bytes.decode, self._receipts)], reference=self._references,
             **self._people(), **{name: column.tolist() for name, column in numbers.items()},
         )  # fmt: skip
+        for field, names, amounts_minor in self._taxes():
+            for name in dict.fromkeys(names[amounts_minor > 0].tolist()):
+                column = (amounts_minor * (names == name)).sum(axis=0)
+                getattr(plain, field).add(name=name.decode(), amount_minor=column.tolist())
+        return plain
+
+    def _taxes(self) -> Iterator[tuple[str, Records, Int64s]]:
+        """Yield each field of named taxes with their names and amounts. Row n has each payment's nth tax."""
+        legs = self._payments.legs
+        marked = np.flatnonzero(legs["reference"] == TAX_MARK)
+        for code, field in TAX_FIELDS.items() if len(marked) else ():
+            own = marked[legs["code"][marked] == code]
+            owners = self._payments.owners[own]
+            places = np.arange(len(own)) - np.searchsorted(owners, owners)
+            shape = places.max(initial=-1) + 1, len(self._records)
+            names, amounts_minor = np.zeros(shape, "S32"), np.zeros(shape, np.int64)
+            names[places, owners] = legs["narrative"][own].view("S32")
+            amounts_minor[places, owners] = legs["amount_minor"][own]
+            yield field, names, amounts_minor
 
     def _people(self) -> dict[str, Any]:
         profile_of, terms = self._view.parties.profile_of, self._terms

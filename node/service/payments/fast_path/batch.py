@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
@@ -19,8 +19,8 @@ from node.payments import fast_path as c
 from node.payments.keyed_receipts import Receipts
 from node.payments.pin import PIN_DIGITS
 from node.payments.pin_tries import PIN_TRIES_MAX
-from node.payments.tariffs import Fee
 from node.service.payments.fast_path.tables import KindTable
+from node.service.payments.named_taxes import packed_taxes
 from node.service.payments.order import Order, Posting
 from node.service.payments.rules import NO_ROWS, NOT_SCORED, Funding, Risk, StagedPayment
 from node.service.payments.stages.intake import with_conditions
@@ -141,7 +141,7 @@ class FastBatch(Struct, frozen=True):
         """Return a row as a staged payment that is priced and has passed validation."""
         table = self.tables[self.rows.item(row, c.TABLE)]
         return StagedPayment(
-            self.order(row), place=self.places.item(row), fee=Fee(*self.rows[row, c.FEE : c.SHORTFALL].tolist()),
+            self.order(row), place=self.places.item(row), fee=table.fee_of(self.rows[row].tolist()),
             tariff_version=self.table_words.item(table.number, c.T_VERSION), stop_s=table.stop_s,
             pin_verdict=PinVerdict.NOT_CHECKED if self.is_bulk else PinVerdict.RIGHT, funding=self.fundings.get(row),
         )  # fmt: skip
@@ -195,7 +195,18 @@ class FastBatch(Struct, frozen=True):
             receipts.of_all(applied.position, offsets, now_ns, ledgers),
             [model if one else b"" for one in is_scored.tolist()],
         )
-        return packed_items(_NUMBERS, values, _TEXTS, texts), np.flatnonzero(~went_through).tolist()
+        taxes = [*self._taxes()]
+        fields = np.append(_TEXTS, _fields(*[name for name, _ in taxes])) if taxes else _TEXTS
+        packed = packed_items(_NUMBERS, values, fields, [*texts, *[column for _, column in taxes]])
+        return packed, np.flatnonzero(~went_through).tolist()
+
+    def _taxes(self) -> Iterator[tuple[str, list[bytes]]]:
+        """Yield a field of the outcomes, and one more tax of that field for each row."""
+        for at in range(max([len(table.taxes) for table in self.tables])):
+            names = np.array([table.taxes[at].name.encode() if at < len(table.taxes) else b"" for table in self.tables])
+            for field, first in (("taxes", c.TAXES), ("payee_taxes", c.PAYEE_TAXES)):
+                if (amounts_minor := self.rows[:, first + at]).any():
+                    yield field, packed_taxes(names[self.rows[:, c.TABLE]], amounts_minor)
 
     def counts(self, but: Sequence[int]) -> Counter[tuple[PaymentKind, str]]:
         """Count the payments by kind and status, leaving out the rows in `but`."""

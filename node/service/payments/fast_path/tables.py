@@ -5,6 +5,7 @@ This is also the fast path's only gate. A kind gets no table if a rule that the 
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable, Sequence
 
 import numpy as np
@@ -19,7 +20,8 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.payments import fast_path as c
 from node.payments.kinds import AIRTIME_BY_PROVIDER, KINDS, KindTerms
-from node.payments.tariffs import Tariff
+from node.payments.tariffs import Fee, Tariff
+from node.payments.taxes import TAX_MARK, Tax, TaxDue
 from node.service.limits import REPEAT_WINDOW_S
 from node.service.payments.extensions import ORDER_MAKERS, RoutedOrders
 from node.service.payments.order import Posting
@@ -41,6 +43,15 @@ class KindTable(Struct, frozen=True, gc=False):
     status: PaymentStatus  # The status of a payment that is accepted.
     stop_s: int
     routed: RoutedOrders | None
+    taxes: Sequence[Tax]
+
+    def fee_of(self, row: list[int]) -> Fee:
+        """Return the price that `clear` has written into a row."""
+        sides = [
+            tuple([TaxDue(tax.name, tax.account, row[at]) for at, tax in enumerate(self.taxes, first) if row[at]])
+            for first in (c.TAXES, c.PAYEE_TAXES)
+        ]
+        return Fee._make([*row[c.FEE : c.SHORTFALL], *sides])
 
 
 class FeeBands:
@@ -94,7 +105,12 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
             minimum_minor, stop_s = prices.minimum_minor, 0 if terms.only_in_batch else prices.stop_s
         if not len(bands) or (terms.kind in tariff.commissions and terms.kind is not _K.CASH_OUT):
             return None  # The fast path pays a commission to the payee, which is right only for withdrawals.
-        if not self._admit_rules(terms.kind):
+        fees, excise = parties.operators(tariff.ledger)
+        taxes, of_taxes = tariff.taxes_by_kind[terms.kind] if terms.is_priced else (), list[int]()
+        for tax in taxes:
+            name = struct.unpack("<3q", tax.name.encode().ljust(24, b"\0"))
+            of_taxes += parties.tax_account(tariff.ledger, tax.account), TAX_MARK, *name
+        if not all(of_taxes[:: c.TAX_WORDS]) or not self._admit_rules(terms.kind):
             return None
         if routed is not None:
             posting = routed.posting
@@ -104,12 +120,13 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         first = sum(map(len, self._bands))
         self._bands.append(bands)
         self._words.append((
-            terms.kind, terms.scored_as, terms.code, tariff.ledger, *parties.operators(tariff.ledger),
+            terms.kind, terms.scored_as, terms.code, tariff.ledger, fees, len(taxes) or 1,
             parties.system(tariff.ledger, "commissions") if terms.kind in tariff.commissions else 0, version,
             stop_s, posting.waits_s, status, _bits(terms.payer_kinds) or _CUSTOMERS,
             _bits(terms.payee_kinds) or _ANY_KIND, minimum_minor, first, first + len(bands), terms.signer,
+            *(of_taxes or (excise, 0, 0, 0, 0)),
         ))  # fmt: skip
-        self.in_order.append(KindTable(len(self.in_order), terms, posting, tariff, status, stop_s, routed))
+        self.in_order.append(KindTable(len(self.in_order), terms, posting, tariff, status, stop_s, routed, taxes))
         return self.in_order[-1]
 
     def _admit_rules(self, kind: PaymentKind) -> bool:
@@ -126,7 +143,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         return routed.payee_account(self._view, payment, payer_account, payee, self.now_ns)
 
     def words(self) -> Int64s:
-        return np.array(self._words, np.int64)
+        width = max(map(len, self._words), default=0)
+        return np.array([words + (0,) * (width - len(words)) for words in self._words], np.int64)
 
     def validate(
         self, rows: Int64s, words: Int64s, accounts: Int64s, requests: Sequence[Payment] = ()
@@ -146,7 +164,7 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         for check in self._row_checks:
             passes[check(view, checked)] = 0
         if fundings := {row: one for row, one in checked.fundings.items() if one.command is None}:
-            rows[[*fundings], c.BORROWED :] = [
+            rows[[*fundings], c.BORROWED : c.TAXES] = [
                 (one.amount_minor, len(one.transfers) // TRANSFER.itemsize) for one in fundings.values()
             ]
         passes[rows[:, c.SHORTFALL] > rows[:, c.BORROWED]] = 0

@@ -18,6 +18,7 @@ from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import BY_TRANSFER_STATUS
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.service.payments.history import PaymentHistory
+from node.service.payments.named_taxes import add_taxes
 from node.service.payments.order import Order
 from node.service.payments.rules import StagedPayment
 from node.service.rpc.admission import Applied
@@ -88,6 +89,8 @@ def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: R
     )
     if fee.commission_minor or fee.payee_fee_minor:
         outcome.commission_minor, outcome.payee_fee_minor = fee.commission_minor, fee.payee_fee_minor
+    if payment.transfers:  # A retry reads the taxes from the legs.
+        add_taxes(outcome, fee)
     judge_by_legs(outcome, payment.status, legs, payment.legs, order.terms, order.payer_account, order.signer_account)
     add_details(outcome, order)
     if payment.funding is not None and payment.transfers and not outcome.gsma_code:

@@ -63,6 +63,8 @@ def _transfers(parties: PaymentParties, order: Order, fee: Fee, hold_s: int, *, 
         commission = Leg(commissions, agent, fee.commission_minor, TransferCode.COMMISSION, order.ledger)
         return pack_chain(order.payment_id, [*posting.legs, commission] if fee.commission_minor else posting.legs)
     accounts = Parties(order.payer_account, order.payee_account, fees, excise, order.ledger, commissions, agent)
+    if taxes := fee.payee_taxes + fee.taxes:
+        accounts = accounts._replace(taxes=[parties.system(order.ledger, tax.account) for tax in taxes])
     return pack_legs(
         order.payment_id, int(order.terms.code), order.amount_minor, fee, accounts, reference=order.reference,
         waits=waits, hold_s=hold_s, first_id=posting.first_id, more=posting.more_legs,

@@ -44,6 +44,9 @@ def _price(view: LedgerView, payment: StagedPayment, tariff: Tariff | None, now_
     payment.fee = fee
     if fee.commission_minor and not view.parties.can_pay_agents(order.ledger):
         return PaymentStatus.OPERATOR_ACCOUNT_MISSING
+    for tax in fee.taxes + fee.payee_taxes:
+        if not view.parties.tax_account(order.ledger, tax.account):
+            return PaymentStatus.OPERATOR_ACCOUNT_MISSING
     if promise.quote is not None and promise.quote.fee_minor not in (NOT_PRICED, fee.fee_minor):
         return PaymentStatus.QUOTE_HAS_EXPIRED
     if promise.fee_max_minor is not None and fee.fee_minor > promise.fee_max_minor:

@@ -52,8 +52,9 @@ class BatchPayer:
     async def _has_enough(self, stored: BatchHeader, numbers: Sequence[int]) -> bool:
         """Return whether the payer can afford the rows. They are validated only if the balance might be too low."""
         payer, rows = self._bulk.payer_account(stored.batch), self._bulk.rows(stored)
-        most_minor = sum([rows[number - 1].amount_minor for number in numbers])
-        if most_minor + len(numbers) * self._fee_minor_max(stored) <= self._view.past.available_minor(payer):
+        amounts_minor = [rows[number - 1].amount_minor for number in numbers]
+        fees_minor = len(numbers) * self._fee_minor_max(stored, max(amounts_minor, default=0))
+        if sum(amounts_minor) + fees_minor <= self._view.past.available_minor(payer):
             return True
         cost_minor = 0
         async for some in self._engine.turns.slices(numbers, BULK_SLICE_ROWS_MAX):
@@ -63,11 +64,12 @@ class BatchPayer:
             cost_minor += sum(one.order.amount_minor + one.fee.fee_minor for one in payable)
         return cost_minor <= max(self._view.past.available_minor(payer), 0)
 
-    def _fee_minor_max(self, stored: BatchHeader) -> int:
+    def _fee_minor_max(self, stored: BatchHeader, amount_minor_max: int) -> int:
         tariffs = self._view.tariffs
         tariff = tariffs.in_force(tariffs.ledger_of(stored.batch.currency), self._time_ns())
-        table = tariff.tables.get(TERMS.kind) if tariff is not None else None
-        return max(table.fees_minor, default=0) if table is not None else 0
+        if tariff is None or TERMS.kind not in tariff.tables:
+            return 0
+        return tariff.fees_max_minor(TERMS.kind, 0, amount_minor_max)[0]
 
     async def _prepare(
         self, stored: BatchHeader, paid_elsewhere: set[int], numbers: Sequence[int]

@@ -26,6 +26,7 @@ from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX, REFE
 from node.service.operations.parties import BANK_ACCOUNT, BILLER_ACCOUNT, outside_payee
 from node.service.operations.payment_orders import outgoing_payment
 from node.service.operations.refusals import RefusedError, refused_by
+from node.service.payments.named_taxes import add_taxes
 from node.service.payments.stages.pricing import priced
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
@@ -88,6 +89,7 @@ class OutsidePayees:
             raise RefusedError(common.REASON_CURRENCY_NOT_SUPPORTED, "payee", sentence)
         transaction.payee.CopyFrom(outside_payee(transaction.kind, party))
         transaction.fee_minor, transaction.payee_amount_minor = price.fee.fee_minor, party.receive_minor
+        add_taxes(transaction, price.fee)
         return True
 
     def _route(self, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> str:

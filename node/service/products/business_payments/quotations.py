@@ -18,6 +18,7 @@ from node.service.operations.checks import check_possible
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
+from node.service.payments.named_taxes import add_taxes
 from node.service.payments.stages.pricing import priced
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks
@@ -50,6 +51,7 @@ class QuotationKind(OrderKind):
         if price.price_refusal:
             raise refused_by(price.price_refusal)
         transaction.fee_minor, transaction.payee_fee_minor = price.fee.fee_minor, price.fee.payee_fee_minor
+        add_taxes(transaction, price.fee)
         if (quote := order.promise.quote) is not None:
             transaction.quote = replace(quote, fee_minor=price.fee.fee_minor).sealed(view.pin_key)
             transaction.payee_amount_minor, operation.expire_time_ns = quote.payee_amount_minor, quote.expires_ns

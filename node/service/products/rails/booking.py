@@ -16,6 +16,7 @@ from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.service.payments.history import payment_id_of
+from node.service.payments.named_taxes import tax_name
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.service.products.rails.states import FOLLOW_UP, Outgoing, OutgoingState, Progress, Standing, find
@@ -58,8 +59,9 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
     legs = [
         Leg(
             int(leg["credit_account"]), payment.payer_account, int(leg["amount_minor"]), code, int(leg["ledger"]),
-            transfer_id=_refund_id(payment, attempt, number), narrative=b"%032x" % payment.stored_id,
-            reference=view.past.counted_day(stored) if code is TransferCode.REVERSAL else 0,
+            transfer_id=_refund_id(payment, attempt, number),
+            narrative=tax_name(leg).encode() or b"%032x" % payment.stored_id,
+            reference=view.past.counted_day(stored) if code is TransferCode.REVERSAL else int(leg["reference"]),
         )
         for number, leg in enumerate(stored.transfers)
         if (code := _returned_as(view, leg)) is not None
@@ -95,7 +97,7 @@ def _pack_discount(view: LedgerView, payment: Outgoing, final: Progress, *, is_t
 def _returned_as(view: LedgerView, leg: Records) -> TransferCode | None:
     """Return the code of the transfer that refunds this leg, or None if the payer did not pay the leg."""
     _, excise = view.parties.operators(int(leg["ledger"]))
-    if int(leg["credit_account"]) == excise:  # This includes the duty on the payee's share of the fee.
+    if tax_name(leg) or int(leg["credit_account"]) == excise:  # This includes the tax on the payee's share of the fee.
         return TransferCode.EXCISE_RETURNED
     return _RETURNED_AS.get(TransferCode(int(leg["code"])))
 

@@ -6,9 +6,15 @@ from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.plan import Leg, derived_id
 from node.payments.reversal_fees import KIND, FeeReturn, parse_reversal_fees
 from node.service.payments.history import id_of
+from node.service.payments.named_taxes import tax_name
 from node.service.payments.order import Order
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
+
+_REFUNDS = (
+    (TransferCode.FEE, TransferCode.FEE_RETURNED, "fee"),
+    (TransferCode.EXCISE_DUTY, TransferCode.EXCISE_RETURNED, "excise"),
+)
 
 
 def setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
@@ -19,18 +25,14 @@ def setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
 
 
 def legs(view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int) -> list[Leg]:
-    """Return the legs that refund the fee and the excise duty to the payer. `number` is the reversal's number."""
-    record = view.past.paid_by(original).record
-    excise_minor, ledger = int(record["excise_minor"]), int(record["ledger"])
-    fees, excise = view.parties.operators(ledger)
-    parts = [
-        (fees, int(record["fee_minor"]) - excise_minor, TransferCode.FEE_RETURNED, "fee"),
-        (excise, excise_minor, TransferCode.EXCISE_RETURNED, "excise"),
-    ]
+    """Return the legs that refund the payer's fee and taxes from where they went. `number` is the reversal's number."""
+    paid = view.past.paid_by(original).transfers
     return [
-        Leg(account, order.payee_account, minor, code, ledger, reserved_s,
-            transfer_id=derived_id(id_of(original), f"{purpose}-returned", number))
-        for account, minor, code, purpose in parts if minor
+        Leg(int(leg["credit_account"]), order.payee_account, int(leg["amount_minor"]), returned_as, int(leg["ledger"]),
+            reserved_s, transfer_id=derived_id(id_of(original), f"{purpose}-returned{at or ''}", number),
+            narrative=tax_name(leg).encode(), reference=int(leg["reference"]))
+        for code, returned_as, purpose in _REFUNDS
+        for at, leg in enumerate(paid[paid["code"] == code])
     ]  # fmt: skip
 
 
@@ -44,7 +46,8 @@ def legs_unasked(view: LedgerView, order: Order, original: StoredPayment, number
         return []
     whole_minor = view.past.received(original).amount_minor
     is_whole = view.past.returned_minor(id_of(original)) + order.amount_minor == whole_minor
-    if not is_whole or view.past.fees_returned_minor(id_of(original), number):
+    if not is_whole or view.past.was_fee_returned(id_of(original), number):
         return []
     due = legs(view, order, original, number, reserved_s)
-    return due if all(view.past.available_minor(leg.debit) >= leg.amount_minor for leg in due) else []
+    needed = {leg.debit: sum(one.amount_minor for one in due if one.debit == leg.debit) for leg in due}
+    return due if all(view.past.available_minor(account) >= minor for account, minor in needed.items()) else []

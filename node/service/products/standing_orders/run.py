@@ -201,7 +201,7 @@ class OrderRun:
             if view.store.remembered(notice_id) is not None:
                 return None
             book = OrderStore(view)
-            state = book.state(stored, book.quote(stored)[2])
+            state = book.state(stored, book.quote(stored)[2].fee_minor)
             event = instalments.event_of(view, stored, pb.OCCASION_DUE_TOMORROW, state, day)
         except Exception as error:
             self._job.set_aside(f"the reminder of order {stored.number} of account {stored.account_number}", error)

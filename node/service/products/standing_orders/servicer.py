@@ -157,12 +157,12 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
             own_id = instalments.id_of(stored, f"approval {request.request_id.hex()}").to_bytes(16, "big")
             if book.created_by(own_id) is not None:  # A late retry must not undo a pause.
                 return _response(OK, book.shown(stored))
-            status, _, fee_minor = book.quote(stored)
-            if status or book.shown_digest(stored, fee_minor) != request.quote_digest:
+            status, _, fee = book.quote(stored)
+            if status or book.shown_digest(stored, fee.fee_minor) != request.quote_digest:
                 return _response(status or PaymentStatus.PRICE_HAS_CHANGED)
             if is_request and book.is_full(account, request.currency):
                 return _too_many()
-            book.approve(stored, fee_minor, credentials)
+            book.approve(stored, fee.fee_minor, credentials)
             book.remember(stored, own_id)
         elif is_request and request.state == pb.ORDER_STATE_PAUSED:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)

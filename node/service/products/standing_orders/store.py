@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kibubu.ledger.v1.ledger_pb2 import TaxAmount
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from kibubu_client.country_clock import clock_of
@@ -9,6 +10,7 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.plan import content_hash
+from node.payments.tariffs import Fee
 from node.service import sources
 from node.service.operations.draft import Draft
 from node.service.operations.paging import EVER, appended
@@ -107,20 +109,21 @@ class OrderStore:
         new = pb.StoredOrder(account_number=account, terms=schedule.completed(terms, self.today(terms.currency)))
         if terms.kind == PaymentKind.SEND_MONEY:
             new.terms.payee = normalised(terms.payee, terms.currency)
-        status, new.payee_account, new.fee_max_minor = self.quote(new)
+        status, new.payee_account, fee = self.quote(new)
+        new.fee_max_minor = fee.fee_minor
         return status or new
 
-    def quote(self, stored: pb.StoredOrder) -> tuple[PaymentStatus, int, int]:
+    def quote(self, stored: pb.StoredOrder) -> tuple[PaymentStatus, int, Fee]:
         """Return the refusal that may be shown without the PIN, the payee's account and the fee, as of now."""
         view, now_ns = self._view, self.draft.now_ns
         order = order_to_quote(view, instalments.payment_of(view, stored))
         if isinstance(order, PaymentStatus):
-            return order, 0, 0
+            return order, 0, Fee(0, 0)
         price = priced(view, order, now_ns)
         status = refusal_before_pin(view, price, now_ns)
         if stored.payee_account not in (0, order.payee_account):
             status = PaymentStatus.PAYEE_NOT_FOUND
-        return OK if status in _OF_TODAY else status, order.payee_account, price.fee.fee_minor
+        return OK if status in _OF_TODAY else status, order.payee_account, price.fee
 
     def state(self, stored: pb.StoredOrder, fee_minor: int) -> pb.OrderState.ValueType:
         """Return the state of an order that is not over, if an instalment costs this fee."""
@@ -128,10 +131,11 @@ class OrderStore:
         return pb.ORDER_STATE_NEEDS_PIN if stored.state == pb.ORDER_STATE_ACTIVE and is_outdated else stored.state
 
     def shown(self, stored: pb.StoredOrder) -> pb.StandingOrder:
-        fee_minor = self.quote(stored)[2]
+        fee_minor = (fee := self.quote(stored)[2]).fee_minor
         shown = pb.StandingOrder(
             number=stored.number, terms=stored.terms, payee_name=instalments.payee_name(self._view, stored),
             fee_minor=fee_minor, quote_digest=self.shown_digest(stored, fee_minor),
+            taxes=[TaxAmount(name=tax.name, amount_minor=tax.amount_minor) for tax in fee.taxes],
         )  # fmt: skip
         if self.is_over(stored):
             shown.state = stored.state if stored.state in OVER else pb.ORDER_STATE_ENDED

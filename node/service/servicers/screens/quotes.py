@@ -22,6 +22,7 @@ from node.service.limits import PIN_ENTRY_S, WATCHED_QUOTE_BATCHES_MAX
 from node.service.payments.fast_path.tables import EVERYDAY, FeeBands, KindTables
 from node.service.payments.fast_path.validation import find_parties
 from node.service.payments.name_lookups import names_a_person
+from node.service.payments.named_taxes import add_taxes
 from node.service.payments.quotes import quote_of
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore
@@ -68,6 +69,8 @@ class Quotes:
             quote.payee_name = number if terms.reference_is_payee else parties.name_of(payee)
             quote.payee_number, quote.stop_s = number, table.stop_s
             quote.payee_account = payee if terms.payee_key else 0
+            if table.taxes:
+                add_taxes(quote, table.fee_of(row))
             payers.append(payer)
         return payers
 

@@ -162,14 +162,10 @@ async def test_a_charge_that_would_take_the_whole_amount(ways: Ways) -> None:
         assert await ways.pay(**bill(ways, amount_minor=amount_minor)) == (STAGES, "amount_outside_tariff")
 
 
-async def test_a_charge_that_overflows_only_for_one_bearer(ways: Ways) -> None:
-    prices = 'pay_bill.bearer = "shared"\npay_bill.bands = [[1, 500, 1, 1]]'
-    tariff = tariff_of((HEADER + prices).encode(), "test")
-    huge = replace(tariff.tables[p.PAYMENT_KIND_PAY_BILL], fees_minor=((1 << 61) - 1,))
-    ways.leader.view.tariffs = DatedTariffs.of([replace(tariff, tables={p.PAYMENT_KIND_PAY_BILL: huge})])
+async def test_a_charge_that_could_overflow(ways: Ways) -> None:
+    ways.set_prices(f'pay_bill.bearer = "shared"\npay_bill.bands = [[1, 500, {10**15 - 1}, {10**15 - 1}]]')
     ways.town.document("biller", f"KES/paybill/{ways.paybill.number}", b'bearer = "customer"')
-    tables = ways.pipeline.fast_path.tables()
-    assert [tables[p.PAYMENT_KIND_PAY_BILL, "KES", bearer] is None for bearer in ("", "customer")] == [False, True]
+    assert ways.pipeline.fast_path.tables()[p.PAYMENT_KIND_PAY_BILL, "KES", "customer"] is None
     assert await ways.pay(**bill(ways)) == (STAGES, "insufficient_funds")
 
 

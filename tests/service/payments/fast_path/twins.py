@@ -27,6 +27,7 @@ from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.one_node import PIN, PIN_KEY, START_NS, raw
 from tests.service.products.overdraft.lending import terms_for
 from tests.service.products.savings.bank import document, offer, put_terms
+from tests.service.taxed import TAXED, open_tax_accounts
 from tests.service.town import CURRENCY, KES, MINOR, UGX, Party, Town
 
 K = AccountKind
@@ -89,8 +90,10 @@ class Twin:
         folder.mkdir()
         self.rng = rng = random.Random(seed)
         prices = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_bytes()
+        prices = TAXED.encode() if seed % 3 == 2 else prices
         (folder / "prices").write_bytes(prices.replace(b"stop_s = 0", b"stop_s = %d" % rng.choice((0, 0, 15))))
         self.town = town = Town(folder / "ledger", folder / "prices")
+        open_tax_accounts(town.node)
         town.document("tiers", "tiers", TIERS)
         kinds = [K.CUSTOMER] * 40 + [K.TILL, K.PAYBILL, K.AGENT] * 3
         self.people = [

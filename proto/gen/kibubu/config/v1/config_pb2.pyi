@@ -597,12 +597,17 @@ class QuoteTariffRequest(_message.Message):
     CURRENCY_FIELD_NUMBER: _builtins.int
     AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
     TIME_NS_FIELD_NUMBER: _builtins.int
+    AMOUNTS_MINOR_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """send_money, pay_bill, ..."""
     currency: _builtins.str
     amount_minor: _builtins.int
     time_ns: _builtins.int
     """0 = now"""
+    @_builtins.property
+    def amounts_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """up to 1,000 more amounts, of which only the payer's fee is needed"""
+
     def __init__(
         self,
         *,
@@ -610,10 +615,11 @@ class QuoteTariffRequest(_message.Message):
         currency: _builtins.str = ...,
         amount_minor: _builtins.int = ...,
         time_ns: _builtins.int = ...,
+        amounts_minor: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "kind", b"kind", "time_ns", b"time_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "amounts_minor", b"amounts_minor", "currency", b"currency", "kind", b"kind", "time_ns", b"time_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -630,6 +636,7 @@ class QuoteTariffResponse(_message.Message):
     PAYEE_FEE_MINOR_FIELD_NUMBER: _builtins.int
     PAYEE_EXCISE_MINOR_FIELD_NUMBER: _builtins.int
     COMMISSION_MINOR_FIELD_NUMBER: _builtins.int
+    PAYER_FEES_MINOR_FIELD_NUMBER: _builtins.int
     TAXES_FIELD_NUMBER: _builtins.int
     PAYEE_TAXES_FIELD_NUMBER: _builtins.int
     found: _builtins.bool
@@ -641,6 +648,10 @@ class QuoteTariffResponse(_message.Message):
     payee_fee_minor: _builtins.int
     payee_excise_minor: _builtins.int
     commission_minor: _builtins.int
+    @_builtins.property
+    def payer_fees_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """one for each of amounts_minor; -1 = no price; empty from an older node"""
+
     @_builtins.property
     def taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
         """the named taxes within the payer's fee"""
@@ -659,12 +670,13 @@ class QuoteTariffResponse(_message.Message):
         payee_fee_minor: _builtins.int = ...,
         payee_excise_minor: _builtins.int = ...,
         commission_minor: _builtins.int = ...,
+        payer_fees_minor: _abc.Iterable[_builtins.int] | None = ...,
         taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
         payee_taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commission_minor", b"commission_minor", "found", b"found", "payee_excise_minor", b"payee_excise_minor", "payee_fee_minor", b"payee_fee_minor", "payee_taxes", b"payee_taxes", "payer_excise_minor", b"payer_excise_minor", "payer_fee_minor", b"payer_fee_minor", "tariff_version", b"tariff_version", "taxes", b"taxes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commission_minor", b"commission_minor", "found", b"found", "payee_excise_minor", b"payee_excise_minor", "payee_fee_minor", b"payee_fee_minor", "payee_taxes", b"payee_taxes", "payer_excise_minor", b"payer_excise_minor", "payer_fee_minor", b"payer_fee_minor", "payer_fees_minor", b"payer_fees_minor", "tariff_version", b"tariff_version", "taxes", b"taxes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
