@@ -98,9 +98,7 @@ class ConsoleFile(Table, frozen=True):
     data_dir: Annotated[
         OptionalPath, "The folder for the SQLite files. `people_file` requires it or `database.url`."
     ] = None
-    currency: Annotated[
-        str, IS_CURRENCY, "The default currency, which also sets the country for phone numbers and days."
-    ] = "KES"
+    currency: Annotated[str, IS_CURRENCY, "The currency that pages show first. By default, `operator.currency`."] = ""
     behind_tls: Annotated[
         bool, "Declares that a TLS proxy is in front of the console. Cookies are then sent over TLS only."
     ] = False

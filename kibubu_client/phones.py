@@ -20,7 +20,7 @@ from kibubu_client.operator import DEFAULT_OPERATOR, current_operator, issuer_of
 HOME_REGION = DEFAULT_OPERATOR.country
 REGION_OF = {letters: country for letters in CURRENCIES if (country := issuer_of(letters))}
 PHONE_CHARACTERS_MAX = 40
-E164_DIGITS_MIN = 8  # A shorter number could be that of a till, a paybill or an agent.
+_SHORTENED_DIGITS_MIN = 9  # A shorter number could be a till's, and its national form could be a PIN.
 _FORM = re.compile(r"\+?[0-9]{6,18}", re.ASCII)  # E.164 has at most 15 digits, and 000 may replace its plus sign
 _EXPONENT = re.compile(r"\+?[0-9](?:[.,][0-9]+)?[Ee]\+?[0-9]+", re.ASCII)
 _WHOLE_NUMBER = re.compile(r"(\+?[0-9]{8,})[.,]0{1,2}", re.ASCII)
@@ -110,7 +110,7 @@ def national(msisdn: str, currency: str) -> str:
     A foreign number keeps its country code, because two countries can have the same national number. Text that is not a
     phone number is returned unchanged.
     """
-    if len(msisdn) < E164_DIGITS_MIN or not msisdn.isdecimal():
+    if len(msisdn) < _SHORTENED_DIGITS_MIN or not msisdn.isdecimal():
         return msisdn
     own_mobile, own_code = _numbering(region := region_of(currency))
     # a fast path, because one screen may list several numbers

@@ -14,7 +14,8 @@ from aiohttp.typedefs import Handler
 
 from connectors.simulator.codes import CODES, code_for
 from connectors.simulator.host import NOTICE, Provider
-from connectors.simulator.network import CURRENCY, DeliveryStatus, Fate, Network, Order
+from connectors.simulator.network import DeliveryStatus, Fate, Network, Order
+from kibubu_client.operator import current_operator
 from kibubu_client.phones import currency_of_phone
 
 AFRICAS_TALKING, RELOADLY = "africastalking", "reloadly"
@@ -104,7 +105,7 @@ class Airtime(Provider):
 
     async def _user(self, request: web.Request) -> web.Response:
         return web.json_response(
-            {"UserData": {"balance": f"{CURRENCY} {self._network.balance_of(AFRICAS_TALKING):.4f}"}}
+            {"UserData": {"balance": f"{current_operator().currency} {self._network.balance_of(AFRICAS_TALKING):.4f}"}}
         )
 
     # --- Reloadly -----------------------------------------------------------------------------------------------------
@@ -126,7 +127,9 @@ class Airtime(Provider):
         return web.json_response({"operatorId": _OPERATOR_ID, "name": "Simulated network", **flags})
 
     async def _balance(self, request: web.Request) -> web.Response:
-        return web.json_response({"balance": float(self._network.balance_of(RELOADLY)), "currencyCode": CURRENCY})
+        return web.json_response(
+            {"balance": float(self._network.balance_of(RELOADLY)), "currencyCode": current_operator().currency}
+        )
 
     async def _top_up(self, request: web.Request) -> web.Response:
         order = json.loads(await request.read(), parse_float=Decimal)

@@ -20,6 +20,7 @@ from connectors.simulator.codes import code_for
 from connectors.simulator.host import NOTICE, Provider
 from connectors.simulator.network import UNKNOWN_ENDING, Network, Order
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import current_operator
 
 BANK, BANK_ID, KIBUBU_ID, TRUST_ACCOUNT = "bank", "SIMBANK", "KIBUBU", "0100200300"
 HOLDER = "SIMULATED BANK CUSTOMER"
@@ -66,7 +67,7 @@ class Bank(Provider):
     async def _pay_in(self, request: web.Request) -> web.Response:
         """Take a form with `to`, `amount` and optionally `currency`, and return how the connector answered."""
         form = await request.post()
-        payee, currency = str(form.get("to", "")), str(form.get("currency", "KES"))
+        payee, currency = str(form.get("to", "")), str(form.get("currency", current_operator().currency))
         if not (payee and (amount_minor := minor_of(str(form.get("amount", "")), currency))):
             return web.Response(status=400, text="The form needs `to` and a positive `amount`.\n")
         reference = secrets.token_bytes(16)

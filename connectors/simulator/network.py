@@ -15,7 +15,7 @@ from aiohttp import web
 from connectors.simulator.host import LISTED_MAX, Provider
 
 ORDERS_MAX = 100_000  # Older ones are forgotten.
-CURRENCY, PREPAID = "KES", 50000  # each provider's opening balance, as the demo books it
+PREPAID = 50000  # each provider's opening balance, as the demo books it
 UNKNOWN_ENDING = "000"  # of the account numbers that do not exist
 
 

@@ -27,13 +27,14 @@ from connectors.provider_http import ProviderError, ProviderHttp
 from connectors.simulator.codes import code_for
 from connectors.simulator.host import LISTED_MAX, Provider
 from kibubu_client.currencies import CURRENCIES
-from kibubu_client.phones import normalise
+from kibubu_client.operator import current_operator
+from kibubu_client.phones import read_phone
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table
 from kibubu_process.settings import Address, OptionalPath, host_and_port
 
 KIBUBU, SWITCH, HOME, ABROAD = "kibubu", "switch", "otherwallet", "ugandawallet"  # FSP IDs
-CURRENCY, CURRENCY_ABROAD, PREFIX_ABROAD, RATE = "KES", "UGX", "256", 28
+CURRENCY_ABROAD, PREFIX_ABROAD, RATE = "UGX", "256", 28
 SENDER = pb.Sender(name="Simulated Sender", number="254770000001")
 TRANSFERS_MAX = 100_000  # Older ones are forgotten.
 TIMEOUT_S = 10.0
@@ -67,7 +68,7 @@ class MemoryBooks:
 
     async def find_customer(self, msisdn: str, currency: str = "") -> pb.FindCustomerResponse:
         status = {_UNKNOWN: "payee_not_found", _FROZEN: "payee_frozen"}.get(msisdn[-3:], "ok")
-        status = status if currency in ("", CURRENCY) else "currency_differs"
+        status = status if currency in ("", current_operator().currency) else "currency_differs"
         return pb.FindCustomerResponse(status_name=status, name=f"Simulated Holder {msisdn[-3:]}")
 
     async def receive(self, incoming: pb.Incoming) -> pb.Received:
@@ -117,7 +118,8 @@ class Wallets(Provider):
             handlers: dict[str, Any] = {one: route.handler for one, route in zip(self.links, routes, strict=True)}
 
             async def route(request: web.Request) -> Any:
-                is_abroad = request.match_info.get("number", "").startswith(PREFIX_ABROAD)
+                is_ugandan = request.match_info.get("number", "").startswith(PREFIX_ABROAD)
+                is_abroad = is_ugandan and current_operator().currency != CURRENCY_ABROAD
                 return await handlers[request.headers.get("FSPIOP-Destination", ABROAD if is_abroad else HOME)](request)
 
             return web.route(routes[0].method, routes[0].path, route)
@@ -132,8 +134,8 @@ class Wallets(Provider):
         """Pay a Kibubu customer from the provider at home. Return the outcome and its detail."""
         link = self.links[HOME]
         claim = pb.Claim(
-            payment_id=secrets.token_bytes(16), amount_minor=amount_minor, currency=CURRENCY, sender=SENDER,
-            wallet=pb.Destination(account=msisdn), send_time_ns=link.clock_ns(),
+            payment_id=secrets.token_bytes(16), amount_minor=amount_minor, currency=current_operator().currency,
+            sender=SENDER, wallet=pb.Destination(account=msisdn), send_time_ns=link.clock_ns(),
         )  # fmt: skip
         outcome = "failed"
         try:
@@ -149,10 +151,11 @@ class Wallets(Provider):
 
     async def _send(self, request: web.Request) -> web.Response:
         form = await request.post()
-        amount_minor = CURRENCIES[CURRENCY].minor_of(str(form["amount"]))
+        currency = CURRENCIES[current_operator().currency]
+        amount_minor = currency.minor_of(str(form["amount"]))
         if not amount_minor:
-            raise ValueError("amount must be a positive number with at most two decimals")
-        outcome, detail = await self.send(normalise(str(form["to"])), amount_minor)
+            raise ValueError(f"amount must be a positive number with at most {currency.exponent} decimals")
+        outcome, detail = await self.send(read_phone(str(form["to"]), currency.letters), amount_minor)
         return web.json_response({"outcome": outcome, "detail": detail})
 
     def overview(self) -> dict[str, Any]:
@@ -161,7 +164,7 @@ class Wallets(Provider):
                 {
                     "transfer_id": incoming.reference,
                     "msisdn": incoming.payee,
-                    "amount": f"{incoming.currency} {CURRENCIES[CURRENCY].plain(incoming.amount_minor)}",
+                    "amount": CURRENCIES[incoming.currency].text(incoming.amount_minor),
                     "status": _STATUSES[received.result],
                 }
                 for incoming, received in islice(reversed(self.books.transfers.values()), LISTED_MAX)

@@ -16,7 +16,7 @@ from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext
 from kibubu_admin.access.console_users import secret_of
-from kibubu_client.phones import national
+from kibubu_client.phones import national, normalised
 
 _HIDDEN_DIGITS, _LAST_DIGITS, _PHONE_DIGITS_MIN = 5, 3, 9
 
@@ -71,6 +71,6 @@ def shortened(handle: str, letters: str) -> str:
 
 def masked(number: str) -> str:
     """Mask a phone number as 07*****002. A shop needs to tell its customers apart, but not to call them."""
-    if len(number) < _PHONE_DIGITS_MIN:
+    if len(number) < _PHONE_DIGITS_MIN and not normalised(number, ""):  # Some countries have shorter numbers.
         return number
     return number[: -_HIDDEN_DIGITS - _LAST_DIGITS] + "*" * _HIDDEN_DIGITS + number[-_LAST_DIGITS:]

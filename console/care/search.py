@@ -30,6 +30,7 @@ from console.web.routes import Pages
 from kibubu_admin.access.console_users import CARE
 from kibubu_client.currencies import BY_NUMBER, Currency, currency_of
 from kibubu_client.errors import InvalidRequestError
+from kibubu_client.operator import current_operator
 from kibubu_tables import values
 
 pages = Pages()
@@ -115,7 +116,7 @@ def currencies_in_use(ctx: RequestContext) -> list[str]:
     """Return the currencies that have accounts, the default first."""
     with ctx.parts.index.reading() as db:
         others = [BY_NUMBER[ledger].letters for ledger in queries.ledgers(db) if ledger in BY_NUMBER]
-    return list(dict.fromkeys((ctx.parts.config.file.currency, *others)))
+    return list(dict.fromkeys((ctx.parts.config.file.currency or current_operator().currency, *others)))
 
 
 def _payment_named(ctx: RequestContext, query: Query) -> bytes:

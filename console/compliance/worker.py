@@ -29,6 +29,7 @@ from console.records import Records
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
+from kibubu_client.operator import current_operator
 from kibubu_process.tasks import cancel_all, in_thread
 
 LEASE_S, RENEW_EVERY_S, RETRY_S = 10.0, 2.0, 5.0
@@ -72,9 +73,10 @@ class Check:
 class Worker:
     def __init__(
         self, records: Records, leader: LeaderCaller, checks: Sequence[Callable[[Worker], Check]], *,
-        currency: str = "KES", time_ns: Callable[[], int] = time.time_ns,
+        currency: str = "", time_ns: Callable[[], int] = time.time_ns,
     ) -> None:  # fmt: skip
-        self.records, self.leader, self.currency, self.time_ns = records, leader, currency, time_ns
+        self.records, self.leader, self.time_ns = records, leader, time_ns
+        self.currency = currency or current_operator().currency
         self.began_ns = 0  # when a worker first ran on this database; the feed also delivers all earlier history
         self._checks = checks
         self._lease = Lease(records, cursor, "compliance worker")

@@ -29,6 +29,7 @@ from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.ids import new_id
 from kibubu_client.currencies import CURRENCIES, Currency, currency_of
 from kibubu_client.errors import UnknownOutcomeError
+from kibubu_client.operator import current_operator
 from kibubu_client.phones import normalised
 from kibubu_tables import values
 
@@ -155,7 +156,9 @@ class RequestContext:
     @property
     def currency(self) -> Currency:
         letters = self.text("currency")
-        return currency_of(letters if letters in CURRENCIES else self.parts.config.file.currency)
+        return currency_of(
+            letters if letters in CURRENCIES else self.parts.config.file.currency or current_operator().currency
+        )
 
     @property
     def today(self) -> date:

@@ -20,6 +20,7 @@ from node.consensus.direct_streams import DirectReceiver
 from node.consensus.frames import FRAME_BYTES_MAX, MalformedFrameError, decode_hello, encode_hello
 from node.consensus.interfaces import ConsensusConfig, TlsFiles, TransportEvents
 from node.consensus.messages import Hello
+from node.consensus.peer_settings import OPERATOR
 from node.ledger import ruleset
 from node.storage.journal.member import PeerRun, ProcessRun
 
@@ -136,6 +137,10 @@ class LinkServer(grpc.GenericRpcHandler):
             hello = decode_hello(next(requests, raft_pb2.LinkFrame()).frame)
             check_hello(hello, certified_id, self._config)
             self._config.settings.record(hello.node_id, context.invocation_metadata())
+            if self._config.settings.compared().get((OPERATOR, hello.node_id)):
+                raise LinkRefusedError(
+                    f"operator: node {hello.node_id!r} has another country, currency or time zone than this node"
+                )
             reason = events.knows_rules(hello.node_id, rules_known(context.invocation_metadata())) if events else ""
             if reason:
                 raise LinkRefusedError(reason)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 KEY = "kibubu-settings"
+OPERATOR = "operator"  # Nodes that differ in this setting refuse each other's links.
 
 
 class PeerSettings:

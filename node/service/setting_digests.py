@@ -12,8 +12,9 @@ from dataclasses import replace
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from kibubu_client.operator import current_operator
-from node.consensus.peer_settings import PeerSettings
+from kibubu_client.country_clock import COUNTRY_CLOCKS
+from kibubu_client.operator import current_operator, issuer_of
+from node.consensus.peer_settings import OPERATOR, PeerSettings
 from node.payments.tariffs import DatedTariffs
 from node.service.config import NodeConfig
 
@@ -35,6 +36,11 @@ def settings_of(config: NodeConfig, files: DatedTariffs, pin_key_fingerprint: st
     found["operator.reference_amounts"] = _digest(current_operator().reference_amounts)
     tariffs = sorted(files.dated, key=lambda one: (one.ledger, one.version))
     found["tariff.file"] = _digest([replace(one, name="") for one in tariffs])
+    operator = current_operator()
+    found["operator.country"] = _digest(operator.country)
+    # A cluster that needed no [operator] table in release 0.3.0 can add it to one node at a time.
+    is_implied = operator.currency in COUNTRY_CLOCKS and operator.country == issuer_of(operator.currency)
+    found[OPERATOR] = _digest(is_implied or (operator.country, operator.currency, operator.offset_minutes))
     return found | {PIN_KEY: pin_key_fingerprint}
 
 

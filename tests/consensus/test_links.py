@@ -546,6 +546,20 @@ def test_node_of_another_cluster_never_connects(server: Node, authority: Authori
     assert not stranger.heard.connections
 
 
+def test_node_of_another_country_never_connects(server: Node, authority: Authority) -> None:
+    peers = {"a": server.address, "b": "127.0.0.1:0"}
+    stranger = Node("b", authority.issue("node", "b"), peers)
+    server.config.settings.own["operator"], stranger.config.settings.own["operator"] = "ci", "sn"
+    stranger.start()
+    try:
+        while not (server.transport._server._logged or stranger.heard.connections):
+            stranger.heard.wait_for_attempt()
+    finally:
+        stranger.transport.stop()
+    assert any("another country, currency or time zone" in line for line in server.transport._server._logged)
+    assert not stranger.heard.connections
+
+
 def test_send_queue_is_bounded() -> None:
     outbox = _Outbox(100)
     assert outbox.put(b"x" * 60)

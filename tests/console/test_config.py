@@ -59,7 +59,7 @@ def test_behind_a_proxy_it_may_listen_elsewhere(load):
 
 def test_what_is_left_out(config_file):
     config = load_config(config_file)
-    assert (config.file.currency, config.sso_secret, config.host_names) == ("KES", "", (HOST, "localhost:7171"))
+    assert (config.file.currency, config.sso_secret, config.host_names) == ("", "", (HOST, "localhost:7171"))
 
 
 def test_folder_currency_and_secret_are_read(load, tmp_path):

@@ -65,7 +65,7 @@ NEW_NUMBER = replace(NUMBER, prompt=N_("Enter the customer's phone number"))
 RECEIVER_NUMBER = replace(NUMBER, prompt=N_("Enter the recipient's phone number"))
 LOST_NUMBER = replace(NUMBER, prompt=N_("Enter the number of YOUR lost phone"))
 NUMBER_ABROAD = Field(
-    N_("Enter number abroad with its country code: +256, +255, +234, +27, +263 or +1"),
+    N_("Enter number abroad with its country code"),
     lambda text, home: bool(abroad.read_number(text, home.letters)[0]),
     N_("We cannot send to this number or country."),
 )

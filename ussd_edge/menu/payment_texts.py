@@ -136,7 +136,7 @@ def included(words: Words, taxes: Taxes) -> str:
 def _borrowing(words: Words, quote: Answer) -> str:
     def short(minor: int) -> str:
         """Leave out zero cents, so that the terms usually fit on the page that asks for the PIN."""
-        return words.currency.plain(minor).removesuffix(".00")
+        return words.currency.plain(minor).removesuffix(".00").removesuffix(",00")
 
     amount, fee, daily = map(short, (quote.borrow_minor, quote.borrow_fee_minor, quote.borrow_daily_fee_minor))
     if (loan := quote.loan) is None:  # from a node of release 0.3.0

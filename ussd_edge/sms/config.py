@@ -13,7 +13,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from kibubu_client import TlsFiles
-from kibubu_client.country_clock import HOME, OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
+from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock, home_clock
 from kibubu_client.operator import current_operator
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.operator_table import OperatorTable
@@ -112,7 +112,8 @@ class SmsFile(MenuSettings, frozen=True):
     utc_offset_minutes: Annotated[
         Annotated[int, _OFFSET] | None,
         Meta(title=_OFFSET.title),
-        "The time zone of times in messages and of `start`. The default is the recipient's country, and UTC+3 for "
+        "The time zone of times in messages and of `start`. The default is the recipient's country, and the"
+        " operator's for "
         "`start`.",
     ] = None
     service_code: Annotated[Text, "The USSD code that messages ask customers to dial."] = ""
@@ -178,7 +179,7 @@ def _settings(file: SmsFile, start: object) -> OutboxSettings:
     return OutboxSettings(
         style,
         from_beginning=start == "beginning",
-        from_ns=_time_ns(start, style.clock or HOME) if start not in ("now", "beginning") else 0,
+        from_ns=_time_ns(start, style.clock or home_clock()) if start not in ("now", "beginning") else 0,
         age_s_max=file.age_s_max,
         senders=_senders(file),
         texts_per_second_max=file.texts_per_second_max or math.inf,

@@ -18,8 +18,8 @@ from console.compliance.sanctions.entries import phones_in
 from console.compliance.sanctions.matching import Match, Subject
 from console.database.tables.cases import case_alerts
 from console.index.tables import place_of
-from kibubu_admin.vocabulary import LEDGER_KES
-from kibubu_client.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.operator import current_operator
 from node.ledger.columns import AccountKind
 
 CUSTOMER_RULE, OUTSIDE_RULE = "customer_on_list", "outside_party_on_list"
@@ -50,7 +50,10 @@ def fingerprint(secret: bytes, holder: AccountHolder) -> str:
 
 
 def holder_alert(secret: bytes, holder: AccountHolder, match: Match) -> Alert:
-    details, currency = fingerprint(secret, holder), BY_NUMBER.get(holder.ledger, BY_NUMBER[LEDGER_KES])
+    details, currency = (
+        fingerprint(secret, holder),
+        BY_NUMBER.get(holder.ledger) or CURRENCIES[current_operator().currency],
+    )
     return Alert(
         key=_key(holder.account_number, f"{holder.create_time_ns}:{details}", match), kind=SANCTIONS,
         rule=CUSTOMER_RULE, account=holder.account_number, currency=currency.letters,

@@ -14,7 +14,7 @@ import msgspec
 
 from kibubu_client.currencies import CURRENCIES, currency_of_ledger
 from kibubu_process.config import ConfigError, Table, table_of
-from kibubu_process.settings import between, one_of
+from kibubu_process.settings import IS_CURRENCY, between
 from node.ledger.tiers import Tiers
 from node.ledger.usage import TIERS_MAX
 from node.payments.document_rules import parse_toml
@@ -29,7 +29,7 @@ _LIMITS = ("payment_maximum_minor", "day_minor", "week_minor", "month_minor", "b
 class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
     """One currency's rules for registration and PIN reset."""
 
-    currency: Annotated[str, one_of(CURRENCIES)]
+    currency: Annotated[str, IS_CURRENCY]
     tier_by_id: dict[str, Annotated[int, between(1, TIERS_MAX - 1)]] = msgspec.field(default_factory=dict)
     age_years_min: Annotated[int, between(0, 25)] = 18
     agent_registrations_day_max: Annotated[int, between(0, 1_000)] = 50

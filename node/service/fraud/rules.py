@@ -13,8 +13,8 @@ from datetime import date, datetime
 from enum import IntEnum
 from typing import Any
 
-from kibubu_client.country_clock import HOME, Clock, clock_of
-from kibubu_client.phones import REGION_OF, country_of
+from kibubu_client.country_clock import clock_of
+from kibubu_client.phones import currency_of_phone
 from node.ledger.features import FIRST_PIN_NS
 from node.ledger.statuses import FraudDecision
 from node.payments.document_rules import check_only_key, parse_toml
@@ -28,7 +28,6 @@ LISTED_MAX = 1_000
 _AMOUNTS, _UNSCORED = ("pin_cool_down_from_minor", "sim_cool_down_from_minor", "cap_minor"), "unscored_allow_max_minor"
 NUMBERS = ("pin_cool_down_h", "sim_cool_down_h", *_AMOUNTS)
 HOUR_NS = 3_600_000_000_000
-_CLOCKS_BY_COUNTRY = {country: clock_of(currency) for currency, country in REGION_OF.items()}
 
 
 class Rule(IntEnum):
@@ -68,7 +67,7 @@ class Listed:
 
     @property
     def last_day(self) -> date:
-        return _clock_of_phone(self.msisdn).date_of(self.until_ns - 1)
+        return clock_of(currency_of_phone(self.msisdn)).date_of(self.until_ns - 1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,8 +209,4 @@ def _listed(entry: Any, number: int) -> Listed:
         raise RulesError(f"{at}.verdict: must be one of {', '.join(_VERDICTS)}, not {verdict!r}")
     if isinstance(until, datetime) or not isinstance(until, date):
         raise RulesError(f"{at}.until: must be a date such as 2027-01-31, not {until!r}")
-    return Listed(msisdn, _VERDICTS[verdict], _clock_of_phone(msisdn).end_ns(until))
-
-
-def _clock_of_phone(msisdn: str) -> Clock:
-    return _CLOCKS_BY_COUNTRY.get(country_of(msisdn), HOME)
+    return Listed(msisdn, _VERDICTS[verdict], clock_of(currency_of_phone(msisdn)).end_ns(until))

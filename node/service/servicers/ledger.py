@@ -11,7 +11,8 @@ import numpy as np
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_client.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.operator import current_operator
 from kibubu_client.phones import normalised
 from node.ledger.columns import HANDLE_KEYS, AccountFlag, AccountKind, Column
 from node.ledger.history import Int64s
@@ -66,7 +67,6 @@ from node.service.transfers.pipeline import TransferPipeline
 from node.service.transfers.reservation_owners import ends_reservations
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 
-MAIN_LEDGER = 404  # KES
 _Page = TypeVar("_Page")
 
 
@@ -384,7 +384,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
     def _by_handle(self, handle: ledger_pb2.Handle, field: str) -> int:
         if handle.key not in HANDLE_KEYS:
             raise InvalidRequestError(f"{field}.key: must be one of {', '.join(HANDLE_KEYS)}, not {handle.key[:20]!r}")
-        ledger = handle.ledger or MAIN_LEDGER
+        ledger = handle.ledger or CURRENCIES[current_operator().currency].number
         number = self._store.account_by_handle(ledger, handle.key, handle.value)
         if number or handle.key != "msisdn" or ledger not in BY_NUMBER:
             return number

@@ -13,7 +13,7 @@ from typing import Any
 
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_client.currencies import BY_NUMBER
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES, RELEASED_CURRENCIES
 from node.ledger import tiers, usage
 from node.ledger.ruleset import ATOMIC_GROUPS, RELATIONS, RETURNS_AND_NUMBERS, SAFEGUARDS
 from node.ledger.statuses import PaymentKind
@@ -60,9 +60,18 @@ class DocumentChanges:
 
     def of(self, put: raft_pb2.PutDocument) -> Changes:
         """Return the document's changes. Raise ValueError if this cluster cannot accept the document yet."""
+        if self.store.rules < ATOMIC_GROUPS:
+            self._check_currencies_released(put)
         if (describe := DESCRIBERS.get(put.kind)) is not None:
             return describe(self, put)
         return self._of_kind.get(put.kind, self.of_table)(put)
+
+    def _check_currencies_released(self, put: raft_pb2.PutDocument) -> None:
+        named = put.key.split("/")
+        if put.kind == tiers.KIND:
+            named = [BY_NUMBER[one.ledger].letters for one in parse_tiers(put.body).by_number.values()]
+        if new := [one for one in named if one in CURRENCIES and one not in RELEASED_CURRENCIES]:
+            raise ValueError(f"currency: a node still runs an older release without {new[0]}; upgrade all nodes first")
 
     def begins(self, put: raft_pb2.PutDocument) -> tuple[str, str]:
         """Return the date on which the document takes effect, and the key of a later document that supersedes it.

@@ -50,6 +50,15 @@ def test_what_decides_otherwise_has_another_digest() -> None:
         assert {one for one in before if before[one] != now[one]} == {name}
 
 
+def test_only_a_released_country_can_be_named_on_one_node_at_a_time(as_operator) -> None:
+    def digest(**table: str) -> str:
+        as_operator(**table)
+        return settings_of(CONFIG, load_tariffs(), "aa")["operator"]
+
+    assert digest() == digest(country="GH", brand="Acme")
+    assert len({digest(), digest(country="SN"), digest(country="CI"), digest(country="CI", time_zone="UTC+01:00")}) == 4
+
+
 def test_prometheus_hears_of_differences_and_of_old_rates(node: OneNode) -> None:
     settings, registry = PeerSettings({"tariff.file": "aa", "fraud.rules": "cc"}), CollectorRegistry()
     settings.record("n2", PeerSettings({"tariff.file": "ab", "fraud.rules": "cc"}).metadata)

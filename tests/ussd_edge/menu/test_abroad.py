@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kibubu_client.currencies import CURRENCIES
-from ussd_edge.menu.abroad import CURRENCY_OF, language_of, read_number
+from ussd_edge.menu.abroad import language_of, read_number
 
 
 @pytest.mark.parametrize(
@@ -31,7 +30,7 @@ def test_a_number_says_its_country_and_its_money(typed: str, digits: str, curren
 @pytest.mark.parametrize(
     "typed",
     [
-        "", "0772000001", "+254712000001", "254712000001", "+4915112345678", "+25677", "+2567720000010000000",
+        "", "0772000001", "+254712000001", "254712000001", "+21620123456", "+25677", "+2567720000010000000",
         "+256312000001",  # a landline of Uganda
         "2567720OOOO1", "٢٥٦٧٧٢٠٠٠٠٠١", "++256772000001", "1*2", "+1", "-", "256772000001#",
     ],
@@ -41,7 +40,7 @@ def test_what_is_no_mobile_number_abroad(typed: str) -> None:
 
 
 def test_money_goes_to_every_country_but_the_own() -> None:
-    assert set(CURRENCY_OF.values()) <= set(CURRENCIES)
+    assert read_number("+2250707123456", "GHS") == ("2250707123456", "XOF")
     assert read_number("+254712000001", "UGX") == ("254712000001", "KES")
     assert read_number("+256772000001", "UGX") == ("", "")
 

@@ -52,7 +52,7 @@ _VOUCHER = Errand(
 )  # fmt: skip
 _ABROAD = Errand(
     ("Send abroad",), ("Sent {amount} to {name}, who gets {gets}.",),
-    {ASKS_NUMBER: NAKATO, "Enter number abroad with its country code: +256, +255, +234, +27, +263 or +1": NAKATO},
+    {ASKS_NUMBER: NAKATO, "Enter number abroad with its country code": NAKATO},
     NAKATO,
 )  # fmt: skip
 _MISTAKE = ("My account", "Sent by mistake?")

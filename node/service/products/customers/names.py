@@ -10,7 +10,6 @@ import threading
 from collections.abc import Callable, Container, Iterable
 from itertools import combinations
 
-from kibubu_client.currencies import BY_NUMBER
 from kibubu_client.operator import current_operator
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
@@ -74,7 +73,7 @@ class BusinessNames:
         with self._reading:
             total = self._store.accounts_total
             if self._time_ns() >= self._reload_ns or total - self._accounts_read > NEW_ACCOUNTS_MAX:
-                handles = ((one, key) for one in BY_NUMBER for key in BUSINESS_KEYS)
+                handles = ((one.number, key) for one in self._store.currencies for key in BUSINESS_KEYS)
                 accounts = (account for one in handles for account in self._store.accounts_with_handle(*one))
                 self._names, self._reload_ns = self._added({}, accounts), self._time_ns() + RELOAD_S * NS
             else:
