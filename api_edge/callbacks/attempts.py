@@ -60,7 +60,7 @@ class Attempts:
             )
             self._counters.get(parcel.event.dialect, self._counters[_UNKNOWN])["not_rendered"].inc()
             attempt = Attempt(
-                send_time_ns=time.time_ns(), error="an internal error in Kibubu; nothing is wrong with the address"
+                send_time_ns=time.time_ns(), error="an internal error on our side; nothing is wrong with the address"
             )
             return Report(ticket=parcel.ticket, attempt=attempt)
 

@@ -14,12 +14,13 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import aiohappyeyeballs
 
 from api_edge.callback_addresses import NOT_PUBLIC, AddressRules
 from api_edge.callbacks.connection import BROKEN, TIMED_OUT, Answer, Connection
+from kibubu_client.operator import current_operator
 
 LOOKUPS_AT_ONCE_MAX = 128
 LOOKUP_REMEMBERED_S = 10.0
@@ -27,7 +28,7 @@ URLS_REMEMBERED_MAX = 4_096
 IDLE_CONNECTION_S = 4.0  # many servers close idle connections after five seconds
 NEXT_ADDRESS_S = 0.25  # the delay before a host's next IP address is tried as well (RFC 8305)
 _PORTS = {"http": 80, "https": 443}
-_HEADERS = "User-Agent: Kibubu\r\nAccept: */*\r\nAccept-Encoding: identity\r\n"
+_HEADERS = "Accept: */*\r\nAccept-Encoding: identity\r\n"
 
 Lookup = Callable[[str], list[str]]
 
@@ -163,7 +164,8 @@ class Sender:
         name = f"[{origin.host}]" if ":" in origin.host else origin.host.removesuffix(".")
         port = "" if origin.port == _PORTS[parts.scheme] else f":{origin.port}"
         query = f"?{parts.query}" if parts.query else ""
-        return origin, f"{parts.path or '/'}{query} HTTP/1.1\r\nHost: {name}{port}\r\n{_HEADERS}"
+        agent = quote(current_operator().brand, safe=" &'+")
+        return origin, f"{parts.path or '/'}{query} HTTP/1.1\r\nHost: {name}{port}\r\nUser-Agent: {agent}\r\n{_HEADERS}"
 
     async def _connect(self, origin: _Origin, deadline_s: float) -> Connection:
         trust, name = (self._trust, origin.host.removesuffix(".")) if origin.is_tls else (None, None)

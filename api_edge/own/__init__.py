@@ -15,13 +15,16 @@ from api_edge.dialect_interface import Dialect, Response, json_response
 from api_edge.own.openapi import PREFIX, openapi_document
 from api_edge.refusals import reason_name, status_of
 from api_edge.request import Request
+from kibubu_client.operator import current_operator
 
 
 def own_dialect() -> Dialect:
     modules = (importlib.import_module(f"{__name__}.{module.name}") for module in pkgutil.iter_modules(__path__))
     endpoints = [endpoint for module in modules for endpoint in getattr(module, "ENDPOINTS", ())]
     routes = [endpoint.route for endpoint in endpoints]
-    return Dialect("kibubu", "Kibubu's own", routes, _refuse, partial(openapi_document, endpoints), prefixes=(PREFIX,))
+    title = f"{current_operator().brand}'s own"
+    document = partial(openapi_document, endpoints, f"{title} routes")
+    return Dialect("kibubu", title, routes, _refuse, document, prefixes=(PREFIX,))
 
 
 def _refuse(refusal: Refusal, request: Request) -> Response:

@@ -39,11 +39,11 @@ class Endpoint:
 
 
 def openapi_document(
-    endpoints: Sequence[Endpoint], title: str = "Kibubu's own routes", about: str = _ABOUT, error: object = _ERROR
+    endpoints: Sequence[Endpoint], title: str, about: str = _ABOUT, error: object = _ERROR
 ) -> dict[str, Any]:
     """Return the OpenAPI document of the endpoints.
 
-    The defaults describe Kibubu's own routes; a dialect passes its own title, introduction and example error.
+    The defaults describe Kibubu's own routes; a dialect passes its own introduction and example error.
     """
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in endpoints:

@@ -5,6 +5,7 @@ Swagger UI comes from an installed package, and the content security policy forb
 
 from __future__ import annotations
 
+import html
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
@@ -15,6 +16,7 @@ from swagger_ui_bundle import swagger_ui_path
 
 from api_edge.dialect_interface import JSON, Dialect, Response, json_bytes
 from api_edge.routing import prefixes_of, write
+from kibubu_client.operator import current_operator
 
 _HERE = Path(__file__).parent
 _TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css"}
@@ -47,11 +49,16 @@ def add_pages(
     app: falcon.asgi.App[Any, Any], dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]
 ) -> None:
     for path, file in _FILES.items():
-        app.add_route(path, _Page(file.read_bytes, f"{_TYPES[file.suffix]}; charset=utf-8"))
+        app.add_route(path, _Page(partial(_content, file), f"{_TYPES[file.suffix]}; charset=utf-8"))
     index = [{"name": one.name, "title": one.title, "url": f"/openapi/{one.name}.json"} for one in dialects]
     app.add_route("/openapi", _Page(partial(json_bytes, index)))
     for dialect, entry in zip(dialects, index, strict=True):
         app.add_route(entry["url"], _Page(partial(_document, dialect, prefixes_of(dialect, configured))))
+
+
+def _content(file: Path) -> bytes:
+    content, brand = file.read_bytes(), html.escape(current_operator().brand).encode()
+    return content.replace(b"{brand}", brand) if file.suffix == ".html" else content
 
 
 def _document(dialect: Dialect, prefixes: Sequence[str]) -> bytes:

@@ -86,6 +86,8 @@ def create(business: str, person: str, **terms: Any) -> None:
     with caller_as(person) as caller:
         _set_terms(key, **terms)
         _put_with_new_secret(caller, key)
+    if "pay-out" in terms["rights"] and terms["daily_max"] is None:
+        click.echo("Warning: no --daily-max was given, so this key can pay out without a limit.", err=True)
 
 
 @keys.command("list")

@@ -9,7 +9,7 @@ from typing import Any
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-NOTICE = "This is Kibubu's simulator of outside providers. It delivers nothing, and moves no real money."
+NOTICE = "This is a simulator of outside providers. It delivers nothing, and moves no real money."
 LISTED_MAX = 100
 
 

@@ -112,8 +112,8 @@ class AuditLog:
             db.execute(trail_details.delete().where(among(db, c.number, numbers)))
             subject = f"/erasures/{account}"
             if of_compliance := [-number for number in reversed(numbers) if number < 0]:
-                self.add("kibubu", COMPLIANCE, ERASED, subject, " ".join(map(str, of_compliance)))
-            self.add("kibubu", OPERATIONS, ERASED, subject, " ".join(str(number) for number in numbers if number > 0))
+                self.add("system", COMPLIANCE, ERASED, subject, " ".join(map(str, of_compliance)))
+            self.add("system", OPERATIONS, ERASED, subject, " ".join(str(number) for number in numbers if number > 0))
 
     def head(self) -> tuple[int, bytes]:
         """Return the number and hash of the newest entry, or 0 and an empty hash."""

@@ -23,6 +23,7 @@ from console.navigation import BY_TOKEN, EVERYBODY
 from console.web.context import LANGUAGE_COOKIE, RequestContext
 from console.web.routes import ANYBODY, Pages, check_own_form
 from kibubu_admin.access import console_users
+from kibubu_client.operator import current_operator
 
 _YEAR_S = 365 * 86_400
 _DIFFERENT_LETTERS_MIN = 5
@@ -158,7 +159,7 @@ def _second(ctx: RequestContext) -> Response:
 @pages.get("/welcome", ANYBODY)
 def _welcome_form(ctx: RequestContext) -> Response:
     secret = _unfinished(ctx, is_invited=True).code_secret
-    address = pyotp.TOTP(secret).provisioning_uri(ctx.login.name, issuer_name="Kibubu")
+    address = pyotp.TOTP(secret).provisioning_uri(ctx.login.name, issuer_name=current_operator().brand)
     return ctx.page(
         "access/welcome.html", secret=secret, picture=segno.make(address).svg_data_uri(scale=4, light="#fff"),
         passkey=passkeys.options_to_make(ctx), has_sso=bool(ctx.parts.config.sso_secret),
@@ -190,7 +191,9 @@ def new_password(ctx: RequestContext) -> str:
         raise RefusedError(
             N_("A password must have {low} to {high} characters."), field="new_password", low=low, high=high
         )
-    rest = password.lower().replace("kibubu", "").replace("password", "").replace(ctx.login.name, "")
+    rest, brand = password.lower(), current_operator().brand.lower()
+    for guessable in (brand, brand.replace(" ", ""), "kibubu", "password", ctx.login.name):
+        rest = rest.replace(guessable, "")
     if len(set(rest)) < _DIFFERENT_LETTERS_MIN or rest in "01234567890123456789 qwertyuiopasdfghjkl abcdefghijklmnop":
         raise RefusedError(N_("This password is too easy to guess."), field="new_password")
     if password != ctx.form.get("again"):

@@ -25,6 +25,7 @@ from console.errors import RefusedError
 from console.languages import N_
 from console.limits import PASSKEYS_MAX
 from console.web.context import RequestContext
+from kibubu_client.operator import current_operator
 
 _UNREADABLE = (WebAuthnException, ValueError, TypeError, LookupError, AttributeError, RecursionError)
 
@@ -41,7 +42,7 @@ def options_to_make(ctx: RequestContext) -> str:
     if not _site(ctx):
         return ""
     options = webauthn.generate_registration_options(
-        rp_id=_site(ctx), rp_name="Kibubu", user_name=ctx.login.name,
+        rp_id=_site(ctx), rp_name=current_operator().brand, user_name=ctx.login.name,
         challenge=ctx.parts.logins.new_challenge(ctx.login),
         user_id=hashlib.sha256(ctx.login.member.person.invitation_hash.encode()).digest(),
     )  # fmt: skip

@@ -22,6 +22,7 @@ from console.limits import PDF_ROWS_MAX, SHEET_ROWS_MAX
 from kibubu_admin import extras
 from kibubu_admin.money import plain
 from kibubu_client.currencies import Currency
+from kibubu_client.operator import current_operator
 from kibubu_tables.values import as_text
 
 PDF_CELL_CHARACTERS_MAX = 240  # this many fit on a page in the narrowest column, and a row cannot span pages
@@ -130,7 +131,7 @@ def _xlsx(sheet: Sheet, rows: Rows) -> bytes:
     from openpyxl import Workbook  # slow to import
 
     book = Workbook(write_only=True)
-    page = book.create_sheet("Kibubu")
+    page = book.create_sheet(current_operator().brand.replace("'", ""))  # Excel refuses an apostrophe at either end.
     page.freeze_panes = "A2"
     _fit_columns(page, sheet.titles, rows)
     for row in (sheet.titles, *rows):
@@ -211,7 +212,7 @@ def _pdf(sheet: Sheet, rows: Rows) -> bytes:
     from kibubu_admin.reports.statement_pdf import FONT
 
     pdf = PdfDocument(sheet.heading)
-    pdf.set_creator("Kibubu")
+    pdf.set_creator(current_operator().brand)
     pdf.set_title(sheet.heading)
     pdf.add_page(orientation="L" if len(sheet.titles) > 6 else "P")
     pdf.set_font(FONT, "B", 14)

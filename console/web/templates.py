@@ -16,6 +16,7 @@ from console import labels, languages, limits, navigation
 from kibubu_admin.money import money
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of, currency_of_ledger
+from kibubu_client.operator import current_operator
 from kibubu_client.phones import national, normalised
 
 STATIC = {path.name: path.read_bytes() for path in (Path(__file__).parents[1] / "static").iterdir()}
@@ -34,7 +35,7 @@ def _environment(language: str) -> Environment:
     )  # fmt: skip
     environment.globals.update(
         _=functools.partial(languages.say, language), LANGUAGES=languages.LANGUAGES, VERSION=_VERSION, limits=limits,
-        words=labels, navigation=navigation,
+        words=labels, navigation=navigation, operator=current_operator,
     )  # fmt: skip
     environment.filters.update(
         money=lambda amount_minor, letters: money(letters, amount_minor).replace(" ", "\N{NO-BREAK SPACE}"),

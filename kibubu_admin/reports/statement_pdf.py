@@ -15,6 +15,7 @@ from kibubu_admin.atomic_file import atomic_path
 from kibubu_admin.reports.books import BookLine
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
 from kibubu_client.currencies import Currency
+from kibubu_client.operator import current_operator
 
 FONT = "DejaVu"
 _FONTS = Path(matplotlib.get_data_path()) / "fonts" / "ttf"  # These fonts cover all of the menu's languages.
@@ -49,7 +50,7 @@ def write_pdf(path: Path, heading: Heading, lines: Sequence[BookLine]) -> None:
         raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
     text_of = heading.currency.plain
     pdf = _Page(format="A4")
-    pdf.set_creator("Kibubu")
+    pdf.set_creator(current_operator().brand)
     pdf.set_title(f"Statement of {heading.name}")
     add_fonts(pdf)
     pdf.add_page()

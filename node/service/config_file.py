@@ -61,14 +61,14 @@ class Rules(Table, frozen=True, forbid_unknown_fields=True):
     pin_cool_down_h: Annotated[_Count, "For how many hours after a PIN change payments are challenged or held."] = (
         NO_LISTS.pin_cool_down_h
     )
-    pin_cool_down_from_minor: Annotated[_Count, "Payments below this amount are exempt from the PIN cool-down."] = (
-        NO_LISTS.pin_cool_down_from_minor
-    )
+    pin_cool_down_from_minor: Annotated[
+        _Count, "Payments below this amount are exempt from the PIN cool-down. The default is scaled from KES."
+    ] = NO_LISTS.pin_cool_down_from_minor
     sim_cool_down_h: Annotated[_Count, "For how many hours after a SIM swap payments are refused."] = (
         NO_LISTS.sim_cool_down_h
     )
     sim_cool_down_from_minor: Annotated[
-        _Count, "Payments below this amount are exempt from the SIM swap cool-down."
+        _Count, "Payments below this amount are exempt from the SIM swap cool-down. The default is scaled from KES."
     ] = NO_LISTS.sim_cool_down_from_minor
     cap_minor: Annotated[_Count, "Payments of at least this amount are always held. 0 disables the cap."] = (
         NO_LISTS.cap_minor
@@ -84,9 +84,9 @@ class Rules(Table, frozen=True, forbid_unknown_fields=True):
 class Fraud(_Lenient, frozen=True):
     address: Annotated[_AddressOrEmpty, "The fraud sidecar's address. Without it, payments are not scored."] = ""
     deadline_ms: Annotated[int, "How long to wait for the sidecar's score."] = 50
-    unscored_allow_max_minor: Annotated[int, "If the sidecar does not respond, payments up to this amount pass."] = (
-        DefaultAmount(100_000)
-    )
+    unscored_allow_max_minor: Annotated[
+        int, "If the sidecar does not respond, payments up to this amount pass. The default is scaled from KES."
+    ] = DefaultAmount(100_000)
     score_transfers: Annotated[bool, "Also score raw transfers from customers' accounts."] = False
     scored_codes: Annotated[
         tuple[Annotated[int, between(1, 0xFFFF)], ...],

@@ -114,3 +114,9 @@ async def test_odd_bytes_on_the_wire_are_the_callers_mistake(api: Api) -> None:
         answer = await reader.readline()
         writer.close()
         assert int(answer.split()[1]) == status, line
+
+
+async def test_documentation_carries_the_brand(api: Api, as_operator) -> None:
+    as_operator(brand="A&B Cash")
+    assert "<h1>A&amp;B Cash for businesses" in (await api.http.get("/docs")).text
+    assert own_dialect().openapi()["info"]["title"] == "A&B Cash's own routes"

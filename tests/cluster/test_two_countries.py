@@ -189,6 +189,14 @@ def test_a_training_history_of_the_first_release_gets_local_hours(night: Night, 
     assert hours.tolist() == [23, 23, 23, 0, 0] * len(COUNTRIES)
 
 
+def test_training_sees_naira_scaled_to_shillings(night: Night, tmp_path: Path) -> None:
+    folder = HistoryFolder(tmp_path, "c", facts_of(night.node))
+    folder.follow([entries(night.node)])
+    scaled, own = folder.history({}, 0), folder.history({}, 0, in_kes=False)
+    assert (own.amounts_minor / scaled.amounts_minor).tolist() == [1] * 5 + [10] * 5
+    assert scaled.features[:, 0].tolist() == scaled.amounts_minor.tolist()
+
+
 @each_country
 def test_commands_tell_a_payments_time_as_its_payer_saw_it(country: Country, monkeypatch: pytest.MonkeyPatch) -> None:
     last_ns, currency = country.midnight_ns - 1, country.currency

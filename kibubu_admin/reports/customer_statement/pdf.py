@@ -17,6 +17,7 @@ from kibubu_admin.reports.customer_statement import wording
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
 from kibubu_admin.reports.statement_pdf import FONT, add_fonts
+from kibubu_client.operator import current_operator
 
 _PAGE_COUNT = "{\u00a0nb}"  # fpdf replaces this everywhere, so it contains a character that is removed from names.
 _TITLES = FontFace(emphasis="BOLD", fill_color=(225, 230, 238))
@@ -73,7 +74,7 @@ def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
     title, owner, facts = wording.heading(statement, period)
     titles, rows = wording.table(lines, statement.currency)
     pdf = PdfDocument(facts)
-    pdf.set_creator("Kibubu")
+    pdf.set_creator(current_operator().brand)
     pdf.set_title(f"{title} of {owner}")
     pdf.add_page()
     for text, style, size in ((title, "", 10), (owner, "B", 15), (facts, "", 9)):

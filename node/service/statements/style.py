@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from kibubu_client.operator import current_operator
 from node.payments.document_rules import check_only_key, parse_toml
 from node.service.limits import STATEMENT_ISSUER_CHARACTERS_MAX
 from node.service.records.in_force import InForce
@@ -15,7 +16,7 @@ KIND, KEY = "statements", "all"
 class StatementStyle(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The issuer's name and the masking options. Only individuals are masked, as businesses' details are public."""
 
-    issuer: str = "Kibubu"
+    issuer: str = msgspec.field(default_factory=lambda: current_operator().brand)
     shorten_numbers: bool = False
     shorten_names: bool = False
 

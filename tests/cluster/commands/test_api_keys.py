@@ -69,6 +69,8 @@ async def test_the_life_of_a_key(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
     assert "error" in await at_edge(rotated)
     assert [key_id in await run(line) for line in ("key list", "key list --withdrawn")] == [False, True]
     assert "is revoked and cannot be used again" in await run(f"key rotate {key_id}", fails=True)
+    unlimited = await run(f"key create duka --holder Juma --account till:{api.shop.number} --right pay-out")
+    assert ["Warning: no --daily-max" in one for one in (made, unlimited)] == [False, True]
 
 
 async def test_mistakes_and_a_second_operator(api: Api) -> None:

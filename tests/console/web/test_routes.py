@@ -71,3 +71,11 @@ def test_a_fault_is_a_page_and_a_line_in_the_log(served, invite, monkeypatch, ca
     monkeypatch.setattr(RequestContext, "ask", lambda *_: 1 / 0)
     assert "Check whether your change was applied" in amina.post("/outlets", **OUTLET)
     assert (amina.last.status_code, "a page failed: POST /outlets" in caplog.text) == (500, True)
+
+
+def test_pages_and_the_authenticator_carry_the_brand(served, invite, as_operator, monkeypatch):
+    as_operator(brand="A&B Cash")
+    issuers, amina = set(), invite(served, "amina", console_users.OPERATIONS)
+    monkeypatch.setattr("pyotp.TOTP.provisioning_uri", lambda *_, issuer_name: issuers.add(issuer_name) or "otpauth:")
+    page = amina.begin().client.http.get("/me").text
+    assert (page.count("A&amp;B Cash"), "kibubu" in page.lower(), issuers) == (2, False, {"A&B Cash"})

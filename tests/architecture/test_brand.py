@@ -1,0 +1,44 @@
+"""No text for a customer, a business, a partner or the staff contains the project's name.
+
+The command's name, routes and other identifiers are in lower case. The USSD edge's texts have tests of their own.
+"""
+
+import ast
+import re
+from pathlib import Path
+
+from node.service.products.customers.names import is_reserved
+from node.service.statements.style import style_of
+
+ROOT = Path(__file__).parents[2]
+SHOWN = (
+    "api_edge/**/*", "connectors/**/*", "console/**/*", "kibubu_admin/**/*", "kibubu_tables/*", "node/payments/**/*",
+    "node/service/**/*", "fraud/words.py", "ussd_edge/locale/*/*/console.po",
+)  # fmt: skip
+FOR_INSTALLERS = {"kibubu_admin/access/certificate_authority.py", "kibubu_admin/extras.py"}
+NAME = re.compile(r"Kibubu(?!-Applied|-Relayed)")  # Header names are released.
+
+
+def texts_of(file):
+    content = file.read_text(encoding="utf-8")
+    if file.suffix == ".po":
+        return content.partition("\n\n")[2].splitlines()
+    if file.suffix != ".py" or not NAME.search(content):
+        return content.splitlines()
+    nodes = list(ast.walk(ast.parse(content)))
+    docstrings = {one.value for one in nodes if isinstance(one, ast.Expr)}
+    return [str(one.value) for one in nodes if isinstance(one, ast.Constant) and one not in docstrings]
+
+
+def test_no_string_template_or_translation_names_the_project():
+    suffixes = {".py", ".html", ".js", ".css", ".svg", ".toml", ".json", ".yaml", ".xml", ".po"}
+    files = {str(file.relative_to(ROOT)) for pattern in SHOWN for file in ROOT.glob(pattern) if file.suffix in suffixes}
+    assert {file for file in files if any(map(NAME.search, texts_of(ROOT / file)))} == FOR_INSTALLERS
+
+
+def test_the_brand_issues_statements_and_is_a_reserved_name(as_operator):
+    as_operator(brand="Acme Cash")
+    assert (style_of(b"").issuer, style_of(b'issuer = "Acme Ltd"').issuer) == ("Acme Cash", "Acme Ltd")
+    assert [is_reserved(name, ()) for name in ("AcmeCashier Desk", "Juma Kibubu")] == [True, False]
+    as_operator(brand="MoMo")
+    assert [is_reserved(name, ()) for name in ("Mo-Mo Office", "Momodou Jallow")] == [True, False]
