@@ -98,5 +98,6 @@ def test_a_stale_or_missing_table_is_found() -> None:
 
 
 def test_every_fraud_rule_and_edge_limit_is_a_setting() -> None:
-    assert Rules.__struct_fields__ == tuple(field.name for field in fields(FraudRules))
+    # Amounts for one currency are set only in the ledger's document.
+    assert (*Rules.__struct_fields__, "currencies") == tuple(field.name for field in fields(FraudRules) if field.init)
     assert EdgeAllowance.__struct_fields__ == tuple(field.name for field in fields(EdgeLimits))

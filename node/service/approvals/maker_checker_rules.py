@@ -104,14 +104,9 @@ class MakerCheckerRules:
         if put.kind != fraud_thresholds.KIND:
             return False
         before, after = self._thresholds(), thresholds_from(put.body)
-        named = {ledger for ledger, _, _ in (*before.currencies, *after.currencies)}
-        return any(
-            after.one_analyst_max_minor(one.number) > before.one_analyst_max_minor(one.number)
-            for letters, one in CURRENCIES.items()
-            if one.number in named
-            or letters == current_operator().currency
-            or self._store.account_by_handle(one.number, "system", f"{letters}/issuance")
-        )
+        ledgers = {ledger for ledger, _, _ in (*before.currencies, *after.currencies)}
+        ledgers |= {one.number for one in (*self._store.currencies, CURRENCIES[current_operator().currency])}
+        return any(after.one_analyst_max_minor(one) > before.one_analyst_max_minor(one) for one in ledgers)
 
     def of_api_key(self) -> bool:
         """Return whether changes to API keys need a second approver, which they do if any other action does.

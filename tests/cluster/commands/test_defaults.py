@@ -1,6 +1,5 @@
 """What the commands do when a tier or an amount is not given."""
 
-
 import pytest
 
 from node.ledger import ruleset
