@@ -37,12 +37,14 @@ COMMANDS = {
     "fraud": ".fraud:fraud",
     "host": ".host:host",
     "hsm": ".hsm:hsm",
+    "init": ".profile:init",
     "job": ".job:job",
     "kill": ".local:kill",
     "logs": ".logs:logs",
     "overdraft": ".overdraft:overdraft",
     "pause": ".local:pause",
     "pay": ".pay:pay",
+    "profile": ".profile:profile",
     "proposal": ".proposal:proposal",
     "rails": ".rails:rails",
     "sanctions": ".sanctions:sanctions",
@@ -65,6 +67,7 @@ COMMANDS = {
     "verify": ".status:verify",
 }
 SECTIONS = {
+    "Set up an operator": ("init", "profile"),
     "Run a local cluster": ("up", "down", "start", "kill", "pause", "resume"),
     "Accounts and payments": (
         "account",

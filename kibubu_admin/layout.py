@@ -90,6 +90,15 @@ class Layout:
         """Return whether this cluster has a connector and the simulator of outside partners."""
         return self.simulator_secret_file.exists()
 
+    @property
+    def is_new(self) -> bool:
+        return not any(self.data_dir(node_id).exists() for node_id in NODE_IDS)
+
+    @property
+    def profile_link(self) -> Path:
+        """Return the path of the link to the operator profile, which exists if this cluster runs one."""
+        return self.home / "profile-in-use"
+
     def _node_port(self, node_id: str, offset: int) -> int:
         if node_id not in NODE_IDS:
             raise LayoutError(f"there is no node {node_id!r}; the nodes are {', '.join(NODE_IDS)}")

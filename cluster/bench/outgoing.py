@@ -30,6 +30,7 @@ from cluster.bench.sms_gateway import BILLS, Gateway, mock_gateway
 from cluster.setup import partners
 from cluster.setup.config_files import tls_table
 from cluster.setup.demo import DEMO_PIN
+from cluster.setup.first_documents import put_first
 from cluster.setup.simulator import CONNECTOR_ROLE
 from kibubu_admin.access.certificates import ensure_certificates, write_secret
 from kibubu_admin.calls import operator_caller
@@ -162,7 +163,7 @@ def measure_outgoing(layout: Layout, pace: Timing, say: Say, customers: int = CU
         payers = Payers(make_customers(caller, customers))
         accounts = [partners.settlement_account(name) for name in (_QUICK, _HANGING)]
         account = partners.open_accounts(caller, accounts)[accounts[0].value]
-        partners.put_routes(caller, _ROUTES.encode())
+        put_first(caller, "rails", _ROUTES.encode())
         with _connector(layout, {_QUICK: provider.port, _HANGING: silent.getsockname()[1]}) as connector:
             meter = Meter.of_cluster(layout, find_leader(caller, layout))
             meter.watch("connector", connector)

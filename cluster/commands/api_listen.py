@@ -22,11 +22,13 @@ if TYPE_CHECKING:
 
 
 def line_to_paste(layout: Layout) -> str:
-    """Return a shell command that asks the first demo customer for KES 150 and then shows the callback."""
+    """Return a shell command that asks the first demo customer for a small amount and then shows the callback."""
     from cluster.setup import demo, sandbox
+    from cluster.setup.localising import local_phone, local_units
 
     push = {
-        "BusinessShortCode": sandbox.PAYBILL, "Amount": 150, "PhoneNumber": demo.CUSTOMERS[0].value,
+        "BusinessShortCode": sandbox.PAYBILL, "Amount": local_units(150),
+        "PhoneNumber": local_phone(demo.CUSTOMERS[0].value),
         "AccountReference": "order-1", "CallBackURL": f"http://{LOOPBACK}:{layout.listener_port}/paid",
     }  # fmt: skip
     return (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -15,7 +16,8 @@ from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
 from cluster.errors import expected
 from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import API, HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError
+from kibubu_admin.layout import API, EDGE, HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError
+from kibubu_client.operator import current_operator
 
 _NODE = click.argument("node", type=click.Choice(NODE_IDS))
 
@@ -23,8 +25,9 @@ _NODE = click.argument("node", type=click.Choice(NODE_IDS))
 def _clear_errors() -> contextlib.AbstractContextManager[None]:
     from cluster.setup.first_accounts import SeedError
     from kibubu_admin.nodes import processes, services
+    from kibubu_process.config import ConfigError
 
-    return cluster_errors(SeedError, services.ClusterError, processes.ProcessError)
+    return cluster_errors(ConfigError, SeedError, services.ClusterError, processes.ProcessError)
 
 
 def _layout() -> Layout:
@@ -37,15 +40,25 @@ def _layout() -> Layout:
     "--prometheus/--no-prometheus", default=True, help="Also start Prometheus, and Grafana if it is installed."
 )
 @click.option("--empty", is_flag=True, help="Give a new ledger only its system accounts, with no demo data.")
-def up(*, prometheus: bool, empty: bool) -> None:
-    """Start all processes, wait until they are healthy, and create the demo customers. This is safe to repeat."""
+@click.option(
+    "--profile", "file", type=click.Path(dir_okay=False, path_type=Path),
+    help="Run this operator profile from now on. A new cluster takes ./profile.toml if it exists.",
+)  # fmt: skip
+def up(file: Path | None, *, prometheus: bool, empty: bool) -> None:
+    """Start all processes, wait until they are healthy, and create the demo customers.
+
+    This is safe to repeat, and never overwrites a file that you edited. Without a profile, it runs the Kenyan demo.
+    """
     from cluster.operations import fraud_mode, grafana, lifecycle
+    from cluster.profile.local import choose_profile
     from cluster.setup import demo
     from kibubu_admin.calls import operator_caller
     from kibubu_admin.nodes import services
 
     layout = _layout()
     with _clear_errors():
+        if profile := choose_profile(layout, file, click.echo):
+            layout = replace(layout, currency=profile.operator.currency)
         lifecycle.up(layout, click.echo, with_prometheus=prometheus, empty=empty, with_simulator=True)
         with operator_caller(layout) as caller:
             has_demo, mode = demo.is_there(caller), fraud_mode.read(caller)
@@ -63,10 +76,11 @@ def up(*, prometheus: bool, empty: bool) -> None:
 def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: str = "left out") -> None:
     from cluster.operations import console_users, fraud_mode
     from cluster.setup import api_edge, sandbox
-    from cluster.setup.config_files import SERVICE_CODE
+    from cluster.setup.config_files import operator_settings
     from kibubu_admin.nodes import processes
 
-    click.echo("\nKibubu is up.")
+    code = operator_settings(layout, EDGE)["service_code"]
+    click.echo(f"\n{current_operator().brand} is up.")
     click.echo(f"  nodes       {'  '.join(layout.api_addresses)}   (gRPC, mutual TLS)")
     click.echo(f"  USSD edge   http://{layout.edge_address}/ussd/africastalking")
     has_api = processes.find_process(layout.pid_file(API)) is not None
@@ -75,7 +89,7 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     if layout.has_simulator:
         click.echo(f"  partners    http://{layout.simulator_address}/   (a simulator; it delivers and pays nothing)")
     has_prometheus = processes.find_process(layout.pid_file(PROMETHEUS)) is not None
-    click.echo(f"  a phone     http://{layout.edge_address}/phone   (in the browser; dial {SERVICE_CODE})")
+    click.echo(f"  a phone     http://{layout.edge_address}/phone   (in the browser; dial {code})")
     click.echo(f"  Prometheus  {f'http://{layout.prometheus_address}' if has_prometheus else 'left out'}")
     click.echo(f"  Grafana     {dashboard}")
     click.echo(f"  console     {layout.console_url}   (`kibubu console invite NAME --role ROLE` makes a login)")
@@ -87,7 +101,7 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     click.echo(f"  fraud       {fraud_mode.MEANINGS[mode]}{aside}")
     click.echo(f"  state       {layout.home}")
     if has_demo:
-        _print_demo(layout)
+        _print_demo(layout, code)
     else:
         click.echo("  customers   `kibubu account register` makes them, `kibubu account reset-pin` gives them a PIN")
     if has_prometheus:
@@ -102,25 +116,34 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
 
 
 def _print_rails(layout: Layout) -> None:
-    url = f"http://{layout.simulator_address}"
+    from cluster.setup.demo import CUSTOMERS
+    from cluster.setup.localising import local_phone, local_units
+
+    url, phone = f"http://{layout.simulator_address}", local_phone(CUSTOMERS[0].value)
     click.echo("\nThe simulator plays airtime, bills, a bank and other wallets (docs/operate/connector.md).")
     click.echo("Pay any of them from the phone, or let them pay Wanjiku and deposit an agent's float:")
-    click.echo(f"  curl -s {url}/bank/send -d to=254712000001 -d amount=700")
-    click.echo(f"  curl -s {url}/wallets/send -d to=254712000001 -d amount=300")
-    click.echo(f"  curl -s {url}/bank/deposit -d to='AGENT 20001' -d amount=5000")
+    click.echo(f"  curl -s {url}/bank/send -d to={phone} -d amount={local_units(700)}")
+    click.echo(f"  curl -s {url}/wallets/send -d to={phone} -d amount={local_units(300)}")
+    click.echo(f"  curl -s {url}/bank/deposit -d to='AGENT 20001' -d amount={local_units(5_000)}")
 
 
-def _print_demo(layout: Layout) -> None:
-    from cluster.setup.config_files import SERVICE_CODE
+def _print_demo(layout: Layout, code: str) -> None:
+    from cluster.operations.lifecycle import menu_of
+    from cluster.setup.demo import AGENTS, CUSTOMERS
+    from cluster.setup.localising import local_phone, local_units
+    from kibubu_client.phones import national
+    from ussd_edge.menu.journeys import SEND
 
-    click.echo("  customers   Wanjiku 254712000001, Otieno 254712000002, Achieng 254712000003; PIN 2468")
-    click.echo("  agents      20001, 20002; till 123456, pay bill 888880; PIN 2468")
+    (payer, payee, third), amount = (local_phone(one.value) for one in CUSTOMERS), local_units(500)
+    text = "*".join([*menu_of(layout).keys_to(SEND), national(payee, layout.currency), str(amount), "2468"])
+    click.echo(f"  customers   Wanjiku {payer}, Otieno {payee}, Achieng {third}; PIN 2468")
+    click.echo(f"  agents      20001 ({local_phone(AGENTS[0].phone)}), 20002; till 123456, pay bill 888880; PIN 2468")
     click.echo("\nTry:")
     click.echo(
-        f"  curl -s http://{layout.edge_address}/ussd/africastalking -d sessionId=s1 -d serviceCode='{SERVICE_CODE}' "
-        "-d phoneNumber=+254712000001 -d networkCode=63902 --data-urlencode 'text=1*0712000002*500*2468'"
+        f"  curl -s http://{layout.edge_address}/ussd/africastalking -d sessionId=s1 -d serviceCode='{code}' "
+        f"-d phoneNumber=+{payer} -d networkCode=63902 --data-urlencode 'text={text}'"
     )
-    click.echo(f"  {command_name()} transfer 254712000001 254712000002 500")
+    click.echo(f"  {command_name()} transfer {payer} {payee} {amount}")
 
 
 @click.command(short_help="Stop the local cluster.")

@@ -11,7 +11,7 @@ import click
 
 from cluster.environment import existing_layout, home_currency
 from cluster.errors import expected
-from kibubu_admin.layout import CURRENCY, OPERATOR, LayoutError
+from kibubu_admin.layout import OPERATOR, LayoutError
 from kibubu_admin.money import AmountError, parse_amount_minor
 from kibubu_client.currencies import CURRENCIES
 
@@ -66,7 +66,7 @@ def _home_currency() -> str:
 AMOUNT, ID = _Amount(), _Id()
 IN_CURRENCY = click.option(
     "--currency", type=click.Choice(list(CURRENCIES)), metavar="CODE", default=_home_currency,
-    show_default=f"the cluster's; {CURRENCY} in a local one",
+    show_default="the cluster's",
     is_eager=True,  # Needed first, to parse amounts.
     help="The currency, which also sets the country for phone numbers and local times.",
 )  # fmt: skip

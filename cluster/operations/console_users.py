@@ -12,7 +12,7 @@ from kibubu_admin.access import console_users
 from kibubu_admin.access.certificates import write_secret
 from kibubu_admin.access.console_users import BUSINESS, ConsoleUser, ConsoleUserError
 from kibubu_admin.calls import Caller
-from kibubu_admin.layout import CURRENCY, OPERATOR, Layout
+from kibubu_admin.layout import OPERATOR, Layout
 from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX, CONSOLE_ROLES, INVITATION_DAYS
 
 DEMO_BUSINESS = "mama-mboga"
@@ -105,7 +105,7 @@ def seed_demo(layout: Layout, caller: Caller) -> None:
         invite(layout, role, role, password, is_demo=True)
     write_secret(layout.demo_password_file, password.encode())
     if BUSINESS in free:
-        till = KeyAccount(kind="till", number="123456", currency=CURRENCY)
+        till = KeyAccount(kind="till", number="123456", currency=layout.currency)
         key = Key(business=DEMO_BUSINESS, accounts=[till], rights=api_keys.RIGHTS.values())
         invite_to_business(layout, caller, BUSINESS, password, key, is_demo=True)
 

@@ -7,35 +7,39 @@ import shutil
 from collections.abc import Callable, Collection, Mapping
 
 from cluster.operations import console_users, fraud_mode
+from cluster.operations.profiles import apply_profile
 from cluster.packages import ensure_packages
+from cluster.profile.local import profile_of_home
+from cluster.profile.reading import Profile
 from cluster.setup import (
     api_edge,
     demo,
-    overdraft,
+    demo_products,
     partners,
-    qr_codes,
     sandbox,
-    savings,
     simulator,
-    standing_orders,
     system_accounts,
 )
-from cluster.setup.config_files import prepare
+from cluster.setup.config_files import operator_settings, prepare
 from cluster.setup.encryption import wait_until_encrypting
+from cluster.setup.first_documents import has_document
 from kibubu_admin import extras
 from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
 from kibubu_admin.access.certificates import renew_authority, require_server_roles, tls_paths
 from kibubu_admin.access.console_users import ConsoleUserError
 from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import API, FRAUD, GRAFANA, NODE_IDS, OPERATOR, PROMETHEUS, REVIEW, SMS, Layout
+from kibubu_admin.layout import API, CURRENCY, EDGE, FRAUD, GRAFANA, NODE_IDS, OPERATOR, PROMETHEUS, REVIEW, SMS, Layout
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
 from kibubu_admin.nodes.health import answers_http, checks, node_status, proves_role, wait_healthy
 from kibubu_admin.nodes.services import ClusterError, addresses, start_service
 from kibubu_admin.progress import Say
 from kibubu_client.channels import NODE
-from kibubu_client.errors import KibubuError
+from kibubu_client.errors import InvalidRequestError, KibubuError
+from kibubu_client.operator import current_operator
+from ussd_edge.menu.layouts import Layout as MenuLayout
+from ussd_edge.menu_config import check_menu
 
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
 SEED_DEADLINE_S = 30.0
@@ -68,13 +72,14 @@ def up(
         with contextlib.suppress(CertificateError):  # There is no CA yet, or its key is kept elsewhere.
             renew_authority(layout.certificates)
     # Only a cluster without any data changes its provider. A single node may just have lost its disk.
-    if not any(layout.data_dir(node_id).exists() for node_id in NODE_IDS):
+    if layout.is_new:
         layout.simulator_secret_file.unlink(missing_ok=True)
         if is_new_demo and with_simulator:
             simulator.switch_on(layout)
-    prepare(layout)
+    profile = profile_of_home(layout)
+    prepare(layout, say)
     if layout.has_simulator:
-        simulator.prepare(layout)
+        simulator.prepare(layout, say)
     prometheus = with_prometheus and _prometheus_program(say) is not None
     left_out = ({PROMETHEUS} if not prometheus else set()) | ({SMS, REVIEW} if not with_sms else set())
     # Only the ledger records whether it has a sandbox. The edge starts together with the nodes, using a best guess.
@@ -91,7 +96,9 @@ def up(
         wait_for_services(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
         if not has_ledger and not wait_until_encrypting(caller):
             say("personal data is not encrypted yet, because the nodes do not all have the same master key")
-        if seed:
+        if seed and profile:
+            begin_with_profile(caller, profile, say, empty=empty)
+        elif seed:
             begin_ledger(caller, empty=empty)
         if seed and REVIEW in names and demo.is_there(caller):
             _begin_demo_logins(layout, caller, say)
@@ -99,28 +106,55 @@ def up(
             _finish_api_edge(layout, caller, say, seed=seed)
         if seed and layout.has_simulator and demo.is_there(caller):
             partners.seed(layout, caller)
-            qr_codes.seed(caller)
-            savings.seed(caller)
-            standing_orders.seed(caller)
-            overdraft.seed(caller)
+            if not profile:
+                demo_products.seed_qr_codes(caller, menu_of(layout).poster_keys())
+                demo_products.seed_savings_and_orders(caller)
+                demo_products.seed_overdraft(caller)
         for ailment in wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):
             say(str(ailment))
     _demand_roles_once_proved(layout, say)
 
 
+def menu_of(layout: Layout) -> MenuLayout:
+    return check_menu(operator_settings(layout, EDGE), current_operator().brand)
+
+
 def begin_ledger(caller: Caller, *, empty: bool) -> None:
-    """Create the initial accounts.
+    """Create the initial accounts of a cluster without a profile."""
+    if system_accounts.first_currency(caller) not in ("", CURRENCY) and not system_accounts.are_there(caller, CURRENCY):
+        raise ClusterError(f"this ledger is not in {CURRENCY}, so it needs its profile: `kibubu up --profile FILE`")
+    if _begin_as_demo(caller, empty=empty):
+        demo.seed(caller)
+    else:
+        system_accounts.seed(caller)
+
+
+def begin_with_profile(caller: Caller, profile: Profile, say: Say, *, empty: bool) -> None:
+    """Apply the profile. The demo's customers get the tier of the usual ID."""
+    customers, had_overdraft = profile.documents["customers"], has_document(caller, "overdraft")
+
+    def seed() -> None:
+        if _begin_as_demo(caller, empty=empty):
+            demo.seed_in_country(
+                caller, next(iter(customers.get("tier_by_id", {}).values()), customers["default_tier"])
+            )
+
+    apply_profile(profile, caller, say, seed=seed)
+    if not had_overdraft and has_document(caller, "overdraft") and demo.is_there(caller):
+        with contextlib.suppress(InvalidRequestError):  # The terms may begin on a later day.
+            demo_products.give_limits(caller, profile.documents["overdraft"]["limit_max_minor"])
+
+
+def _begin_as_demo(caller: Caller, *, empty: bool) -> bool:
+    """Set a new ledger's fraud mode, and return whether the ledger is a demo.
 
     A ledger that started without demo customers never gets them, because a later `kibubu up` must not add accounts with
     a publicly known PIN to a real ledger.
     """
-    has_begun, has_demo = system_accounts.are_there(caller), demo.is_there(caller)
+    has_begun, has_demo = system_accounts.are_there(caller, current_operator().currency), demo.is_there(caller)
     if not has_begun and not has_demo:
         fraud_mode.change(caller, fraud_mode.WATCH if empty else fraud_mode.DECIDE, OPERATOR)
-    if (empty or has_begun) and not has_demo:
-        system_accounts.seed(caller)
-    else:
-        demo.seed(caller)
+    return has_demo or not (empty or has_begun)
 
 
 def _begin_demo_logins(layout: Layout, caller: Caller, say: Say) -> None:
@@ -136,7 +170,7 @@ def _prepare_api_edge(layout: Layout, say: Say, *, with_sandbox: bool) -> bool:
     Return False if no certificate can be issued.
     """
     try:
-        if api_edge.prepare(layout, with_sandbox=with_sandbox):
+        if api_edge.prepare(layout, say, with_sandbox=with_sandbox):
             processes.stop(layout.pid_file(API))
     except CertificateError as error:
         say(f"{'sandbox' if with_sandbox else API}: left out, since it has no certificate: {error}")

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 
 from cluster.setup import sandbox
-from cluster.setup.config_files import tls_table, watching_tables
+from cluster.setup.config_files import configure, tls_table
 from cluster.setup.demo import DEMO_PIN
+from cluster.setup.localising import local_phone
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_admin.layout import API, OPERATOR, Layout
+from kibubu_admin.progress import Say
 
 _OWN, _OF_SANDBOX = ("api", API), (OPERATOR, "sandbox")
 
@@ -22,17 +24,13 @@ def certified(layout: Layout) -> list[tuple[str, str]]:
     return [one for one in (_OWN, _OF_SANDBOX) if tls_paths(layout.certificates, *one).cert.exists()]
 
 
-def prepare(layout: Layout, *, with_sandbox: bool) -> bool:
+def prepare(layout: Layout, say: Say = lambda _: None, *, with_sandbox: bool) -> bool:
     """Write the API edge's certificates and configuration.
 
     Return whether the latter changed. Raises CertificateError.
     """
     ensure_certificates(layout.certificates, [_OWN, _OF_SANDBOX] if with_sandbox else [_OWN])
-    text = _config(layout) + (_sandbox_tables(layout) if with_sandbox else "") + watching_tables(layout)
-    if text == _written(layout):
-        return False
-    layout.config_file(API).write_text(text, encoding="utf-8")
-    return True
+    return configure(layout, API, _config(layout) + (_sandbox_tables(layout) if with_sandbox else ""), say)
 
 
 def _written(layout: Layout) -> str:
@@ -54,7 +52,7 @@ only_hosts = {json.dumps(layout.callback_hosts)}
 
 
 def _sandbox_tables(layout: Layout) -> str:
-    phones = "".join(f'{msisdn} = "{behaviour}"\n' for msisdn, behaviour in sandbox.PHONES.items())
+    phones = "".join(f'{local_phone(msisdn)} = "{behaviour}"\n' for msisdn, behaviour in sandbox.PHONES.items())
     return f"""
 [development]
 sandbox = true

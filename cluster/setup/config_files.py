@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 import json
+import sys
 from pathlib import Path
+from typing import Any
 
+import tomli_w
+
+from cluster.profile.local import STANDARD_MENU, profile_of_home
+from cluster.setup.generated_files import write_config
 from cluster.setup.keys import ensure_local_master_key, ensure_local_pin_key
 from kibubu_admin.access.certificates import ensure_certificates, ensure_index_key, ensure_session_key, tls_paths
 from kibubu_admin.access.key_wrapping import HSM_FILE, read_hsm_settings
@@ -22,11 +28,12 @@ from kibubu_admin.layout import (
     SMS,
     Layout,
 )
+from kibubu_admin.nodes import processes
+from kibubu_admin.progress import Say
 from kibubu_process.saved_text import text_of
 from kibubu_process.settings import host_and_port
 
 FRAUD_DEADLINE_MS = 250  # Generous, because all processes of a local cluster share one machine.
-UNSCORED_ALLOW_MAX_MINOR = 100_000  # KES 1,000.00
 SERVICE_CODE = "*384*100#"
 CUSTOMER_CARE = "234"
 # Local gateways have no secret, because the edge serves only its own machine. Load tests use few phones.
@@ -43,7 +50,7 @@ WATCHING_FILE = "watching.toml"
 PROMETHEUS_SOURCES = Path(__file__).resolve().parents[1] / "prometheus"
 
 
-def prepare(layout: Layout) -> None:
+def prepare(layout: Layout, say: Say = lambda _: None) -> None:
     """Create the folders, certificates, keys and configuration files. This is idempotent."""
     for folder in ("config", "data", "logs", "run"):
         (layout.home / folder).mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -53,13 +60,12 @@ def prepare(layout: Layout) -> None:
     ensure_session_key(layout.session_key_file)
     ensure_index_key(layout.analysts_file.parent)
     _mark_new_cluster(layout)
-    for node_id in NODE_IDS:
-        _write(layout.config_file(node_id), node_config(layout, node_id) + watching_tables(layout))
-    write_fraud_config(layout)
-    _write(layout.config_file(EDGE), edge_config(layout) + watching_tables(layout))
-    _write(layout.config_file(SMS), sms_config(layout) + watching_tables(layout))
-    _write(layout.config_file(REVIEW), review_config(layout) + watching_tables(layout))
-    _write(layout.config_file(PROMETHEUS), prometheus_config(layout))
+    texts = {node_id: node_config(layout, node_id) for node_id in NODE_IDS}
+    texts |= {FRAUD: fraud_config(layout), EDGE: edge_config(layout), SMS: sms_config(layout)}
+    for name, text in (texts | {REVIEW: review_config(layout)}).items():
+        if configure(layout, name, text, say) and processes.find_process(layout.pid_file(name)):
+            say(f"{name} still runs with its former configuration; `kibubu down` and `kibubu up` restart it")
+    write_config(layout, PROMETHEUS, prometheus_config(layout), say)
 
 
 def _mark_new_cluster(layout: Layout) -> None:
@@ -75,9 +81,22 @@ def _mark_new_cluster(layout: Layout) -> None:
     created.touch()
 
 
-def _write(path: Path, text: str) -> None:
-    if not path.exists() or path.read_text(encoding="utf-8") != text:
-        path.write_text(text, encoding="utf-8")
+def configure(layout: Layout, name: str, text: str, say: Say) -> bool:
+    """Write a service's file with the operator's settings added, and return whether it changed."""
+    settings = operator_settings(layout, name)
+    tables = {key: settings.pop(key) for key in list(settings) if isinstance(settings[key], dict)}
+    text = tomli_w.dumps(settings) + text + (f"\n{tomli_w.dumps(tables)}" if tables else "")
+    return write_config(layout, name, text + watching_tables(layout), say)
+
+
+def operator_settings(layout: Layout, name: str) -> dict[str, Any]:
+    """Return a service's settings from the home's profile, or else those of the Kenyan demo. Raises ProfileError."""
+    if profile := profile_of_home(layout):
+        return profile.settings("node" if name in NODE_IDS else name)
+    phone = {"service_code": SERVICE_CODE, "customer_care": CUSTOMER_CARE}
+    if (layout.home / STANDARD_MENU).exists():
+        phone["menu_numbering"] = "standard"
+    return {EDGE: phone | {"currency": CURRENCY}, SMS: phone}.get(name, {})
 
 
 def watching_tables(layout: Layout) -> str:
@@ -133,7 +152,6 @@ key_file = {_quoted(layout.pin_key_file)}
 [fraud]
 address = {_quoted(layout.fraud_address)}
 deadline_ms = {FRAUD_DEADLINE_MS}
-unscored_allow_max_minor = {UNSCORED_ALLOW_MAX_MINOR}
 score_transfers = true
 
 [ledger]
@@ -142,7 +160,7 @@ checkpoint_interval_s = {_CHECKPOINT_INTERVAL_S}
 
 
 def write_fraud_config(layout: Layout) -> None:
-    _write(layout.config_file(FRAUD), fraud_config(layout) + watching_tables(layout))
+    configure(layout, FRAUD, fraud_config(layout), lambda line: print(line, file=sys.stderr))
 
 
 def fraud_config(layout: Layout) -> str:
@@ -163,9 +181,6 @@ def edge_config(layout: Layout) -> str:
     rest = f"{openness}\nsteps_per_second_max = {_GATEWAY_STEPS_PER_SECOND_MAX}\n"
     gateways = "\n".join(f"[gateways.{name}]\n{rest}" for name in _GATEWAYS)
     return f"""nodes = [{nodes}]
-currency = {_quoted(CURRENCY)}
-service_code = {_quoted(SERVICE_CODE)}
-customer_care = {_quoted(CUSTOMER_CARE)}
 handset_steps_per_minute_max = {_HANDSET_STEPS_PER_MINUTE_MAX}
 
 [sessions]
@@ -188,8 +203,6 @@ def sms_config(layout: Layout) -> str:
     return f"""nodes = [{nodes}]
 book_file = {_quoted(layout.data_dir(SMS) / "outbox.sqlite")}
 start = "beginning"
-service_code = {_quoted(SERVICE_CODE)}
-customer_care = {_quoted(CUSTOMER_CARE)}
 
 [gateway]
 kind = "file"

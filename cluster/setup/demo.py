@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
-
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.setup.first_accounts import ISSUANCE as ISSUANCE
 from cluster.setup.first_accounts import LEDGER_UGX as LEDGER_UGX
 from cluster.setup.first_accounts import FirstAccount, look_up
 from cluster.setup.first_accounts import SeedError as SeedError
 from cluster.setup.first_accounts import create_accounts as create_accounts
-from cluster.setup.system_accounts import LIQUIDITY, SYSTEM_ACCOUNTS, put_tiers
+from cluster.setup.first_documents import put_first
+from cluster.setup.localising import local_account, local_phone
+from cluster.setup.system_accounts import LIQUIDITY, SYSTEM_ACCOUNTS
 from cluster.setup.system_accounts import TIERS_FILE as TIERS_FILE
 from kibubu_admin.calls import Caller
-from kibubu_admin.ids import fixed_id
-from kibubu_admin.vocabulary import COMMAND_DOCUMENT_VERSION_DIFFERS, COMMAND_EXISTS, COMMAND_OK, AccountKind
-from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
+from kibubu_admin.vocabulary import AccountKind
 
 DEMO_PIN = "2468"
 OPENING_MINOR = 1_000_000  # KES 10,000.00
@@ -55,41 +54,28 @@ AGENTS = tuple(
     )
     for name, number in (("Duka la Juma", "20001"), ("Kioski cha Amina", "20002"))
 )
+LENDER = DemoAccount("Kibubu Credit", "paybill", "777770", AccountKind.PAYBILL, opening_minor=50_000_000)
 
 
 def is_there(caller: Caller) -> bool:
     """Return whether the demo customers exist. Names are compared too, because a real customer may have the number."""
-    found = look_up(caller, [(one.key, one.value) for one in CUSTOMERS])
+    found = look_up(caller, [(one.key, local_phone(one.value)) for one in CUSTOMERS])
     return [account.name for account in found] == [one.name for one in CUSTOMERS]
 
 
 def seed(caller: Caller) -> None:
-    put_tiers(caller)
+    """Create the demo that runs without a profile, which also has a corridor to Uganda."""
+    put_first(caller, "tiers", TIERS_FILE.read_bytes())
     create_accounts(caller, [*SYSTEM_ACCOUNTS, *CUSTOMERS, *MERCHANTS, *AGENTS])
     create_accounts(caller, [*ABROAD])
-    _put_rate(caller, *RATE)
-    _offer_registration(caller)
+    put_first(caller, "rates", RATE[1], key=RATE[0])
+    with suppress(SeedError):  # A demo created by an older release lacks the lowest tier, and stays unchanged.
+        put_first(caller, "customers", CUSTOMERS_FILE.read_bytes())
 
 
-def _offer_registration(caller: Caller) -> None:
-    """Store the sample `customers` document, unless the ledger already has one."""
-    request = config_pb2.PutDocumentRequest(
-        request_id=fixed_id("customers"), kind="customers", body=CUSTOMERS_FILE.read_bytes(), author="demo",
-        replaces_version=0,
-    )  # fmt: skip
-    try:
-        caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
-    except (NotAppliedError, UnknownOutcomeError):
-        raise
-    except KibubuError:
-        return  # A demo created by an older release lacks the lowest tier, and stays unchanged.
-
-
-def _put_rate(caller: Caller, pair: str, body: bytes) -> None:
-    """Store the sample exchange rate, unless the ledger already has one for this pair."""
-    request = config_pb2.PutDocumentRequest(
-        request_id=fixed_id(f"rate {pair}"), kind="rates", key=pair, body=body, author="demo", replaces_version=0
-    )
-    answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
-    if answer.status not in (COMMAND_OK, COMMAND_EXISTS, COMMAND_DOCUMENT_VERSION_DIFFERS):
-        raise SeedError(f"rate {pair}: {answer.status_name}")
+def seed_in_country(caller: Caller, tier: int) -> None:
+    """Create the accounts in the operator's country. They are not sent again, because the profile may have changed."""
+    if not look_up(caller, [(LENDER.key, LENDER.value)])[0].credits_posted_minor:
+        customers = [replace(one, tier=tier) for one in CUSTOMERS]
+        accounts = (*SYSTEM_ACCOUNTS, *customers, *MERCHANTS, *AGENTS, LIQUIDITY[0], LENDER)
+        create_accounts(caller, [local_account(one) for one in accounts])

@@ -18,6 +18,8 @@ from kibubu_admin.vocabulary import (
     STATUS_OK,
     AccountKind,
 )
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.operator import current_operator
 
 LEDGER_UGX = 800
 ISSUANCE = "KES/issuance"
@@ -44,15 +46,16 @@ class FirstAccount:
 
 def look_up(caller: Caller, handles: Sequence[tuple[str, str]], ledger: int = 0) -> Sequence[ledger_pb2.Account]:
     """Return the account for each (key, value) handle. An account number of 0 means that none exists."""
+    ledger = ledger or CURRENCIES[current_operator().currency].number
     wanted = [ledger_pb2.Handle(key=key, value=value, ledger=ledger) for key, value in handles]
     request = ledger_pb2.LookupAccountsRequest(handles=wanted)
     return caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
 
 
-def create_accounts(caller: Caller, accounts: list[FirstAccount], *, source: str = ISSUANCE) -> dict[str, int]:
+def create_accounts(caller: Caller, accounts: list[FirstAccount], *, source: str = "") -> dict[str, int]:
     """Create the accounts with PINs and opening balances, and return their numbers by handle value.
 
-    Balances in KES come from `source`: the issuance account, or one of `accounts`. Raises SeedError.
+    Balances come from `source`, which is one of `accounts`, or else from the issuance account. Raises SeedError.
     """
     created = caller.leader(
         lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts,
@@ -78,6 +81,7 @@ def new_account(account: FirstAccount) -> ledger_pb2.NewAccount:
         handles=[ledger_pb2.Handle(key=key, value=value) for key, value in handles_of(account)],
         pin=account.pin,
         tier=account.tier,
+        without_limits=account.kind == AccountKind.CUSTOMER and not account.tier,
     )
 
 
@@ -118,9 +122,8 @@ def _set_missing_pins(caller: Caller, accounts: list[FirstAccount], numbers: dic
 def _issue(caller: Caller, accounts: list[FirstAccount], numbers: dict[str, int], source: str) -> None:
     if not accounts:
         return
-    issuances = {LEDGER_UGX: numbers.get("UGX/issuance", 0)}
-    if any(account.ledger == LEDGER_KES for account in accounts):
-        issuances[LEDGER_KES] = numbers.get(source) or _issuance_account(caller)
+    ledgers = {account.ledger for account in accounts}
+    issuances = {ledger: numbers.get(source) or issuance_account(caller, ledger) for ledger in ledgers}
     transfers = [
         ledger_pb2.Transfer(
             id=fixed_id(f"opening {account.key}:{account.value}"),
@@ -142,8 +145,8 @@ def _issue(caller: Caller, accounts: list[FirstAccount], numbers: dict[str, int]
             raise SeedError(f"opening balance of {account.key}:{account.value}: {result.status_name}")
 
 
-def _issuance_account(caller: Caller) -> int:
-    (found,) = look_up(caller, [("system", ISSUANCE)])
+def issuance_account(caller: Caller, ledger: int) -> int:
+    (found,) = look_up(caller, [("system", f"{BY_NUMBER[ledger].letters}/issuance")], ledger)
     if found.account_number == 0:
         raise SeedError("there is no issuance account; `kibubu up` makes it")
     return found.account_number

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
@@ -11,8 +10,16 @@ from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
 
 from cluster.setup import sandbox
 from cluster.setup.demo import MERCHANTS
-from cluster.setup.first_accounts import ISSUANCE, FirstAccount, SeedError, create_accounts, look_up, new_account
-from cluster.setup.system_accounts import TIERS_FILE
+from cluster.setup.first_accounts import (
+    FirstAccount,
+    SeedError,
+    create_accounts,
+    issuance_account,
+    look_up,
+    new_account,
+)
+from cluster.setup.first_documents import SAMPLES, has_document, put_first
+from cluster.setup.localising import is_kenya, local_document, local_minor
 from kibubu_admin.access.certificates import ensure_certificates
 from kibubu_admin.calls import Caller, ask_leader, operator_caller
 from kibubu_admin.ids import fixed_id, new_id
@@ -20,20 +27,17 @@ from kibubu_admin.layout import CURRENCY, OPERATOR, Layout
 from kibubu_admin.vocabulary import (
     CODE_OPERATOR,
     COMMAND_DONE,
-    COMMAND_EXISTS,
-    COMMAND_OK,
     COMMAND_WAITS,
     DEBITS_MUST_NOT_EXCEED_CREDITS,
-    LEDGER_KES,
     STATUS_OK,
     AccountKind,
 )
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import InvalidRequestError
+from kibubu_client.operator import current_operator
 
-ROUTES_FILE = TIERS_FILE.with_name("rails.toml")
+ROUTES_FILE = SAMPLES / "rails.toml"
 PREPAID_MINOR = 5_000_000  # KES 50,000.00 with each prepaid partner
-ROUTES_WAIT_S = 30.0
 _APPROVER = "demo-approver"
 
 
@@ -101,16 +105,18 @@ def open_or_propose(caller: Caller, account: FirstAccount) -> tuple[int, str]:
 
 def seed(layout: Layout, caller: Caller) -> None:
     """Set up the demo's rails, unless the ledger has routes. Raises SeedError."""
-    wanted = config_pb2.ListDocumentsRequest(kind="rails", page_size=1)
-    if caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).ListDocuments, wanted).documents:
+    if has_document(caller, "rails"):
         return
-    prepaid = [airtime_account("africastalking"), airtime_account("reloadly"), settlement_account("vtpass")]
-    numbers = open_accounts(caller, [*prepaid, *map(settlement_account, ("bank", "switch")), suspense_account()])
-    (issuance,) = look_up(caller, [("system", ISSUANCE)])
+    currency = current_operator().currency
+    prepaid = [airtime_account(name, currency) for name in ("africastalking", "reloadly")]
+    prepaid.append(settlement_account("vtpass", currency))
+    settled = [settlement_account(name, currency) for name in ("bank", "switch")]
+    numbers = open_accounts(caller, [*prepaid, *settled, suspense_account(currency)])
+    issuance = issuance_account(caller, CURRENCIES[currency].number)
     transfers = [
         ledger_pb2.Transfer(
             id=fixed_id(f"prepay {one.value}"), debit_account=numbers[one.value],
-            credit_account=issuance.account_number, amount_minor=PREPAID_MINOR, ledger=LEDGER_KES,
+            credit_account=issuance, amount_minor=local_minor(PREPAID_MINOR), ledger=one.ledger,
             code=CODE_OPERATOR, narrative="prepayment",
         )
         for one in prepaid
@@ -119,32 +125,12 @@ def seed(layout: Layout, caller: Caller) -> None:
     for result in caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request).results:
         if result.status != STATUS_OK:
             raise SeedError(f"prepayment of a partner: {result.status_name}")
-    put_routes(caller, ROUTES_FILE.read_bytes())
+    routes = ROUTES_FILE.read_bytes()
+    put_first(caller, "rails", routes if is_kenya() else local_document(routes.partition(b"[wallets.uganda]")[0]))
     for number in (MERCHANTS[0].value, sandbox.TILL):
         (till,) = look_up(caller, [("till", number)])
         if till.account_number:  # A demo may have no sandbox.
             _register_bank_account(layout, caller, till, f"0100{number}")
-
-
-def put_routes(caller: Caller, body: bytes) -> None:
-    """Store a ledger's first `rails` document. Raises SeedError.
-
-    A new cluster refuses routes until its leader has activated the newest ledger rules, which takes a moment.
-    """
-    request = config_pb2.PutDocumentRequest(
-        request_id=fixed_id("rails"), kind="rails", body=body, author="demo", replaces_version=0
-    )
-    end_s = time.monotonic() + ROUTES_WAIT_S
-    while True:
-        try:
-            answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
-            break
-        except InvalidRequestError as error:
-            if time.monotonic() > end_s:
-                raise SeedError(f"routes: {error}") from error
-            time.sleep(0.2)
-    if answer.status not in (COMMAND_OK, COMMAND_EXISTS):
-        raise SeedError(f"routes: {answer.status_name}")
 
 
 def _register_bank_account(layout: Layout, caller: Caller, till: ledger_pb2.Account, number: str) -> None:

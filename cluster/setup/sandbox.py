@@ -18,15 +18,17 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.json_fields import name_in
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, handles_of, look_up
+from cluster.setup.localising import local_account, local_minor, local_phone
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES, SANDBOX_BUSINESS, SANDBOX_FUNDS, STATUS_OK, AccountKind
+from kibubu_admin.vocabulary import CODE_OPERATOR, SANDBOX_BUSINESS, SANDBOX_FUNDS, STATUS_OK, AccountKind
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import current_operator
 from kibubu_client.records import pack_transfer, replies_from_bytes
 from node.ledger.statuses import Status
 
 BUSINESS = SANDBOX_BUSINESS
-CURRENCY = "KES"
 OPENING_MINOR = 100_000_000_000  # Enough for 4,000 payments of the tariff's largest amount.
 # Client libraries for MTN's API accept only a version 4 UUID as the ID.
 KEY_ID, SECRET = "00000000-0000-4000-8000-000000000001", "kibubu-sandbox-secret"
@@ -72,7 +74,7 @@ BUSINESS_ACCOUNTS = (
 )
 ACCOUNTS = (*BUSINESS_ACCOUNTS, *(_customer(*phone) for phone in PHONES.items()))
 # The test money is not issued e-money, so that its billions stay out of the demo's float and trust account.
-FUNDS = FirstAccount("Sandbox test money", "system", f"{CURRENCY}/{SANDBOX_FUNDS}", AccountKind.OTHER, flags=0)
+FUNDS = FirstAccount("Sandbox test money", "system", f"KES/{SANDBOX_FUNDS}", AccountKind.OTHER, flags=0)
 KEYS = (
     (KEY_ID, SECRET, "developer", keys_pb2.Right.values()[1:]),
     (APPROVER_KEY_ID, APPROVER_SECRET, "approver", [keys_pb2.RIGHT_READ, keys_pb2.RIGHT_APPROVE]),
@@ -90,28 +92,29 @@ def seed(caller: Caller, say: Say) -> None:
         numbers = _create_accounts(caller)
         trade(caller, [numbers[account.value] for account in EXAMPLE_ACCOUNTS])
     rules = _document(caller, "fraud_rules")
-    if not rules.found:
-        _put_fraud_rules(caller)
-    elif PAYS.encode() not in rules.document.body:
+    if not rules.found or (missing and b"lists" not in rules.document.body):
+        _put_fraud_rules(caller, rules.document)
+    elif local_phone(PAYS).encode() not in rules.document.body:
         say("sandbox: your fraud_rules do not list its phones as allowed, so its payments may be held")
     for key in missing:
         _put_key(caller, *key)
     if missing:
-        present_bill(caller, SECRET, EXAMPLE_ACCOUNTS[0].value, PAYS, EXAMPLE_BILL)
+        present_bill(caller, SECRET, EXAMPLE_ACCOUNTS[0].value, local_phone(PAYS), EXAMPLE_BILL)
 
 
 def _create_accounts(caller: Caller) -> dict[str, int]:
-    funds, shop = look_up(caller, [(one.key, one.value) for one in (FUNDS, ACCOUNTS[0])])
+    source, *accounts = map(local_account, (FUNDS, *ACCOUNTS))
+    funds, shop = look_up(caller, [(one.key, one.value) for one in (source, accounts[0])])
     if shop.account_number and not funds.account_number:  # An earlier release began, with issued e-money.
-        return create_accounts(caller, list(ACCOUNTS))
-    return create_accounts(caller, [*ACCOUNTS, FUNDS], source=FUNDS.value)
+        return create_accounts(caller, accounts)
+    return create_accounts(caller, [*accounts, source], source=source.value)
 
 
 def fraud_rules() -> bytes:
     """Return rules that allow the sandbox's phones, because test traffic looks like fraud. It is still scored."""
     entries = "".join(
         f'    {{msisdn = "{account.phone or account.value}", verdict = "allow", until = 2100-01-01}},\n'
-        for account in ACCOUNTS
+        for account in map(local_account, ACCOUNTS)
         if account.phone or account.key == "msisdn"
     )
     return f"# The sandbox of the HTTP APIs.\nlists = [\n{entries}]\n".encode()
@@ -122,7 +125,7 @@ def _check_room(caller: Caller) -> None:
 
     The sandbox's key is public, so it must never give access to somebody else's account in an older ledger.
     """
-    handles = [(key, value, one.name) for one in ACCOUNTS for key, value in handles_of(one)]
+    handles = [(key, value, one.name) for one in map(local_account, ACCOUNTS) for key, value in handles_of(one)]
     for (key, value, name), found in zip(handles, look_up(caller, [one[:2] for one in handles]), strict=True):
         if found.account_number and found.name != name:
             raise SeedError(f"{key} {value} belongs to somebody else")
@@ -135,10 +138,11 @@ def _document(caller: Caller, kind: str) -> config_pb2.GetDocumentResponse:
     return caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetDocument, request)
 
 
-def _put_fraud_rules(caller: Caller) -> None:
+def _put_fraud_rules(caller: Caller, before: config_pb2.Document) -> None:
     request = config_pb2.PutDocumentRequest(
-        request_id=fixed_id("sandbox rules"), kind="fraud_rules", body=fraud_rules(), author="demo", replaces_version=0
-    )
+        request_id=fixed_id("sandbox rules"), kind="fraud_rules", body=fraud_rules() + before.body, author="demo",
+        replaces_version=before.version,
+    )  # fmt: skip
     caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
 
 
@@ -148,7 +152,8 @@ def _has_key(caller: Caller, key_id: str) -> bool:
 
 
 def _put_key(caller: Caller, key_id: str, secret: str, holder: str, rights: list[keys_pb2.Right.ValueType]) -> None:
-    accounts = [keys_pb2.KeyAccount(kind=one.key, number=one.value, currency=CURRENCY) for one in BUSINESS_ACCOUNTS]
+    currency = current_operator().currency
+    accounts = [keys_pb2.KeyAccount(kind=one.key, number=one.value, currency=currency) for one in BUSINESS_ACCOUNTS]
     key = keys_pb2.Key(key_id=key_id, business=BUSINESS, holder=holder, accounts=accounts, rights=rights)
     key.requests_per_s_max, key.repeats = REQUESTS_PER_S_MAX, keys_pb2.REPEATS_RETRY
     caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).PutKey, keys_pb2.PutKeyRequest(key=key, secret=secret))
@@ -164,8 +169,8 @@ def trade(caller: Caller, accounts: Sequence[int]) -> None:
             int.from_bytes(fixed_id(f"sandbox trade {number} {payer} {payee}"), "big"),
             payer,
             payee,
-            number * 10_000,
-            ledger=LEDGER_KES,
+            local_minor(number * 10_000),
+            ledger=CURRENCIES[current_operator().currency].number,
             code=CODE_OPERATOR,
             narrative=f"invoice {number}".encode(),
         )
@@ -186,8 +191,8 @@ def present_bill(caller: Caller, secret: str, paybill: str, msisdn: str, referen
         biller=Party(kind="paybill", number=paybill),
         customer=Party(kind="msisdn", number=msisdn),
         reference=reference,
-        amount_minor=BILL_MINOR,
-        currency="KES",
+        amount_minor=local_minor(BILL_MINOR),
+        currency=current_operator().currency,
         description="Water",
     )
     request = operations_pb2.SubmitOperationsRequest()

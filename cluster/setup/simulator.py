@@ -8,9 +8,10 @@ from pathlib import Path
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from cluster.setup.config_files import tls_table, watching_tables
+from cluster.setup.config_files import configure, tls_table
 from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, tls_paths, write_secret
-from kibubu_admin.layout import CONNECTORS, CURRENCY, PROMETHEUS, SIMULATOR, Layout
+from kibubu_admin.layout import CONNECTORS, PROMETHEUS, SIMULATOR, Layout
+from kibubu_admin.progress import Say
 
 CONNECTOR_ROLE = "connector"
 _SECRET = "simulator"  # The simulator guards nothing, and listens only on loopback.
@@ -30,7 +31,7 @@ def switch_on(layout: Layout) -> None:
     layout.simulator_secret_file.touch(mode=0o600)
 
 
-def prepare(layout: Layout) -> None:
+def prepare(layout: Layout, say: Say = lambda _: None) -> None:
     """Write the keys and the configuration of the connector and the simulator."""
     ensure_certificates(layout.certificates, certified(layout))
     ensure_certificates(_keys(layout), [_BANK_SERVER, _BANK_CLIENT])
@@ -38,7 +39,7 @@ def prepare(layout: Layout) -> None:
         _ensure_signing_key(_keys(layout) / f"{signer}.key", _keys(layout) / f"{signer}.pub")
     layout.simulator_secret_file.write_text(_SECRET, encoding="utf-8")
     for name, text in ((CONNECTORS, _connector_config(layout)), (SIMULATOR, _simulator_config(layout))):
-        layout.config_file(name).write_text(text + watching_tables(layout), encoding="utf-8")
+        configure(layout, name, text, say)
     targets = [{"targets": [layout.metrics_address(CONNECTORS)]}]
     layout.config_file(PROMETHEUS).with_name("connectors.json").write_text(json.dumps(targets), encoding="utf-8")
 
@@ -84,7 +85,7 @@ api_key_file = {secret_file}
 secret_key_file = {secret_file}
 public_key_file = {secret_file}
 phone = "0700000000"
-currency = "{CURRENCY}"
+currency = "{layout.currency}"
 
 [partners.bank]
 kind = "iso20022"

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.setup.first_accounts import ISSUANCE, LEDGER_UGX, FirstAccount, create_accounts, look_up
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import fixed_id
+from cluster.setup.first_documents import SAMPLES, put_first
+from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.layout import CURRENCY
 from kibubu_admin.vocabulary import AccountKind
-from kibubu_client.currencies import CURRENCIES
+from kibubu_client.currencies import CURRENCIES, currency_of_ledger
 
-TIERS_FILE = Path(__file__).resolve().parents[1] / "samples" / "tiers.toml"
+TIERS_FILE = SAMPLES / "tiers.toml"
 SYSTEM_ACCOUNTS = (
     FirstAccount("E-money issued", "system", ISSUANCE, AccountKind.ISSUANCE, flags=0),
     FirstAccount("Fees", "system", "KES/fees", AccountKind.FEE_REVENUE),
@@ -31,14 +30,14 @@ LIQUIDITY = (
 )
 
 
-def are_there(caller: Caller, currency: str = CURRENCY) -> bool:
+def are_there(caller: Caller, currency: str) -> bool:
     """Return whether the system accounts exist. They do not in a new ledger."""
     return look_up(caller, [("system", f"{currency}/issuance")], CURRENCIES[currency].number)[0].account_number != 0
 
 
 def seed(caller: Caller) -> None:
     """Create the sample tiers and the system accounts, without customers or money."""
-    put_tiers(caller)
+    put_first(caller, "tiers", TIERS_FILE.read_bytes())
     create_accounts(caller, [*SYSTEM_ACCOUNTS, *LIQUIDITY])
 
 
@@ -51,12 +50,7 @@ def seed_currency(caller: Caller, currency: str) -> None:
     create_accounts(caller, accounts)
 
 
-def put_tiers(caller: Caller) -> None:
-    """Store the sample KYC tiers, unless the ledger already has tiers, with which the sample might conflict."""
-    wanted = config_pb2.ListDocumentsRequest(kind="tiers", page_size=1)
-    if caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).ListDocuments, wanted).documents:
-        return
-    put = config_pb2.PutDocumentRequest(
-        request_id=fixed_id("tiers"), kind="tiers", body=TIERS_FILE.read_bytes(), author="kibubu up", replaces_version=0
-    )
-    caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, put)
+def first_currency(caller: Caller) -> str:
+    """Return the currency of the ledger's first account, or "" for a new ledger."""
+    (first,) = ask_leader(caller, ledger_pb2.LookupAccountsRequest(account_numbers=[1])).accounts
+    return currency_of_ledger(first.ledger).letters if first.ledger else ""

@@ -129,7 +129,7 @@ def test_a_command_without_a_section_is_still_listed() -> None:
 # They make a cluster, a town or a model of their own, or read nothing of one.
 WITHOUT_CLUSTER = {
     ("up",), ("down",), ("bench",), ("chaos",), ("simulate",), ("fraud", "evaluate"), ("fraud", "bands"),
-    ("fraud", "trial"), ("completion",),
+    ("fraud", "trial"), ("completion",), ("init",), ("profile", "check"),
     ("fraud", "simulate"), ("fraud", "train"), ("fraud", "analyst"), ("kill",), ("pause",), ("resume",),
     ("backups", "init"), ("backups", "list"), ("backups", "check"), ("backups", "repair"), ("backups", "restore"),
     ("backups", "prune"), ("backups", "arrivals"),

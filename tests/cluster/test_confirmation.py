@@ -105,7 +105,8 @@ def test_other_commands_refuse_a_script_that_does_not_say_yes(monkeypatch: pytes
 
 # They only read, only add, are undone by another command, or refuse by themselves what would do harm.
 WITHOUT_A_QUESTION = {
-    "": "audit backup balance bench chaos completion doctor down feed logs receipt repeat-rule restart resume "
+    "profile": "check",
+    "": "init audit backup balance bench chaos completion doctor down feed logs receipt repeat-rule restart resume "
     "simulate start statement status stop-payment trial-balance up verify",
     "account": "change-number open record-id register registration show sim-swap thaw tier unfreeze",
     "api": "listen validation",

@@ -42,7 +42,7 @@ def demo(tmp_path: Path) -> Iterator[Layout]:
 
 
 def buy(layout: Layout, msisdn: str, amount: int) -> None:
-    assert "being processed" in dial(layout, PAYER, f"4*2*{msisdn}*{amount}*{DEMO_PIN}", msisdn)
+    assert "being processed" in dial(layout, PAYER, f"3*2*{msisdn}*{amount}*{DEMO_PIN}", msisdn)
 
 
 def pay(layout: Layout, *arguments: object) -> None:

@@ -15,9 +15,8 @@ from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.savings.v1 import savings_pb2
 
 from cluster.bench.api.journeys import Journeys
-from cluster.setup.demo import DEMO_PIN
+from cluster.setup.demo import DEMO_PIN, LENDER
 from cluster.setup.first_accounts import ISSUANCE, FirstAccount, create_accounts, look_up
-from cluster.setup.overdraft import LENDER
 from kibubu_admin.calls import Caller
 from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES, AccountKind
 from kibubu_client import Client, UnknownOutcomeError, id_bytes, new_id, pack_transfer

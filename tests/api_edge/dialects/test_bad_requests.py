@@ -14,7 +14,7 @@ import jsonschema_rs
 import pytest
 
 from api_edge.dialects import discover
-from cluster.setup.qr_codes import SAMPLE
+from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
 from node.service.products.qr.terms import TERMS
 from tests.api_edge.shop import Shop
 

@@ -12,7 +12,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, MakePaymentRequest, Payment
 
 from api_edge.dialects import discover
-from cluster.setup.qr_codes import SAMPLE
+from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
 from node.ledger.columns import AccountFlag, AccountKind
 from node.service.products.qr import codes, emv
 from node.service.products.qr.terms import PAYER_APPS_MAX, TERMS

@@ -45,17 +45,30 @@ def test_an_edge_that_others_can_reach_serves_its_own_machine_alone(tmp_path: Pa
     assert {one.access.networks for one in edge.settings.gateways.values()} == {(ip_network("10.98.0.1"),)}
 
 
-def test_twice_changes_nothing_and_a_changed_file_is_written_anew(tmp_path: Path) -> None:
+def test_twice_changes_nothing_and_a_deleted_file_is_written_anew(tmp_path: Path) -> None:
     layout = Layout(home=tmp_path / "home", port_base=23_000)
     prepare(layout)
     before = files(layout.home)
     prepare(layout)
     assert files(layout.home) == before
-    layout.config_file("n1").write_text("", encoding="utf-8")
+    layout.config_file("n1").unlink()
     prepare(layout)
     assert {name: content for name, (_, content) in files(layout.home).items()} == {
         name: content for name, (_, content) in before.items()
     }
+
+
+def test_edits_are_kept_and_reported_while_other_files_follow_the_settings(tmp_path: Path) -> None:
+    prepare(layout := Layout(home=tmp_path, port_base=23_000))
+    for name in ("n1", "n2"):
+        layout.config_file(name).write_text("# mine")
+    (tmp_path / "generated" / "n2").unlink()  # as release 0.3.0 left it
+    said: list[str] = []
+    prepare(Layout(home=tmp_path, port_base=24_000), said.append)
+    texts = {path.name: path.read_text() for path in (tmp_path / "config").iterdir()}
+    assert texts["n1.toml"] == texts["n2.toml.old"] == "# mine"
+    assert all(":24011" in texts[name] for name in ("n1.toml.new", "n2.toml", "n3.toml"))
+    assert ("n1.toml, which you edited" in said[0], "n2.toml.old" in said[1], len(said)) == (True, True, 2)
 
 
 def test_others_may_not_look_into_the_folders(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from cluster.commands import overdraft as command
 from cluster.commands import shared_options
 from cluster.commands.pay import pay
-from cluster.setup import overdraft as demo
+from cluster.setup import demo_products as demo
 from cluster.setup.demo import CUSTOMERS
 from console.business import accounts
 from console.overdrafts import overdraft_pages
@@ -119,6 +119,6 @@ def test_command_sets_limits_and_reports_debts(office, world, tmp_path, monkeypa
 def test_demo_gets_a_lender_and_limits_once(office):
     (customer,) = office.bank.town.parties([AccountKind.CUSTOMER], phone=CUSTOMERS[0].value)
     for _ in range(2):
-        demo.seed(_Caller(office, "operator/operator"))
+        demo.seed_overdraft(_Caller(office, "operator/operator"))
     own = office.run(office.bank.call("GetOverdraft", "care/neema", account_number=customer.account)).overdraft
     assert (own.limit_minor, own.lender_name) == (demo.LIMIT_MINOR, "Kibubu Credit")

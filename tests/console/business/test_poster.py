@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from cluster.setup import qr_codes
-from cluster.setup.qr_codes import SAMPLE
+from cluster.setup import demo_products
+from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
 from console.business import accounts, poster, settlement
 from node.ledger.columns import AccountKind
 from node.service.products.qr import codes
@@ -38,7 +38,7 @@ def test_business_prints_its_own_poster_and_operations_print_any(office, outlets
     (till, agent), owner, staff = outlets, office.user("amina", "business"), office.user("baraka", "operations")
     assert "does not offer QR codes" in owner.get("/business/poster")
     for _ in range(2):  # Every start of the demo does this.
-        qr_codes.seed(_Caller(office, "operator/operator"))
+        demo_products.seed_qr_codes(_Caller(office, "operator/operator"))
     page = owner.get("/business/poster")
     assert code_on(owner) == codes.Code("KES", "till", till.number)
     assert office.bank.leader.view.parties.name_of(till.account) in page
@@ -59,7 +59,7 @@ def test_business_prints_its_own_poster_and_operations_print_any(office, outlets
 
 
 def test_approver_is_warned_that_a_new_identifier_invalidates_posters(office):
-    qr_codes.seed(_Caller(office, "operator/operator"))
+    demo_products.seed_qr_codes(_Caller(office, "operator/operator"))
     body = SAMPLE.replace(b"2024", b"2099").replace(b"demo.", b"new.")
     preview = str(office.run(office.bank.call("PreviewDocument", "operator/amina", kind="qr", body=body)))
     assert "demo.kibubu.example -> new.kibubu.example" in preview

@@ -9,7 +9,7 @@ from kibubu.standing_orders.v1.standing_orders_pb2 import CreateStandingOrderReq
 from selenium.webdriver import ActionChains, Keys
 
 from cluster.operations import fraud_mode
-from cluster.setup import savings, standing_orders
+from cluster.setup import demo_products
 from cluster.setup.demo import DEMO_PIN
 from kibubu_admin.calls import ask_leader
 from kibubu_admin.ids import new_id
@@ -165,8 +165,7 @@ def test_statement_complaint_sim_swap_id_and_closure(desk, town, at_desk):
 
 
 def test_savings_a_court_hold_and_a_stopped_standing_order(desk, town, at_desk):
-    savings.seed(town.caller)
-    standing_orders.seed(town.caller)
+    demo_products.seed_savings_and_orders(town.caller)
     phone, till = town.customer("Zuhura Mwinyi"), town.outlet("till", "Duka")
     account, signed = f"/accounts/{town.account(phone).account_number}", {"msisdn": phone, "pin": DEMO_PIN}
     ask_leader(

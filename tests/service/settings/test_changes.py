@@ -7,7 +7,7 @@ import datetime
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from cluster.setup import qr_codes
+from cluster.setup.demo_products import QR_SAMPLE
 from node.payments.tariff_changes import Changes
 from node.service.fraud.rules import FraudRules, rules_of
 from node.service.settings.changes import DESCRIBERS, DocumentChanges
@@ -60,9 +60,9 @@ def test_the_first_rate_of_a_direction_must_fit_the_other(node: OneNode) -> None
 
 @pytest.mark.parametrize("apps", [b'["wallet-app"]', b"[]"])
 def test_payer_apps_wait_for_all_nodes(node: OneNode, apps: bytes) -> None:
-    body = qr_codes.SAMPLE + b"payer_apps = " + apps
+    body = QR_SAMPLE + b"payer_apps = " + apps
     node.put_rules(4)
-    assert changes(node, "qr", qr_codes.SAMPLE).lines
+    assert changes(node, "qr", QR_SAMPLE).lines
     with pytest.raises(ValueError, match="payer_apps: a node still runs an older release"):
         changes(node, "qr", body)
     node.put_rules()

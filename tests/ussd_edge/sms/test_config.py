@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.setup.config_files import sms_config
+from cluster.setup.config_files import prepare
 from kibubu_admin.layout import Layout
 from kibubu_client.country_clock import Clock
 from kibubu_process.config import ConfigError
@@ -128,7 +128,8 @@ def test_no_more_texts_are_on_their_way_than_the_windows_hold(tmp_path: Path, li
 
 
 def test_without_customer_care_it_starts_and_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    as_up_writes_it = load_config(written(tmp_path, sms_config(Layout(home=tmp_path, port_base=23_000)))).settings.style
+    prepare(layout := Layout(home=tmp_path, port_base=23_000))
+    as_up_writes_it = load_config(layout.config_file("sms")).settings.style
     assert (as_up_writes_it.customer_care, as_up_writes_it.clock, as_up_writes_it.grammar) == ("234", None, "short")
     chosen = load_config(written(tmp_path, 'customer_care = "+2348001234567"\ngrammar = "mpesa"\n' + GOOD + FILE))
     assert (chosen.settings.style.customer_care, chosen.settings.style.grammar) == ("+2348001234567", "mpesa")

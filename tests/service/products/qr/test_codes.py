@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from cluster.setup.qr_codes import SAMPLE
+from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
 from node.service.products.qr import codes, emv
 from node.service.products.qr.codes import Code
 from node.service.products.qr.emv import CodeError

@@ -1,0 +1,42 @@
+"""Validates a profile's menu and documents without a cluster, by the rules of the processes that will read them."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+
+import tomli_w
+
+from cluster.profile.reading import Profile, ProfileError
+from kibubu_admin import extras
+from kibubu_admin.layout import PROJECT_ROOT
+from kibubu_admin.nodes.services import process_environment
+from kibubu_admin.progress import Say
+from kibubu_process.config import ConfigError
+from ussd_edge.menu_config import check_menu
+
+
+def check_profile(profile: Profile, say: Say = lambda _: None) -> None:
+    """Raises ProfileError."""
+    try:
+        check_menu(profile.phone_settings, profile.operator.brand)
+    except ConfigError as error:
+        raise profile.error(str(error)) from error
+    if extras.missing("node"):
+        say("without the extra `node`, only the cluster checks tiers, prices and rules, before it stores any")
+        return
+    for kind, message in _document_errors(profile).items():
+        raise profile.error_in(kind, message)
+
+
+def _document_errors(profile: Profile) -> dict[str, str]:
+    """Run the node's validators in a child process, because the command must not import a node's services."""
+    given = {kind: tomli_w.dumps(content) for kind, content in profile.documents.items()} | profile.settings("")
+    done = subprocess.run(
+        [sys.executable, "-m", "node.check_documents"], input=json.dumps(given), capture_output=True, text=True,
+        cwd=PROJECT_ROOT, env=process_environment(), check=False,
+    )  # fmt: skip
+    if done.returncode:
+        raise ProfileError(f"{profile.path}: the check of its documents failed: {done.stderr[-500:]}")
+    return dict(json.loads(done.stdout))

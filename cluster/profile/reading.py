@@ -1,0 +1,186 @@
+"""Reads a profile, and compiles it into the processes' settings and the ledger's documents.
+
+The tables of the documents and of the menu keep their own syntax, and checking.py runs their own validators.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import date, datetime
+from pathlib import Path
+from typing import Annotated, Any
+
+from msgspec import Meta
+
+from cluster.profile.products import check_products
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.default_amounts import REFERENCE_AMOUNTS
+from kibubu_client.operator import Operator, OperatorError, operator_of
+from kibubu_process.config import ConfigError, Table, table_of
+from kibubu_process.saved_text import text_of
+from kibubu_process.settings import CustomerCare, Text, between, one_of
+
+Content = dict[str, Any]
+DATE_FIELDS = {"tariff": "effective_date"} | dict.fromkeys(
+    ("savings", "overdraft", "standing_orders", "qr"), "effective"
+)
+_FRAUD = ("fraud_rules", "fraud_thresholds")
+_KINDS = ("customers", "statements", *_FRAUD, *DATE_FIELDS)  # The limits are stored before the prices.
+_Names = Annotated[tuple[str, ...], Meta(title="a list of texts")]
+
+
+class ProfileError(ConfigError):
+    """The profile is invalid, or does not fit the cluster. The message names the line, the field and the rule."""
+
+
+class _Head(Table, frozen=True, forbid_unknown_fields=True):
+    brand: Text
+    country: Text
+    currency: Text
+    time_zone: Text
+    languages: _Names
+    service_code: Annotated[str, Meta(pattern=r"\A\*[0-9]{1,8}(\*[0-9]{1,8}){0,3}#\Z", title="a code such as *123#")]
+    products: _Names
+    customer_care: CustomerCare = ""
+    menu_numbering: Annotated[str, one_of(("standard", "classic"))] = "standard"
+    reference_amount: Annotated[int, between(1, 10**8)] = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Profile:
+    path: Path
+    text: str
+    operator: Operator
+    products: tuple[str, ...]
+    phone_settings: Content  # The keys that the USSD edge and the SMS outbox share.
+    documents: dict[str, Content]  # By kind, in the order in which they are stored.
+
+    def settings(self, service: str) -> Content:
+        """Return the keys of a service's configuration file that the profile determines."""
+        currency = {"currency": self.operator.currency}
+        # Two released defaults are unsafe, and remain only for the clusters without a profile.
+        own: dict[str, Content] = {
+            "node": {"vouchers": {"needs_number": True}},
+            "sms": self.phone_settings | {"mask_payer_numbers": True},
+            "edge": currency | self.phone_settings,
+            "review": currency,
+        }
+        return own.get(service, {}) | {"operator": self.operator.table()}
+
+    def check_place(self, country: str, currency: str) -> None:
+        """Raise ProfileError unless the profile has an existing ledger's country and currency, where they are known."""
+        for name, value in ("country", country), ("currency", currency):
+            if value not in ("", getattr(self.operator, name)):
+                rule = f"must stay {value}, as in the existing ledger; another {name} needs a new cluster (--home)"
+                raise self.error(f"{name}: {rule}")
+
+    def error(self, message: str) -> ProfileError:
+        return _located(self.path, self.text, message)
+
+    def error_in(self, kind: str, message: str) -> ProfileError:
+        """Convert the message of a document's validator, whose fields are relative to the document."""
+        message = re.sub(rf"\A(invalid.argument: )?({kind}[:.] ?)?", "", message)
+        if named := re.fullmatch(r"(.*) - at `\$\.(.*)`", message) or re.fullmatch(r"(.* field) `(\w+)`", message):
+            message = f"{named[2]}: {named[1]}"  # msgspec's form
+        has_field = re.match(r"\S+: ", message)
+        if kind == "tiers":
+            return self.error(message if has_field else f"tier: {message}")
+        return self.error(f"{kind}{'.' if has_field else ': '}{message}")
+
+
+def read_profile(path: Path) -> Profile:
+    """Raises ProfileError."""
+    try:
+        return profile_of(text_of(path.read_bytes()), path)
+    except OSError as error:
+        raise ProfileError(f"{path}: {error.strerror}; `kibubu init` writes a profile") from error
+    except UnicodeDecodeError as error:
+        raise ProfileError(f"{path}: line {len(error.object[: error.end].splitlines())}: {error.reason}") from error
+
+
+def profile_of(text: str, path: Path) -> Profile:
+    """Compile the text of the profile at `path`. Raises ProfileError."""
+    try:
+        content = tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
+        lines, place = text.split("\n"), re.search(r"at line (\d+)", str(error))
+        number = int(place[1]) if place else len(lines)
+        raise ProfileError(f"{path}: line {number}: {lines[number - 1][:40]!r}: must be TOML: {error}") from error
+    try:
+        head = table_of({name: one for name, one in content.items() if name not in ("menu", "tier", *_KINDS)}, _Head)
+        amounts = {head.currency: head.reference_amount} if head.reference_amount else {}
+        operator = operator_of(head.brand, head.country, head.currency, head.time_zone, reference_amounts=amounts)
+        if not amounts and head.currency not in REFERENCE_AMOUNTS:
+            raise ConfigError(f"reference_amount: missing, must be the whole {head.currency} that about USD 8 buy")
+        documents = _documents(content, operator)
+        check_products(head.products, documents)
+    except (ConfigError, OperatorError) as error:
+        raise _located(path, text, str(error)) from error
+    phone = {name: content[name] for name in ("languages", "service_code", "customer_care", "menu") if name in content}
+    return Profile(path, text, operator, head.products, phone | {"menu_numbering": head.menu_numbering}, documents)
+
+
+def _documents(content: Content, operator: Operator) -> dict[str, Content]:
+    """Complete the documents with the profile's currency and time zone."""
+    currency, clock = {"currency": operator.currency}, {"utc_offset_minutes": operator.offset_minutes}
+    tiers = content.get("tier")
+    if not (isinstance(tiers, list) and all(isinstance(one, dict) for one in tiers)):
+        raise ConfigError("tier: must be one [[tier]] table for each KYC tier")
+    documents: dict[str, Content] = {"tiers": {"tier": [currency | clock | one for one in tiers]}}
+    implied: dict[str, Content] = {kind: {} for kind in ("statements", *_FRAUD)}
+    implied["tariff"] = currency | clock | {"ledger": CURRENCIES[operator.currency].number}
+    implied["qr"] = currency | {"country": operator.country, "ussd_code": content["service_code"]}
+    for kind in (one for one in _KINDS if one in content or one in ("customers", "tariff", *_FRAUD)):
+        if not isinstance(table := content.get(kind), dict):
+            raise ConfigError(f"{kind}: must be a table")
+        for name, value in implied.get(kind, currency).items():
+            if table.setdefault(name, value) != value:
+                raise ConfigError(f"{kind}.{name}: must be {value}, as the top of the profile says, or be left out")
+        _check_additional_rules(kind, table, operator.currency)
+        documents[kind] = table
+    return documents
+
+
+def _check_additional_rules(kind: str, table: Content, currency: str) -> None:
+    """Check the dates, which become keys, and the rules in which a profile is stricter than its documents."""
+    if kind == "tariff" and type(table.get("effective_date")) is not date:
+        raise ConfigError("tariff.effective_date: must be a date without quotes, such as 2027-01-01")
+    if DATE_FIELDS.get(kind) == "effective" and not (isinstance(at := table.get("effective"), datetime) and at.tzinfo):
+        raise ConfigError(f"{kind}.effective: must be a time with its offset, such as 2027-01-01T00:00:00+03:00")
+    if kind == "customers" and not table.get("default_tier"):
+        raise ConfigError("customers.default_tier: must be the number of the lowest KYC tier")
+    if kind in _FRAUD:
+        if bare := next((name for name in table if name.endswith("_minor")), ""):
+            raise ConfigError(f"{kind}.{bare}: needs a currency, so it belongs in [{kind}.currencies.{currency}]")
+        if not isinstance(table.get("currencies"), dict) or currency not in table["currencies"]:
+            raise ConfigError(f"{kind}.currencies: must have a table for {currency}")
+        if "lists" in table:
+            raise ConfigError(f"{kind}.lists: must be left out, because staff maintain the lists in the ledger")
+
+
+def _located(path: Path, text: str, message: str) -> ProfileError:
+    """Add the line of the field with which the message begins. A missing field gets the line of its table.
+
+    tomllib reports no positions, so this finds the shortest beginning of the file that contains the field.
+    """
+    field, lines = re.findall(r"[^.\[\]]+", message.partition(": ")[0]), text.split("\n")
+    depth = _depth(tomllib.loads(text), field)
+    for number in range(1, len(lines) + 1):
+        for end in ("\n", "\n]"):
+            with suppress(tomllib.TOMLDecodeError):
+                if _depth(tomllib.loads("\n".join(lines[:number]) + end), field) == depth:
+                    return ProfileError(f"{path}: line {number}: {message}")
+    raise AssertionError("the whole file contains the field")
+
+
+def _depth(content: Any, field: list[str]) -> int:
+    """Return how many leading parts of a field's path exist."""
+    for depth, part in enumerate(field):
+        try:
+            content = content[int(part) if isinstance(content, list) else part]
+        except (LookupError, TypeError, ValueError):
+            return depth
+    return len(field)

@@ -1,0 +1,35 @@
+"""Validates configuration documents without a ledger, for `kibubu profile check`.
+
+It reads a JSON object of bodies by kind, and prints a JSON object of errors by kind.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+
+from kibubu_process.config import table_of
+from kibubu_process.operator_table import OperatorTable
+from node.ledger.tiers import parse_tiers
+from node.service import installed  # noqa: F401 (it adds the products' documents and kinds of payment)
+from node.service.accounts import customer_settings
+from node.service.settings.kinds import KINDS
+
+
+def errors_in(bodies: dict[str, str]) -> dict[str, str]:
+    """Return the first error. The tiers must precede the `customers` document, which refers to them."""
+    for kind, body in bodies.items():
+        try:
+            KINDS[kind]("", body.encode())
+            if kind == customer_settings.KIND:
+                settings = customer_settings.settings_from(body.encode())
+                customer_settings.check_tiers(settings, parse_tiers(bodies["tiers"].encode()))
+        except ValueError as error:
+            return {kind: str(error)}
+    return {}
+
+
+if __name__ == "__main__":
+    given = json.load(sys.stdin)
+    table_of(given.pop("operator"), OperatorTable).apply()
+    json.dump(errors_in(given), sys.stdout)

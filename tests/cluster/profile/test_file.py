@@ -1,0 +1,94 @@
+"""`kibubu init` writes a valid profile, and a wrong one is refused with its line, field and rule."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import tomli_w
+
+from cluster.profile import checking
+from cluster.profile.local import choose_profile, profile_of_home
+from cluster.profile.reading import read_profile
+from cluster.setup.config_files import prepare
+from kibubu_admin.layout import Layout
+from node.check_documents import errors_in
+from node.payments.tariff_changes import circle_text
+from node.payments.tariffs import tariff_of
+from tests.cluster.command import kibubu
+
+FILE = Path("profile.toml")
+
+
+@pytest.fixture
+def layout(tmp_path, monkeypatch):
+    def in_this_process(profile):
+        return errors_in({kind: tomli_w.dumps(content) for kind, content in profile.documents.items()})
+
+    monkeypatch.setattr(checking, "_document_errors", in_this_process)
+    monkeypatch.chdir(tmp_path)
+    return Layout(home=tmp_path / "home", port_base=23_000)
+
+
+def init(layout, country, *more, fails=False):
+    return kibubu(layout, "init", "--country", country, "--brand", "Acme Cash", *more, fails=fails)
+
+
+@pytest.mark.parametrize("country", ["KE", "TZ", "UG", "GH", "NG", "SN", "CM", "ZM"])
+def test_new_profile_is_valid_and_marked_and_pays_nobody_for_moving_money_in_a_circle(layout, country):
+    init(layout, country)
+    assert "no mistake found" in kibubu(layout, "profile", "check")
+    assert f"# {'PLACEHOLDER' if country in ('CM', 'ZM') else 'SAMPLE'} prices" in FILE.read_text()
+    assert not circle_text(tariff_of(tomli_w.dumps(read_profile(FILE).documents["tariff"]).encode(), country))
+
+
+def test_init_writes_nothing_for_a_wrong_option_and_never_overwrites(layout):
+    assert "--country: must be" in init(layout, "XX", fails=True)
+    assert "--reference-amount: missing" in init(layout, "ET", fails=True)
+    assert "--service-code: must be" in init(layout, "GH", "--service-code", '1"', fails=True)
+    assert not FILE.exists()
+    FILE.write_text("mine")
+    assert "exists already" in init(layout, "GH", fails=True)
+    assert FILE.read_text() == "mine"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ('"Acme Cash"', "Acme", "'brand = Acme': must be TOML"),
+        ("Africa/Lagos", "Lagos", "time_zone: must be"),
+        ("reference_amount", "reference", "reference: unknown"),
+        ('"ha"', '"xx"', "languages[1]: must be one of"),
+        ('"airtime"', '"savings"', "products: savings needs"),
+        ("# customer_care", 'menu.main = ["sned"] #', "menu.main: 'sned' is unknown"),
+        ("day = 200_000", "day = 0.5", "tier[1].day: must be whole NGN"),
+        ("national_id = 2", "national_id = 9", "customers.tier_by_id.national_id: there is no tier 9"),
+        ("default_tier = 1", "default_tier = 0", "customers.default_tier: must be"),
+        ('name = "Sample"', 'currency = "KES"', "tariff.currency: must be NGN"),
+        ("[5_001,", "\n[6_000,", "tariff.send_money.bands[1]"),
+        ('"7.5"', '"700"', "tariff.taxes[0].percent: must be"),
+        ("rules.currencies.NGN]", "rules]\ncap_minor = 1", "fraud_rules.cap_minor: needs a currency"),
+        ("above_minor = ", "above_minor = -", "fraud_thresholds.currencies.NGN.two_person_above_minor: must be"),
+    ],
+)
+def test_wrong_profile_changes_nothing_and_names_line_field_and_rule(layout, old, new, message):
+    init(layout, "NG")
+    before, _, after = FILE.read_text().partition(old)
+    FILE.write_text(before + new + after)
+    expected = f"Error: profile.toml: line {len((before + new).splitlines())}: {message}"
+    assert kibubu(layout, "profile", "check", fails=True).startswith(expected)
+    assert kibubu(layout, "up", "--no-prometheus", fails=True).startswith(expected)
+    assert not layout.home.exists()
+
+
+def test_existing_home_keeps_its_country_and_its_menu(layout):
+    prepare(layout)
+    init(layout, "GH")
+    said = []
+    assert choose_profile(layout, None, said.append) is None
+    assert "is NOT used" in said[0]
+    assert "line 4: country: must stay KE" in kibubu(layout, "up", "--no-prometheus", "--profile", FILE, fails=True)
+    init(layout, "KE", "ke.toml")
+    assert "menu_numbering: " in kibubu(layout, "up", "--no-prometheus", "--profile", "ke.toml", fails=True)
+    assert profile_of_home(layout) is None
+    assert "menu_numbering" not in layout.config_file("edge").read_text()
