@@ -83,6 +83,7 @@ class EdgeSettings:
     customer_care: str = ""
     layout: Layout = CLASSIC
     refuse_dialled_pin: bool = False
+    demo_phones: tuple[str, ...] = ()
 
 
 class _Route(Struct, frozen=True):
@@ -124,7 +125,9 @@ class UssdApp:
         self._settings = settings
         self._words_of = load_words(currency_of(settings.currency), settings.customer_care, settings.layout)
         self._words = self._words_of[settings.default_language]
-        phone = BrowserPhone(settings.service_code, settings.gateways, settings.layout, settings.sms_file)
+        phone = BrowserPhone(
+            settings.service_code, settings.gateways, settings.layout, settings.demo_phones, settings.sms_file
+        )
         self._phone = phone if settings.browser_phone else None
         self._routes = {PREFIX + name: _route_of(name, one) for name, one in settings.gateways.items()}
         self._warned: set[tuple[str, Refusal]] = set()

@@ -74,6 +74,11 @@ class Sessions(Table, frozen=True):
 class Development(Table, frozen=True):
     browser_phone: Annotated[bool, "Serve the simulated phone for browsers."] = False
     sms_file: Annotated[OptionalPath, "The file whose SMS messages the simulated phone shows."] = None
+    phones: Annotated[
+        tuple[Text, ...],
+        Meta(title="a list of phone numbers"),
+        "The simulated phone's numbers of two customers, an agent, a shop and a newcomer, if not Kenya's.",
+    ] = ()
 
 
 class EdgeFile(MenuSettings, frozen=True):
@@ -189,6 +194,7 @@ def _settings(file: EdgeFile) -> EdgeSettings:
         layout=file.layout(current_operator().brand),
         refuse_dialled_pin=file.refuse_dialled_pin,
         browser_phone=file.development.browser_phone,
+        demo_phones=file.development.phones,
         sms_file=file.development.sms_file,
         trusted_proxies=tuple(map(ip_network, file.trusted_proxies)),
         handset_steps_per_minute_max=file.handset_steps_per_minute_max,

@@ -197,6 +197,17 @@ def test_pins_in_the_clear_are_told_and_not_refused(tmp_path: Path, caplog: pyte
         assert caplog.text.count("and set behind_tls = true") == in_clear
 
 
+def test_menu_that_does_not_fit_with_the_brand_is_refused(tmp_path: Path, as_operator: object) -> None:
+    titles = "".join(
+        f'menu.groups.{name}.title.fr = "{"P" * 30}"\n'
+        for name in ("pay", "my_account", "other_transfers", "save_and_borrow")
+    )
+    text = f'languages = ["fr"]\nmenu_numbering = "standard"\n{titles}{GUARDED}'
+    assert load_config(write(tmp_path, text)).settings.default_language == "fr"
+    with pytest.raises(ConfigError, match=r"menu\.main: must fit"):
+        load_config(write(tmp_path, f'operator.brand = "{"B" * 20}"\n{text}'))
+
+
 def test_an_edge_without_a_number_to_call_starts_and_says_so(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     config = load_config(write(tmp_path, 'customer_care = "234"\nmenu_numbering = "withdraw_second"' + GUARDED))
     report_settings(config, CollectorRegistry())

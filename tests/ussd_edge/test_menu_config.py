@@ -14,6 +14,7 @@ from tests.ussd_edge.catalogue_sources import CATALOGUES, stored
 from tests.ussd_edge.edge import SharedStore
 from tests.ussd_edge.phone import KES, SmallLedger
 from tests.ussd_edge.sms.events import WORDS_OF, event
+from tests.ussd_edge.sms.test_config import FILE, GOOD, written
 from tests.ussd_edge.sms.test_one_sms import every_event
 from tests.ussd_edge.test_rails import typed
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Arkesel, Hubtel
@@ -26,6 +27,7 @@ from ussd_edge.menu.session import run_menu
 from ussd_edge.menu.state import Phone
 from ussd_edge.menu.tree import Journey
 from ussd_edge.menu_config import check_menu
+from ussd_edge.sms.config import load_config
 from ussd_edge.sms.formatting import SmsFormatters, Style
 from ussd_edge.sms.messages import messages_of
 
@@ -127,6 +129,12 @@ def test_screens_name_the_layouts_menus():
     assert "See Other services / Forgot PIN." in shown(layout_of('menu.main = ["help", "forgot_pin"]'), "1")
     assert not [one.id for one in stored("sw") if "My account" in one.id and one.id != "My account"]
     assert STANDARD.poster_keys() == {"till_key": [4, 2], "paybill_key": [4, 1], "agent_key": [2]}
+
+
+def test_outbox_reads_the_brand_languages_and_layout(tmp_path, as_operator):
+    own = 'operator.brand = "Acme"\nlanguages = ["fr", "en"]\nmenu_numbering = "standard"'
+    style = load_config(written(tmp_path, GOOD.replace('brand = "PESA"', own) + FILE)).settings.style
+    assert (style.brand, style.default_language, style.layout.keys_to(journeys.PAY_TILL)) == ("Acme", "fr", ("4", "2"))
 
 
 def every_sms(layout, language="en"):

@@ -39,12 +39,16 @@ class BrowserPhone:
     """
 
     def __init__(
-        self, service_code: str, gateways: Iterable[str], layout: Layout, sms_file: Path | None = None
+        self,
+        service_code: str,
+        gateways: Iterable[str],
+        layout: Layout,
+        phones: Iterable[str],
+        sms_file: Path | None = None,
     ) -> None:
         self._sms_file = sms_file
         keys = {name: "*".join(layout.keys_to(one)) for name, one in ITEMS.items() if isinstance(one, Journey)}
-        operator = current_operator()
-        own = {"brand": operator.brand, "country": operator.country, "keys": keys}
+        own = {"brand": current_operator().brand, "phones": list(phones), "keys": keys}
         settings = json.dumps({"serviceCode": service_code, "gateways": list(gateways), **own}).encode()
         self._answers = {path: ((_FOLDER / name).read_bytes(), kind) for path, (name, kind) in _FILES.items()}
         self._answers[f"{PATH}/settings.json"] = (settings, b"application/json")

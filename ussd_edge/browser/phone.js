@@ -15,8 +15,9 @@ const TWICE = new Set("^{}\\[~]|€"); // take two septets
 const $ = (id) => document.getElementById(id);
 const settings = await (await fetch("/phone/settings.json")).json();
 const code = settings.serviceCode.replace(/^\*|#$/g, "");
-const { brand, keys } = settings;
-const isKenya = settings.country === "KE"; // the demo's numbers are Kenyan
+const { brand, keys, phones } = settings;
+const people = PEOPLE.map(([label, msisdn], at) => [label, phones[at] ?? msisdn]);
+$("msisdn").defaultValue = people[0][1];
 document.title = `${brand}: a phone`;
 $("operator").textContent = brand;
 
@@ -38,12 +39,12 @@ for (const [digit, small] of KEYS) {
 for (const name of settings.gateways.filter((one) => one in GATEWAYS)) {
   $("gateway").append(new Option(GATEWAYS[name].label, name));
 }
-const payments = isKenya ? [`*${keys.send_money}*0712000002*500`, `*${keys.pay_till}*123456*300`] : [];
+const payments = [`*${keys.send_money}*${phones[1] ?? "0712000002"}*500`, `*${keys.pay_till}*123456*300`];
 for (const tail of ["", ...payments, `*${keys.balance}`, `*${keys.language}`]) {
   const dialled = `*${code}${tail}#`;
   addButton("examples", dialled, () => { hangUp(); entry = dialled; call(); });
 }
-for (const [label, msisdn] of isKenya ? PEOPLE : []) {
+for (const [label, msisdn] of people) {
   addButton("people", label, () => { hangUp(); $("msisdn").value = msisdn; changeOwner(); });
 }
 $("left").addEventListener("click", leftKey);

@@ -46,7 +46,7 @@ _VOUCHER = Errand(
     ("Send a voucher",),
     (
         "Voucher {amount} for {name}. Withdrawal code {secret}. Tell only the recipient.",
-        "Voucher of {amount} sent to {name}. Its withdrawal code is under My account.",
+        "Voucher of {amount} sent to {name}. Its withdrawal code is under {voucher_menu}.",
     ),
     {ASKS_NUMBER: NOBODY}, NOBODY,
 )  # fmt: skip
@@ -155,7 +155,7 @@ ERRANDS = {
     "Forgot PIN": Errand(("My account", "Forgot PIN"), _CHANGED, _ID, needs="has_waited", sets_pin=True),
     "register": Errand(
         ("Agent", "Register a customer", "National ID"),
-        ("Registered. Ask {number} to dial Kibubu and set a PIN with their ID number before depositing.",),
+        ("Registered. Ask {number} to dial {brand} and set a PIN with their ID number before depositing.",),
         {"Enter the customer's phone number": "{other}", **_ID}, needs="agent",
     ),
     "first PIN": Errand(("Check balance",), _OPENED, _ID, needs="registered", sets_pin=True),
