@@ -71,7 +71,7 @@ class EventWriter:
     def _payment(self, details: feed_pb2.PaymentEvent) -> tuple[str, _Data]:
         payment, outcome = details.payment, details.outcome
         state = "reversed" if details.is_reversed else enum_name(feed_pb2.PaymentState.DESCRIPTOR, details.state)
-        data = {
+        data: _Data = {
             "payment_id": payment.payment_id.hex(), "kind": _kind(payment.kind), "status": outcome.status_name,
             "receipt": outcome.receipt or None, "original_payment_id": payment.original_payment_id.hex() or None,
             "payer_account": details.payer_account, "payee_account": details.payee_account,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -82,22 +81,34 @@ def _read(
         salaries = read_salaries(path, letters, saved, allow_duplicates=allow_duplicates)
     submission = Submission(caller, *named, salaries)
     submission.validate()
-    good, bands = salaries.good(), _bands(caller, letters)
-    uppers, rows = [band.upto_minor for band in bands], []
+    good, rows = salaries.good(), []
+    fees_minor = _fees_minor(caller, sorted({row.amount_minor for _, row in good}), letters)
     job.total = len(good)
     for (line, row), account in zip(good, _accounts(caller, [row for _, row in good], letters, job), strict=True):
         if not account.account_number:
             salaries.table.refuse(line, PHONE, f"{row.payee} has no account in {letters}")
-        elif (band := bisect_left(uppers, row.amount_minor)) == len(bands):
+        elif fees_minor[row.amount_minor] < 0:
             salaries.table.refuse(line, AMOUNT, "the tariff has no fee for this amount")
         else:
-            rows.append((line, row, account.name, bands[band].payer_fee_minor))
+            rows.append((line, row, account.name, fees_minor[row.amount_minor]))
     return Draft(submission, upload.name, payer, rows)
 
 
-def _bands(caller: Caller, letters: str) -> Sequence[config_pb2.TariffBand]:
+def _fees_minor(caller: Caller, amounts_minor: Sequence[int], letters: str) -> dict[int, int]:
+    """Return the fee of each amount with its taxes, or -1 if the tariff has no price for the amount."""
+    fees_minor: list[int] = []
+    for at in range(0, len(amounts_minor), _LOOKUPS_MAX):
+        some = amounts_minor[at : at + _LOOKUPS_MAX]
+        request = config_pb2.QuoteTariffRequest(kind="bulk_payout", currency=letters, amounts_minor=some)
+        fees_minor += ask_leader(caller, request).payer_fees_minor or _flat_fees_minor(caller, some, letters)
+    return dict(zip(amounts_minor, fees_minor, strict=True))
+
+
+def _flat_fees_minor(caller: Caller, amounts_minor: Sequence[int], letters: str) -> list[int]:
+    """Read the fees from the bands, for a leader of release 0.3.0. It quotes no lists, and has only fixed fees."""
     tables = ask_leader(caller, config_pb2.GetTariffRequest(currency=letters)).tables
-    return next((one.bands for one in tables if one.kind == "bulk_payout" and not one.is_commission), [])
+    bands = [band for one in tables if one.kind == "bulk_payout" and not one.is_commission for band in one.bands]
+    return [next((one.payer_fee_minor for one in bands if minor <= one.upto_minor), -1) for minor in amounts_minor]
 
 
 def _accounts(caller: Caller, rows: Sequence[bulk_pb2.Row], letters: str, job: Job) -> list[ledger_pb2.Account]:

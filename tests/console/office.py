@@ -63,8 +63,9 @@ class Office:
         self._loop.close()
 
 
-class _Caller:
+class _Caller(nullcontext):
     def __init__(self, office, who):
+        super().__init__(self)
         self._office, self._who = office, who
 
     def leader(self, _method, request, _deadline_s=None):

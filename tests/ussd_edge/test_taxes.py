@@ -3,10 +3,19 @@
 import itertools
 
 import pytest
+from kibubu.raft.v1.raft_pb2 import PutDocument
 
 from kibubu_client.currencies import currency_of
+from node.payments.tariffs import DatedTariffs, tariff_of
+from tests.service.leader import Leader
+from tests.service.one_node import PIN
+from tests.service.products.standing_orders.customer import KEY, SETTINGS
+from tests.service.taxed import TAXED, open_tax_accounts
 from tests.ussd_edge.sms.events import both, event
 from tests.ussd_edge.sms.test_messages import LONGEST
+from tests.ussd_edge.test_rails import BANK, typed
+from tests.ussd_edge.test_standing_orders import RENT
+from tests.ussd_edge.wires import WIRES
 from ussd_edge.catalogues import load_words
 from ussd_edge.limits import SCREEN_SEPTETS_MIN
 from ussd_edge.menu import payment_texts, texts
@@ -18,6 +27,24 @@ from ussd_edge.sms.formatting import MPESA, Style
 from ussd_edge.sms.parties import SENTENCES
 
 MOST = tuple((letter * 20, 11_111_111_11) for letter in "VWXYZ")
+
+
+async def test_the_total_on_the_confirmation_is_what_the_ledger_debits(streets):
+    town = streets.town
+    town.connect_partner()
+    town.node.command(put_document=PutDocument(kind="standing_orders", key=KEY, body=SETTINGS, author="amina"))
+    body = f"{TAXED}send_to_bank.bands = [[1, 5000, 11]]".encode()
+    open_tax_accounts(town.node)
+    town.lead(Leader(town.node, tariffs=DatedTariffs.of([tariff_of(body, "taxed")])))
+    async with streets.edge() as edge:
+        phone, fee = WIRES[0](), "27.76. Includes Duty 1.00, VAT 1.76, Levy 15.00."
+        assert f"Fee KES {fee} Total 1,027.76." in (await phone.journey(edge, "1", "0712000002", "01000")).text
+        assert f"Fee {fee} Balance 8,972.24." in (await phone.type(edge, PIN)).text
+        to_bank = await typed(streets, edge, WIRES[0](session="bank"), *BANK)
+        assert "12.76. Includes Duty 1.00, VAT 1.76. Total 512.76." in to_bank.text
+        order = await typed(streets, edge, WIRES[0](session="order"), *RENT)
+        assert "fee KES 7.50. Includes Levy 7.50. Monthly" in order.text
+    assert streets.balance("wanjiku") == 10_000_00 - 1_027_76
 
 
 @pytest.mark.parametrize("language", list(texts.LANGUAGES))

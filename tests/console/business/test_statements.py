@@ -20,7 +20,7 @@ DAY = date(2027, 1, 31)
 OLDEST_FIRST = [
     StatementLine(
         state=LINE_STATE_PAID, kind=3, in_minor=20_000, fee_minor=100, balance_minor=20_900, reference="14235678901",
-        other_number="0712000002",
+        other_number="0712000002", taxes=[{"name": "VAT", "amount_minor": 14}],
     ),
     StatementLine(state=LINE_STATE_RESERVED, kind=9, reserved_minor=700, balance_minor=20_900),
     StatementLine(state=LINE_STATE_PAID, out_minor=15_000, commission_minor=30, balance_minor=5_930),
@@ -34,7 +34,7 @@ def download(monkeypatch):
         return ListStatementLinesResponse(lines=[OLDEST_FIRST[at - 1]], next_page_token=at - 1)
 
     monkeypatch.setattr(statements, "credential_of", lambda _: Credential())
-    ctx = SimpleNamespace(say=str, ask=ask, record=lambda *_: None)
+    ctx = SimpleNamespace(say=str.format, ask=ask, record=lambda *_: None)
     statement = statements.BusinessStatement(ctx, KeyAccount(currency="KES"), DAY, DAY)
     return lambda **how: list(csv.DictReader(io.StringIO(statement.download("csv", **how).body.decode("utf-8-sig"))))
 
@@ -46,6 +46,7 @@ def test_the_rows_lead_from_the_opening_to_the_closing_balance(download):
         balance += Decimal(row["Amount"]) - Decimal(row["Fee"]) + Decimal(row["Commission"])
         assert balance == Decimal(row["Balance"])
     assert (opening["Balance"], closing["Balance"], len(rows)) == ("10.00", "59.30", 3)
+    assert [row["In the fee: VAT"] for row in rows] == ["0.14", "0.00", "0.00"]
 
 
 def test_the_csv_keeps_the_columns_and_states_that_released_programs_read(download):

@@ -29,6 +29,24 @@ send_money.bands = [[1, 100, 0], [101, 5000, "7.50"]]
 pay_bill = {bearer = "shared", bands = [[1, 5000, 5, 2]]}
 commission.cash_out.bands = [[50, 5000, 4]]
 """
+RATES = """kind,from,to,fee,percent,minimum fee,cap,rounding,round to,bearer,tax account,tax on,tax included,\
+tax kinds,currency,date
+Send money,0.01,20,free,,,,,,,,,,,KES,2026-11-25
+,20.01,10000,,0.75%,0.38,7.50,,,,,,,,,
+Pay till,1,10000,,1,,,down,0.05,business,,,,,,
+Bulk payout,1,5000,0.10,0.50,,,,,,,,,,,
+Tax VAT,,,,20%,,,,,,tax-vat,fee,yes,all,,
+Tax Levy,100.01,10000,,1%,,,,,,tax-levy,amount,no,send money + bulk payout,,"""
+RATES_TOML = b"""currency = "KES"
+ledger = 404
+effective_date = 2026-11-25
+utc_offset_minutes = 180
+send_money.bands = [["0.01", 20, 0], {to = 10000, percent = "0.75", minimum = "0.38", cap = "7.50"}]
+pay_till = {bearer = "business", rounding = "down", round_to = "0.05", bands = [{from = 1, to = 10000, percent = 1}]}
+bulk_payout.bands = [{from = 1, to = 5000, fixed = "0.10", percent = "0.5"}]
+taxes = [{name = "VAT", account = "tax-vat", on = "fee", included = true, percent = 20},
+{name = "Levy", account = "tax-levy", on = "amount", included = false, kinds = ["send_money", "bulk_payout"], bands = [
+{from = "100.01", to = 10000, percent = 1}]}]"""
 TIERS = "tier,name,currency,daily limit,minimum\n1,Basic,KES,500000,0.50\n2,Full,UGX,no limit,"
 TIERS_TOML = b"""tier = [
 {number = 1, name = "Basic", currency = "KES", utc_offset_minutes = 180, day = 500000, payment_minimum = "0.50"},
@@ -40,6 +58,7 @@ def test_every_way_of_saving(tmp_path: Path, way: str) -> None:
     assert tariff_of(read_document("tariff", saved(tmp_path, TARIFF, way)).body, "") == tariff_of(
         TARIFF_TOML.encode(), ""
     )
+    assert tariff_of(read_document("tariff", saved(tmp_path, RATES, way)).body, "") == tariff_of(RATES_TOML, "")
     assert parse_tiers(read_document("tiers", saved(tmp_path, TIERS, way)).body) == parse_tiers(TIERS_TOML)
 
 
@@ -51,6 +70,12 @@ def test_every_way_of_saving(tmp_path: Path, way: str) -> None:
         ("tariff", TARIFF.replace("Free", ""), "line 3, fee: '' is not a valid amount"),
         ("tariff", TARIFF.replace("Free,,", "0,,KES"), "line 3, currency: must be 'NGN' as above"),
         ("tariff", TARIFF.replace("pay_bill", "name"), "line 4, kind: "),
+        ("tariff", RATES.replace("0.75%", "-1%"), "line 3, percent: must be a percentage"),
+        ("tariff", RATES.replace("cap", "kap"), "column 'kap' holds numbers"),
+        ("tariff", RATES.replace("rounding", "roundng"), "column 'roundng' holds a rounding"),
+        ("tariff", RATES.replace("tax kinds", "tax kind"), "line 6, tax_kinds: missing"),
+        ("tariff", RATES.replace("Tax VAT", ""), "line 6, tax_account: must be empty"),
+        ("tariff", RATES.replace("20%,,", "20%,,5"), "line 6, from: "),
         ("tiers", TIERS.replace("daily", "dayly"), "column 'dayly limit' holds numbers but is not a known column"),
     ],
 )

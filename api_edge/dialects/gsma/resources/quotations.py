@@ -15,7 +15,7 @@ from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, refused
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
-from api_edge.dialects.gsma.resources.transactions import PURPOSES, currency_abroad, fees_of
+from api_edge.dialects.gsma.resources.transactions import PURPOSES, both_fees, currency_abroad
 from api_edge.dialects.gsma.states import STATUSES, dates_of, has_failed
 from api_edge.dialects.gsma.times import time_text
 from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, payee_of, recipient_kyc, reference_of, value_of
@@ -78,7 +78,7 @@ def _quote(operation: Operation) -> Json:
         receivingAmount=amount_text(payment.payee_amount_minor or payment.amount_minor, payee_currency),
         receivingCurrency=payee_currency,
         deliveryMethod=_DELIVERY,
-        fees=fees_of(payment.currency, debitParty=payment.fee_minor, creditParty=payment.payee_fee_minor),
+        fees=both_fees(payment.currency, payment),
         fxRate=payment.rate and _rate(payment.rate),
         quoteExpiryTime=operation.expire_time_ns and time_text(operation.expire_time_ns),
     )

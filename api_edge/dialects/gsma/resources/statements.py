@@ -105,7 +105,7 @@ def _line(entry: Entry, operation: Operation | None) -> Json:
         **non_empty(
             descriptionText=(entry.reference or entry.description)[: SCHEMAS["descriptionText"]["maxLength"]],
             transactionReceipt=entry.receipt,
-            fees=fees_of(entry.currency, account=entry.fee_minor),
+            fees=fees_of(entry.currency, "account", entry.fee_minor, entry.taxes),
         ),
     }
     return (shown if operation is None else transaction_object(operation)) | {

@@ -8,6 +8,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Operation, Order, Pay, Reverse
+from kibubu.ledger.v1.ledger_pb2 import TaxAmount
 from kibubu.payments.v1 import payments_pb2 as payments
 
 from api_edge.amounts import amount_text
@@ -196,11 +197,20 @@ def type_of(kind: int, payee: Party) -> str:
     return "billpay" if is_bill else _TYPES.get(kind, "transfer")
 
 
-def fees_of(currency: str, **fees_minor: int) -> list[Json]:
+def fees_of(currency: str, fee_type: str, minor: int, taxes: Sequence[TaxAmount]) -> list[Json]:
+    """Return one party's fee, if it has one. Its taxes are not fees of their own, because clients add the fees up."""
+    if minor <= 0:
+        return []
+    fee: Json = {"feeType": fee_type, "feeAmount": amount_text(minor, currency), "feeCurrency": currency}
+    if taxes:
+        fee["taxes"] = [{"name": one.name, "amount": amount_text(one.amount_minor, currency)} for one in taxes]
+    return [fee]
+
+
+def both_fees(currency: str, payment: pb.Transaction) -> list[Json]:
     return [
-        {"feeType": name, "feeAmount": amount_text(minor, currency), "feeCurrency": currency}
-        for name, minor in fees_minor.items()
-        if minor > 0
+        *fees_of(currency, "debitParty", payment.fee_minor, payment.taxes),
+        *fees_of(currency, "creditParty", payment.payee_fee_minor, payment.payee_taxes),
     ]
 
 
@@ -232,7 +242,7 @@ def transaction_object(operation: Operation) -> Json:
         **(booked if payment.original_payment_id else {}),  # a reversal reports the ledger's parties and amount
         **non_empty(
             transactionReceipt=payment.receipt,
-            fees=fees_of(currency, debitParty=payment.fee_minor, creditParty=payment.payee_fee_minor),
+            fees=both_fees(currency, payment),
         ),
         **recipient_kyc(payment.payee),
         **with_tokens(echo.get("metadata", ()), payment),

@@ -11,9 +11,11 @@ from kibubu.business.v1.operations_pb2 import Operation
 from api_edge.dialects.gsma.resources.batches import ORDER_BYTES_MAX, ROWS_MAX
 from api_edge.dialects.gsma.states import link_of
 from node.ledger.columns import AccountKind
+from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.limits import WINDOW_COUNTED_MAX
 from tests.api_edge.dialects.gsma.caller import OWN_REFERENCE, Caller, fault, ids, named, patch, payment, registration
 from tests.api_edge.running import Api, auth_of
+from tests.service.taxed import TAXED, open_tax_accounts
 from tests.service.town import UGX
 
 
@@ -33,6 +35,16 @@ async def test_each_type_moves_money_between_its_parties(gsma: Caller, api: Api)
     assert len(await gsma.get(f"{gsma.path(api.paybill)}/transactions?transactionType=billpay")) == 2
     cash = await gsma.paid("/transactions/type/withdrawal", payment(api.customer, api.agent))
     assert cash["fees"] == [{"feeType": "debitParty", "feeAmount": "29.00", "feeCurrency": "KES"}]
+
+
+async def test_a_fee_lists_the_taxes_within_it(gsma: Caller, api: Api) -> None:
+    open_tax_accounts(api.town.node)
+    api.leader.view.tariffs = DatedTariffs.of([tariff_of(TAXED.encode(), "taxed")])
+    (fee,) = (await gsma.paid("/transactions/type/merchantpay", payment(api.customer, api.shop)))["fees"]
+    taxes = {tax["name"]: tax["amount"] for tax in fee["taxes"]}
+    assert (fee["feeAmount"], taxes) == ("3.95", {"Duty": "0.07", "VAT": "0.13", "Retenue à la source": "3.00"})
+    (entry,) = await gsma.get(f"{gsma.path(api.shop)}/transactions?limit=1")
+    assert entry["fees"] == [fee]
 
 
 async def test_a_second_person_approves_by_patch(gsma: Caller, api: Api) -> None:
