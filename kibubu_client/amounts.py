@@ -41,7 +41,8 @@ def read_minor(text: str, currency: Currency) -> int | None:
     `1,500` and `1.500` are ambiguous. Such an amount is accepted only if its mark separates thousands on the
     operator's own screens, or if it is not the local decimal mark and the currency has no decimals.
     """
-    number, (group_mark, decimal_mark) = without_currency(text, currency.letters), current_operator().marks
+    group_mark, decimal_mark = tuple(current_operator().marks)
+    number = without_currency(text, currency.letters)
     found = readings(number)
     if currency.exponent and group_mark not in number and len(set(found.values())) > 1:
         return None

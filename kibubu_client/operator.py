@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from kibubu_client import country_data
 
@@ -53,6 +53,8 @@ class Operator(NamedTuple):
 
 DEFAULT_OPERATOR = Operator("Kibubu", "KE", "KES", "Africa/Nairobi", 180, ",.")
 _current = DEFAULT_OPERATOR
+_caches: list[Any] = []
+_Cached = TypeVar("_Cached")
 
 
 def current_operator() -> Operator:
@@ -63,6 +65,14 @@ def use_operator(operator: Operator) -> None:
     """Set the operator for the whole process. Call it before the process begins its work."""
     global _current
     _current = operator
+    for cached in _caches:
+        cached.cache_clear()
+
+
+def depends_on_operator(cached: _Cached) -> _Cached:
+    """Mark a function with an `lru_cache`, so that `use_operator` clears that cache."""
+    _caches.append(cached)
+    return cached
 
 
 def operator_of(

@@ -15,7 +15,7 @@ import phonenumbers
 
 from kibubu_client import country_data
 from kibubu_client.currencies import CURRENCIES
-from kibubu_client.operator import DEFAULT_OPERATOR, current_operator, issuer_of, rows_of
+from kibubu_client.operator import DEFAULT_OPERATOR, current_operator, depends_on_operator, issuer_of, rows_of
 
 HOME_REGION = DEFAULT_OPERATOR.country
 REGION_OF = {letters: country for letters in CURRENCIES if (country := issuer_of(letters))}
@@ -33,6 +33,8 @@ class MsisdnError(ValueError):
     """The text is not a valid mobile number. The message gives the reason."""
 
 
+@depends_on_operator
+@lru_cache(maxsize=256)
 def region_of(currency: str) -> str:
     """Return the country in which the national numbers of this currency's customers are read."""
     operator = current_operator()

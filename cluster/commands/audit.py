@@ -39,13 +39,13 @@ def audit(
     first, last = day_of("--from", from_day), day_of("--to", to_day)
     if first and last and last < first:
         raise click.ClickException("--to: is before --from")
-    clock = clock_of(currency)
-    request = audit_pb2.ListAuditRecordsRequest(
-        person=of_person,
-        method=method,
-        from_time_ns=clock.timestamp_ns(from_day) if from_day else 0,
-        to_time_ns=clock.timestamp_ns(to_day + timedelta(days=1)) if to_day else 0,
-        page_token=page_token,
-    )
     with caller_as(person) as caller:
+        clock = clock_of(currency)
+        request = audit_pb2.ListAuditRecordsRequest(
+            person=of_person,
+            method=method,
+            from_time_ns=clock.timestamp_ns(from_day) if from_day else 0,
+            to_time_ns=clock.timestamp_ns(to_day + timedelta(days=1)) if to_day else 0,
+            page_token=page_token,
+        )
         output.result(audit_log.listed(caller, request, limit, clock))

@@ -88,8 +88,8 @@ def report(partner: str, day: datetime | None, currency: str, *, current: bool) 
     The list of a past day never changes. JSON output has it as `entries`, beside the fields of --current."""
     from cluster.operations import rails as operations
 
-    day = day or datetime.now(clock_of(currency).zone) - timedelta(days=1)
     with caller_as(OPERATOR) as caller:
+        day = day or datetime.now(clock_of(currency).zone) - timedelta(days=1)
         shown = (operations.report if current else operations.booked)(caller, partner, currency, day.date())
         if output.is_json() and not current:
             shown.fields |= operations.report(caller, partner, currency, day.date()).fields

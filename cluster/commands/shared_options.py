@@ -36,6 +36,7 @@ class _Amount(click.ParamType[int]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         assert ctx is not None
+        _home_currency()  # This also loads the country's number format.
         try:
             return parse_amount_minor(value, CURRENCIES[ctx.params["currency"]])
         except AmountError as error:

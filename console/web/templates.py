@@ -40,7 +40,9 @@ def _environment(language: str) -> Environment:
     environment.filters.update(
         money=lambda amount_minor, letters: money(letters, amount_minor).replace(" ", "\N{NO-BREAK SPACE}"),
         decimal=lambda amount_minor, letters: currency_of(letters).decimal(amount_minor),
-        amount=lambda amount_minor, letters: currency_of(letters).plain(amount_minor),
+        amount=lambda amount_minor, letters: (
+            currency_of(letters).plain(amount_minor).replace(" ", "\N{NO-BREAK SPACE}")
+        ),
         letters=lambda ledger: currency_of_ledger(ledger).letters,
         count=lambda number: f"{number:,.0f}",
         phone=_phone,

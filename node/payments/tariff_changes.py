@@ -11,8 +11,9 @@ from decimal import Decimal
 from itertools import pairwise
 from typing import NamedTuple
 
-from kibubu_client.country_clock import COUNTRY_CLOCKS, Clock
+from kibubu_client.country_clock import COUNTRY_CLOCKS, Clock, clock_of
 from kibubu_client.currencies import CURRENCIES, Currency
+from kibubu_client.operator import current_operator
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms
@@ -53,7 +54,7 @@ def compare_clocks(changes: Changes, setting: str, currency: str, before: Clock 
     A document copied from another country would end its days at a different hour than the ledger does. A wrong offset
     that is already in force is mentioned, but not flagged as unusual.
     """
-    country = COUNTRY_CLOCKS.get(currency, after)
+    country = clock_of(currency) if currency in (*COUNTRY_CLOCKS, current_operator().currency) else after
     if after != country:
         line = (
             f"{setting}: is {after.offset_minutes}, but the country of {currency} has the UTC offset "

@@ -18,6 +18,7 @@ from cluster import cli
 from cluster.fraud import review
 from cluster.operations import payments
 from cluster.output import Report
+from kibubu_admin.layout import Layout
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 
 NAKATO = ledger_pb2.Account(
@@ -65,6 +66,14 @@ def test_an_amount_is_refused_before_anything_is_asked() -> None:
         command = ["pay", "send", "256772000001", "256772000002", amount, "--currency", currency, "--pin", "2468"]
         result = CliRunner().invoke(cli.main, command)
         assert (result.exit_code, f"write {currency} with" in result.output) == (2, True), result.output
+
+
+def test_a_command_reads_amounts_as_the_clusters_country_writes_them(tmp_path: Path) -> None:
+    file = Layout(tmp_path, 7100).config_file("n1")
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text('[operator]\ncountry = "SN"\n')
+    command = ["--home", str(tmp_path), "pay", "send", "771234567", "771234568", "1,000", "--currency", "XOF"]
+    assert "write XOF without decimals" in CliRunner().invoke(cli.main, command).output
 
 
 def test_a_transfer_is_in_the_currency_of_its_accounts(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -124,8 +124,8 @@ def test_the_newest_tariff_in_force_on_the_local_day_applies(tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("field", "value", "complaint"),
     [
-        ("currency", "kes", "currency: must be one of KES, "),
-        ("currency", 404, "currency: must be one of KES, "),
+        ("currency", "kes", "currency: must be the ISO"),
+        ("currency", 404, "currency: must be the ISO"),
         ("currency", "UGX", "ledger: must be 800, the number of UGX"),
         ("ledger", 0, "ledger: must be a whole number from 1 to 999"),
         ("ledger", "404", "ledger: must be a whole number"),

@@ -5,12 +5,13 @@ from __future__ import annotations
 from functools import lru_cache
 
 from kibubu_client import phones
-from kibubu_client.operator import current_operator
+from kibubu_client.operator import current_operator, depends_on_operator
 
 _PAID_IN_DOLLARS = "ZW"
 LANGUAGE_OF = {"KE": "en", "UG": "en", "TZ": "sw", "NG": "en", "ZA": "en", "US": "en", "ZW": "en"}
 
 
+@depends_on_operator
 @lru_cache(maxsize=4_096)
 def read_number(text: str, home_currency: str) -> tuple[str, str]:
     """Return the digits and the currency of a foreign number, such as `+256 772 000 001` or `00256772000001`.

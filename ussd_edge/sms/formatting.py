@@ -9,7 +9,7 @@ from functools import lru_cache
 from kibubu_client import phones
 from kibubu_client.country_clock import Clock, clock_of
 from kibubu_client.currencies import currency_of
-from kibubu_client.operator import current_operator
+from kibubu_client.operator import current_operator, depends_on_operator
 from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.texts import N_, Sentences
 from ussd_edge.menu.tree import Journey
@@ -123,6 +123,7 @@ def readable(name: str) -> str:
     return shortened(name, NAME_SEPTETS_MAX) if to_gsm(name).count("?") == name.count("?") else ""
 
 
+@depends_on_operator
 @lru_cache(maxsize=1_024)  # the same amounts and fees recur often
 def money(minor: int, letters: str) -> str:
     sign, mark = "-" if minor < 0 else "", _CURRENCY_SIGNS.get(letters, f"{letters} ")

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Protocol
 
 from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.operator import CURRENCY_RULE
 from node.ledger.statuses import PaymentKind
 from node.payments.prices import NO_LIMIT, Table, parse_table
 from node.payments.taxes import Tax, TaxDue, parse_taxes, taxed, taxes_of_kind
@@ -212,7 +213,7 @@ def _parse(raw: dict[str, Any], name: str, *, is_stored: bool) -> Tariff:
         raise ValueError(f"{unknown[0]}: is not a kind of payment; the kinds are {', '.join(_KINDS)}")
     currency, effective = CURRENCIES.get(str(raw.get("currency"))), raw.get("effective_date")
     if currency is None:
-        raise ValueError(f"currency: must be one of {', '.join(CURRENCIES)}, is {raw.get('currency')!r}")
+        raise ValueError(f"currency: must be {CURRENCY_RULE}, is {raw.get('currency')!r}")
     if whole("ledger", 1, 999) != currency.number:
         raise ValueError(f"ledger: must be {currency.number}, the number of {currency.letters}")
     if not isinstance(effective, date) or isinstance(effective, datetime):
