@@ -13,7 +13,9 @@ import numpy.typing as npt
 from kibubu_process.kernel_cache import KernelCache
 from node.ledger import compiled
 
-SOURCES = [*sorted(Path(__file__).parent.rglob("*.py")), *compiled.SOURCES]
+# No kernel uses fraud/recovery, so trying other defences there compiles nothing.
+_OWN = [path for path in sorted(Path(__file__).parent.rglob("*.py")) if path.parent.name != "recovery"]
+SOURCES = [*_OWN, *compiled.SOURCES]
 
 njit = KernelCache(SOURCES).njit(nogil=True, error_model="numpy")
 

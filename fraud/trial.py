@@ -17,7 +17,7 @@ import numpy as np
 from fraud import friction
 from fraud.friction import MONTH_DAYS
 from fraud.model import Model
-from fraud.simulate import DAY_NS, START_NS, Typology, honest, incident_plans
+from fraud.simulate import DAY_NS, START_NS, Typology, honest, incident_plans, ledger
 from fraud.simulate.check import ASSUMED, Answers, FraudCheck
 from fraud.simulate.incident import Incident
 from fraud.simulate.population import AIRTIME, BANK, LAUNCH_DAYS, TIME, UTILITY, WALLET, Population, create_population
@@ -34,30 +34,28 @@ OTHER_ANSWERS = {
 }
 ALL = "all"
 ROUTES = {"inside": 0, "by_bank": BANK, "by_wallet": WALLET, "by_airtime": AIRTIME, "by_utility": UTILITY}
-_SPARE_DAYS = 5  # no incident starts in these last days
+SPARE_DAYS = 5  # no incident starts in these last days
 
 Figures = dict[str, Any]
 
 
-class _Stage:
+class Stage:
     """A population with its honest events already drawn, which can be replayed under different fraud checks."""
 
     def __init__(self, population: Population, checked_from_day: int, days: int) -> None:
         honest.add_honest_events(population)
         events = population.events()
-        self.population, self._from_ns, self._proofs = (
+        self.population, self.from_ns, self.proofs = (
             population,
             START_NS + checked_from_day * DAY_NS,
             Proofs(population, events),
         )
-        begin, end = events[:, TIME].searchsorted([self._from_ns, self._from_ns + days * DAY_NS])
-        self._events, self._columns = (
-            events[begin:end],
-            SimulationRun(population, events[:begin], []).finished().columns,
-        )
+        begin, end = events[:, TIME].searchsorted([self.from_ns, self.from_ns + days * DAY_NS])
+        self.events, self.columns = events[begin:end], ledger.accounts_of(population)
+        ledger.fast_forward(self.columns, ledger.tariff_bands(), events[:begin])
 
     def replay(self, plots: Sequence[incident_plans.IncidentPlan], check: FraudCheck | None = None) -> SimulationRun:
-        return SimulationRun(self.population, self._events, plots, check, self._columns)
+        return SimulationRun(self.population, self.events, plots, check, self.columns)
 
     def play(
         self, plots: Sequence[incident_plans.IncidentPlan], model: Model, costs: Costs, answers: Answers
@@ -67,7 +65,7 @@ class _Stage:
         Returns the incidents, and a function that gives the burden on honest customers in the last N days. Victims and
         mules are excluded from the burden, because challenging them is not a false alarm.
         """
-        check = FraudCheck(self._proofs, model, costs, answers, self._from_ns)
+        check = FraudCheck(self.proofs, model, costs, answers, self.from_ns)
         replay = self.replay(plots, check)
         history = joined(list(replay.parts()))
         is_honest = ~np.isin(history.payers, history.payers[history.typology > 0])
@@ -82,10 +80,10 @@ class Trial:
 
     def __init__(self, customers: int, seed: int) -> None:
         self._customers, self._seed = customers, seed
-        self._grown = _Stage(create_population(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
-        self._new = _Stage(create_population(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
+        self._grown = Stage(create_population(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
+        self._new = Stage(create_population(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
         incidents = int(customers * INCIDENTS_PER_CUSTOMER)
-        self._plots = incident_plans.plan_incidents(self._grown.population, incidents, MONTH_DAYS + 1, _SPARE_DAYS)
+        self._plots = incident_plans.plan_incidents(self._grown.population, incidents, MONTH_DAYS + 1, SPARE_DAYS)
 
     @cached_property
     def _at_stake_minor(self) -> list[int]:

@@ -13,6 +13,7 @@ WORDS = {
     "primed": "takeover: a little first, the rest later",
     "day_by_day": "takeover: a fifth each day",
     "after_reset": "takeover after a PIN reset",
+    "sim_swap": "takeover after a SIM swap",
     "usual_agent": "withdrawal at the victim's usual agent",
     "cut_up": "many payments of the victim's usual size",
     "customer_care": "scam: a caller poses as customer care",

@@ -106,7 +106,14 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
     "--beside", type=click.Path(path_type=Path), help="A model to compare with. The default is that of 0.2.0."
 )
 @click.option("--curve", is_flag=True, help="Also vary the share of fraud and how people answer challenges.")
-def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
+@click.option(
+    "--recovery",
+    type=click.Choice(["seed", "tuning", "reporting"]),
+    help="Measure losses after recovery instead: with --seed and --customers, or in five fixed populations.",
+)
+def try_model(
+    *, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool, recovery: str | None
+) -> None:
     """Test the fraud check against simulated thieves.
 
     In one simulated population, this measures how much thieves who know the rules can steal, and how many honest
@@ -115,6 +122,16 @@ def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | N
     from fraud.commands import try_models
     from fraud.model import SECOND, SHIPPED
 
+    if recovery:
+        from fraud.recovery.command import try_recovery
+
+        if beside or curve:
+            raise click.UsageError("--recovery cannot be combined with --beside or --curve")
+        with expected(ValueError, OSError):
+            tables, measured = try_recovery(model or SHIPPED, recovery, customers, seed)
+        print_tables(tables, 160)
+        output.result(recovery=measured)
+        return
     folders = [model or SHIPPED, beside or SECOND]
     with expected(ValueError, OSError):
         tables, figures = try_models(folders, customers, seed, with_curve=curve)

@@ -43,6 +43,7 @@ from node.ledger.fraud_costs import Costs
 from node.ledger.fraud_stops import ChallengeState
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
+from node.ledger.usage import SIM_SHIFT, TIER
 
 SPARES_H, SPARES_ANYBODY_H = 24, 1
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
@@ -83,26 +84,31 @@ class FraudCheck:
         self.pre_filter = pre_filter_of(model, costs, from_ns)
         self._proofs, self._model, self._costs, self._answers = proofs, model, costs, answers
         self._held: list[int] = []  # each payment is identified by time + payer
-        self._challenged: list[int] = []
+        self.challenged: list[int] = []
+        self.reviews = 0  # the payments that went to an analyst
 
     def stops(self, history: SimulatedHistory) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
         """Return two masks over the history: the payments that were held or refused, and those that were challenged."""
         keys = history.times_ns + history.payers
-        return np.isin(keys, np.array(self._held, np.int64)), np.isin(keys, np.array(self._challenged, np.int64))
+        return np.isin(keys, np.array(self._held, np.int64)), np.isin(keys, np.array(self.challenged, np.int64))
 
-    def meet(self, columns: Ints, payment: Ints, row: Row, actor: Actor, luck: float) -> Result:
+    def meet(
+        self, columns: Ints, payment: Ints, row: Row, actor: Actor, luck: float, *, must_prove: bool = False
+    ) -> Result:
         payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
         if payer[f.KIND] == AccountKind.AGENT:
             return Result.PAID
         proof = self._proofs.of(payer, payment)
         decision = self._decide(columns, payment, row, proof)
+        if must_prove and decision is _ALLOW and not _is_proven(payer, now_ns, SPARES_H):
+            decision = _CHALLENGE
         if decision is _ALLOW:
             return Result.PAID
         key = now_ns + int(payment[PAYER])
         owner_luck, analyst_luck = np.random.default_rng(key).random(2)
         fraud_stops.note_stop(payer, decision is _CHALLENGE, now_ns)
         if decision is _CHALLENGE:
-            self._challenged.append(key)
+            self.challenged.append(key)
             if actor is Actor.DECEIVED and luck >= self._answers.deceived_goes_on_share:
                 return Result.EXPOSED
             if actor is Actor.THIEF and proof is Proof.SECRET and luck >= self._answers.thief_knows_share:
@@ -115,6 +121,7 @@ class FraudCheck:
         cannot_wait = payment[KIND] in (TILL, *RAILS) or columns[payment[PAYEE], f.KIND] == AccountKind.AGENT
         if cannot_wait or decision is FraudDecision.REFUSE:
             return Result.STOPPED
+        self.reviews += 1
         if actor is not Actor.OWNER and analyst_luck >= self._answers.analyst_misses_share:
             return Result.EXPOSED
         fraud_stops.note_end(payer, int(TransferCode.VERDICT), int(TransferFlag.POST))
@@ -144,24 +151,28 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
         decision = _ALLOW if _is_proven(payer, now_ns, spares_h) else _CHALLENGE
     if decision not in (_ALLOW, _CHALLENGE):
         return decision
-    standing, cools_down = fraud_stops.standing(payer, now_ns), _cools_down(columns, payment)
+    standing, is_cooling = fraud_stops.standing(payer, now_ns), cools_down(columns, payment)
     is_open = standing == ChallengeState.OPEN or (standing == ChallengeState.OVERDUE and proof is Proof.SECRET)
     is_harmless = payment[KIND] == AIRTIME and payment[DESTINATION] == OWN
     if standing == ChallengeState.FAILED and not is_harmless:
         return _HOLD
-    if (is_open and not is_harmless) or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
+    if (is_open and not is_harmless) or (is_cooling and not _is_proven(payer, now_ns, SPARES_H)):
         return _CHALLENGE
     return decision
 
 
+def swapped_ns(payer: Ints) -> int:
+    return (payer.item(TIER) >> SIM_SHIFT) * SECOND_NS
+
+
 def _is_proven(payer: Ints, now_ns: int, within_h: int) -> bool:
-    since_ns = max(now_ns - within_h * HOUR_NS + SECOND_NS, payer[f.PIN_SET])
+    since_ns = max(now_ns - within_h * HOUR_NS + SECOND_NS, payer[f.PIN_SET], swapped_ns(payer))
     return bool(
         fraud_stops.standing(payer, now_ns) == ChallengeState.PROVEN and fraud_stops.changed_ns(payer) > since_ns
     )
 
 
-def _cools_down(columns: Ints, payment: Ints) -> bool:
+def cools_down(columns: Ints, payment: Ints) -> bool:
     payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
     was_reset = payer[f.PIN_SET] > max(payer[f.CREATED] + f.FIRST_PIN_NS, now_ns - COOL_DOWN_NS)
     if not was_reset or payment[AMOUNT] < COOL_DOWN_FROM_MINOR:

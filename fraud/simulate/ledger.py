@@ -57,7 +57,10 @@ _TABLES = {
 # After the ledger's own columns, a row lists the account's last payments to partners, newest first. They stand in for
 # the history that a node reads. Each has a time, a destination and an amount.
 TRAIL_PAYMENTS, TRAIL_FIELDS = 24, 3
-ROW_WIDTH = COLUMN_COUNT + TRAIL_PAYMENTS * TRAIL_FIELDS
+_TRAIL_END = COLUMN_COUNT + TRAIL_PAYMENTS * TRAIL_FIELDS
+# Unless the last column is 0, the account's payments from that amount need a decision. BOTH_WAYS adds its receipts.
+WATCH, BOTH_WAYS = _TRAIL_END, -1
+ROW_WIDTH = WATCH + 1
 _YOUNG_NS = relations.YOUNG_H * f.HOUR_NS
 PRINCIPAL, AIRTIME_CODE, ISSUE = int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME), int(TransferCode.ISSUE)
 CUSTOMER, AGENT, OPEN = int(AccountKind.CUSTOMER), int(AccountKind.AGENT), int(fraud_stops.ChallengeState.OPEN)
@@ -137,7 +140,7 @@ def _charge(columns: Any, bands: Any, payer: int, payee: int, kind: int, amount:
 def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> bool:
     """Return whether the ledger would accept the event.
 
-    If so, fill `payment` with its final amount and `row` with its features.
+    If so, fill `payment` with its final amount and, unless it is empty, `row` with its features.
     """
     now_ns, payer, payee, kind, mode, amount, _, _, _, _ = event
     available = columns[payer, C_POSTED] - columns[payer, D_POSTED]
@@ -158,8 +161,9 @@ def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> boo
     for field in range(len(event)):
         payment[field] = event[field]
     payment[AMOUNT] = amount
-    payment[IS_KNOWN] = kind in RAILS and _is_known(columns[payer], payment)
-    f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, row)
+    if len(row):
+        payment[IS_KNOWN] = kind in RAILS and is_known(columns[payer], payment)
+        f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, row)
     return True
 
 
@@ -169,12 +173,12 @@ def _destination(payment: Any) -> int:
 
 
 @njit
-def _is_known(payer: Any, payment: Any) -> bool:
+def is_known(payer: Any, payment: Any) -> bool:
     """Return whether the destination is known for this amount, by the rule in node/service/payments/destinations.py."""
     is_own_phone = payment[EVENT_KIND] == AIRTIME and payment[DESTINATION] == OWN
     largest_minor = relations.usual_minor(payer, relations.OUT_WORD) if is_own_phone else 0
     recent_minor = payment[AMOUNT]
-    for at in range(COLUMN_COUNT, ROW_WIDTH, TRAIL_FIELDS):
+    for at in range(COLUMN_COUNT, _TRAIL_END, TRAIL_FIELDS):
         if payer[at + 1] != _destination(payment):
             continue
         if payer[at] > payment[TIME] - _YOUNG_NS:
@@ -186,7 +190,7 @@ def _is_known(payer: Any, payment: Any) -> bool:
 
 @njit
 def _extend_trail(payer: Any, payment: Any) -> None:
-    for at in range(ROW_WIDTH - 1, COLUMN_COUNT + TRAIL_FIELDS - 1, -1):
+    for at in range(_TRAIL_END - 1, COLUMN_COUNT + TRAIL_FIELDS - 1, -1):
         payer[at] = payer[at - TRAIL_FIELDS]
     payer[COLUMN_COUNT] = payment[TIME]
     payer[COLUMN_COUNT + 1] = _destination(payment)
@@ -221,7 +225,7 @@ def _sum_of_leaves(depths: Any, features: Any, borders: Any, leaf_offsets: Any, 
 
 
 @njit
-def _needs_a_decision(pre_filter: Any, columns: Any, payment: Any, row: Any) -> bool:
+def needs_a_decision(pre_filter: Any, columns: Any, payment: Any, row: Any) -> bool:
     payer, now_ns = payment[PAYER], payment[TIME]
     if now_ns < pre_filter.from_ns or columns[payer, KIND] == AGENT:
         return False
@@ -246,6 +250,29 @@ def _needs_a_decision(pre_filter: Any, columns: Any, payment: Any, row: Any) -> 
 
 
 @njit
+def fast_forward(columns: Any, bands: Any, events: Any) -> None:
+    """Apply honest events without a fraud check and without a history. They cannot spend reserved money."""
+    payment, no_row = np.empty(events.shape[1], np.int64), np.empty(0, np.float32)
+    for event in events:
+        payer = columns[event[PAYER]]
+        if event[MODE] == PIN_RESET:
+            payer[PIN_SET] = event[TIME]
+        elif event[EVENT_KIND] == FUNDING:
+            post(columns, bands, event)
+        elif (
+            prepare(columns, bands, event, payment, no_row)
+            and payment[AMOUNT] <= payer[C_POSTED] - payer[D_POSTED] - payer[f.D_PENDING]
+        ):
+            post(columns, bands, payment)
+
+
+@njit
+def _is_watched(columns: Any, payment: Any) -> bool:
+    from_minor = columns[payment[PAYER], WATCH]
+    return bool((from_minor != 0 and payment[AMOUNT] >= from_minor) or columns[payment[PAYEE], WATCH] == BOTH_WAYS)
+
+
+@njit
 def advance(columns: Any, bands: Any, events: Any, pre_filter: Any, payments: Any, rows: Any) -> tuple[int, int, bool]:
     """Apply honest events until one needs a fraud decision.
 
@@ -260,7 +287,9 @@ def advance(columns: Any, bands: Any, events: Any, pre_filter: Any, payments: An
         elif event[EVENT_KIND] == FUNDING:
             post(columns, bands, event)
         elif prepare(columns, bands, event, payments[made], rows[made]):
-            if _needs_a_decision(pre_filter, columns, payments[made], rows[made]):
+            if _is_watched(columns, payments[made]) or needs_a_decision(
+                pre_filter, columns, payments[made], rows[made]
+            ):
                 return i + 1, made + 1, True
             post(columns, bands, payments[made])
             made += 1

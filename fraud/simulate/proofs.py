@@ -27,13 +27,14 @@ class Proofs:
         self._to_people = events[
             (events[:, KIND] == SEND) & (events[:, [PAYER, PAYEE]] <= population.customers).all(axis=1)
         ]
+        self._to_people = self._to_people[self._to_people[:, PAYER].argsort(kind="stable")]
         self._payers = self._to_people[:, PAYER].copy()
 
     def of(self, payer: Ints, payment: Ints) -> Proof:
         now_ns = payment[TIME]
         if payer[f.PIN_SET] <= max(payer[f.CREATED] + f.FIRST_PIN_NS, now_ns - FRESH_NS):
             return Proof.SECRET
-        paid = self._to_people[self._payers == payment[PAYER]]
+        paid = self._to_people[slice(*self._payers.searchsorted([payment[PAYER], payment[PAYER] + 1]))]
         old, until_now = paid[paid[:, TIME] <= now_ns - FRESH_NS], paid[paid[:, TIME] < now_ns]
         shown = {payment[PAYEE], *until_now[len(old) :, PAYEE], *_last_payees(old), *_last_payees(until_now)}
         least_minor = relations.usual_minor(payer, relations.OUT_WORD) // 2

@@ -137,7 +137,7 @@ class SimulationRun:
         while self._waiting or self.events_done < len(self._events):
             until_ns = self._waiting[0][0] if self._waiting else self.population.end_ns
             due = int(self._times_ns.searchsorted(until_ns)) - self.events_done
-            if due:
+            if due > 0:  # It is negative if an honest payment has just started a script.
                 self._live(min(due, PART_PAYMENTS - self._made))
             else:
                 self._wake()
@@ -200,10 +200,14 @@ class SimulationRun:
             [self.now_ns, payer, payee, kind, EXACT, amount_minor, label, incident.case, incident.destination, 0],
             np.int64,
         )
-        if not ledger.prepare(self.columns, self._bands, event, self._payments[self._made], self._rows[self._made]):
-            return Result.IMPOSSIBLE
-        self._made += 1
-        return self._settle(actor, incident.luck)
+        return self._settle(actor, incident.luck) if self._prepare(event) else Result.IMPOSSIBLE
+
+    def _prepare(self, event: Ints) -> bool:
+        is_possible = ledger.prepare(
+            self.columns, self._bands, event, self._payments[self._made], self._rows[self._made]
+        )
+        self._made += is_possible
+        return is_possible
 
     def fund(self, account: int, amount_minor: int) -> None:
         event = np.array(
