@@ -11,7 +11,7 @@ import numpy as np
 
 from fraud.recovery.behaviour import Behaviour, delay_ns
 from fraud.recovery.defences import Complaint, Defences
-from fraud.recovery.month import MONTH_NS, Month
+from fraud.recovery.month import MONTH_NS, TrialMonth
 from fraud.simulate.incident import Actor, Result, Script
 from fraud.simulate.population import AMOUNT, KIND, PAYEE, PAYER, RAILS, TIME
 from fraud.simulate.replay import joined
@@ -23,7 +23,7 @@ INTERRUPTIONS = ("challenges", "warnings", "id_checks", "delays", "refusals", "f
 _PERIOD_NS = MONTH_NS // 2
 
 
-class HonestMonth(Month):
+class HonestMonth(TrialMonth):
     defences: Defences
 
     def __init__(self, stage: Stage, seed: int, behaviour: Behaviour, defences: Defences) -> None:

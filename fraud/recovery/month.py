@@ -20,7 +20,7 @@ from node.ledger.usage import SIM_SHIFT, TIER
 MONTH_NS = 30 * DAY_NS
 
 
-class Month(SimulationRun):
+class TrialMonth(SimulationRun):
     """A population with savings, overdrafts and SIM swaps. Without `defences`, nothing is stopped or reported."""
 
     def __init__(self, stage: Stage, seed: int, behaviour: Behaviour, defences: Defences | None) -> None:
@@ -85,11 +85,12 @@ class Month(SimulationRun):
             obstacles = self.defences.obstacles(self.columns, payment, row)
             if obstacles.refuses:
                 fraud_stops.note_stop(self.columns[payment[PAYER]], False, payment[TIME])
-            if obstacles.refuses or (obstacles.checks_id and id_luck < self._fails_id_share(actor)):
                 return Result.STOPPED, obstacles
             result = self._meet(self.defences, payment, row, obstacles, actor, luck)
             if result is not Result.PAID:
                 return result, obstacles
+            if obstacles.checks_id and id_luck < self._fails_id_share(actor):
+                return Result.STOPPED, obstacles
             self.defences.note_payment(self.columns, payment, obstacles)
         ledger.post(self.columns, self._bands, payment)
         return Result.PAID, obstacles

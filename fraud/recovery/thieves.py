@@ -9,7 +9,7 @@ import numpy as np
 
 from fraud.recovery.behaviour import AGENTS, CRIMES, TAKEOVER, Behaviour, Tactic
 from fraud.recovery.defences import NO_OBSTACLES, Defences, Obstacles, Recipient
-from fraud.recovery.month import Month
+from fraud.recovery.month import TrialMonth
 from fraud.recovery.victims import Loot, VictimCase
 from fraud.simulate import incident as base
 from fraud.simulate import ledger
@@ -41,7 +41,7 @@ class Way(NamedTuple):
     destination: int = 0
 
 
-class ThievesMonth(Month):
+class ThievesMonth(TrialMonth):
     """A month in which all thieves use one tactic. Honest payments only supply the history, and are not checked."""
 
     def __init__(self, stage: Stage, seed: int, behaviour: Behaviour, defences: Defences | None) -> None:

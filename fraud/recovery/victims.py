@@ -12,7 +12,7 @@ import numpy as np
 
 from fraud.recovery.behaviour import TAKEOVER, Crime, awake_ns, delay_ns
 from fraud.recovery.defences import Complaint, Defences, Recipient
-from fraud.recovery.month import Month
+from fraud.recovery.month import TrialMonth
 from fraud.simulate.incident import Script
 from node.ledger import features as f
 
@@ -32,7 +32,7 @@ class Loot:
 
 
 class VictimCase:
-    def __init__(self, month: Month, crime: Crime, seed: int, reported: set[Recipient]) -> None:
+    def __init__(self, month: TrialMonth, crime: Crime, seed: int, reported: set[Recipient]) -> None:
         """Draw all of the victim's chances now, so that they are the same under any defences."""
         self._month, self._crime, self._reported = month, crime, reported
         self.loot: list[Loot] = []
