@@ -12,6 +12,7 @@ import tomli_w
 from cluster.profile.local import STANDARD_MENU, profile_of_home
 from cluster.setup.generated_files import write_config
 from cluster.setup.keys import ensure_local_master_key, ensure_local_pin_key
+from cluster.setup.localising import is_kenya, local_phone
 from kibubu_admin.access.certificates import ensure_certificates, ensure_index_key, ensure_session_key, tls_paths
 from kibubu_admin.access.key_wrapping import HSM_FILE, read_hsm_settings
 from kibubu_admin.layout import (
@@ -97,6 +98,12 @@ def operator_settings(layout: Layout, name: str) -> dict[str, Any]:
     if (layout.home / STANDARD_MENU).exists():
         phone["menu_numbering"] = "standard"
     return {EDGE: phone | {"currency": CURRENCY}, SMS: phone}.get(name, {})
+
+
+def _demo_phones() -> str:
+    """Return the line that gives the simulated phone the demo's numbers. Its own defaults are Kenyan."""
+    kenyan = ("254712000001", "254712000002", "254712000101", "254712000201", "254712000999")
+    return "" if is_kenya() else tomli_w.dumps({"phones": [*map(local_phone, kenyan)]})
 
 
 def watching_tables(layout: Layout) -> str:
@@ -194,7 +201,7 @@ metrics = {_quoted(layout.metrics_address(EDGE))}
 [development]
 browser_phone = {"true" if host == LOOPBACK else "false"}
 sms_file = {_quoted(layout.sms_file)}
-
+{_demo_phones()}
 {gateways}"""
 
 
