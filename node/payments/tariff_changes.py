@@ -175,7 +175,7 @@ def _compare_tables(
             for low, high, was, now in _pieces(old, new, currency):
                 unit = currency.minor_per_unit
                 # As published, 101-500 means everything above 100.
-                first = low // unit + 1 if low and not low % unit and not high % unit else Decimal(low + 1) / unit
+                first = low // unit + 1 if old.is_plain and new.is_plain else Decimal(low + 1) / unit
                 is_unusual = was.price is not None and (now.price is None or _jump(was.price, now.price, high))
                 changes.add(
                     f"{prefix}{name} {first}-{Decimal(high) / unit}: {was.text} -> {now.text}", unusual=is_unusual

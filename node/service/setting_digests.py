@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import astuple, replace
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
@@ -35,7 +35,8 @@ def settings_of(config: NodeConfig, files: DatedTariffs, pin_key_fingerprint: st
     found["fraud.address"] = _digest(bool(config.fraud_address))  # Each node may have its own sidecar.
     found["operator.reference_amounts"] = _digest(current_operator().reference_amounts)
     tariffs = sorted(files.dated, key=lambda one: (one.ledger, one.version))
-    found["tariff.file"] = _digest([replace(one, name="") for one in tariffs])
+    unnamed = [replace(one, name="") for one in tariffs]  # The `repr` of a tariff omits its rates and taxes.
+    found["tariff.file"] = _digest([astuple(one) if one.newer_field else one for one in unnamed])
     operator = current_operator()
     found["operator.country"] = _digest(operator.country)
     # A cluster that needed no [operator] table in release 0.3.0 can add it to one node at a time.

@@ -4,6 +4,7 @@ import random
 import tomllib
 from collections import Counter
 from decimal import Decimal, localcontext
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -116,6 +117,13 @@ def test_both_engines_agree_with_a_calculation_in_decimals(letters):
                 assert len(pack_legs(1, 2, minor, fee, parties)) <= VERDICT_LEG * 128
                 seen.update(small=minor < 100, huge=minor > 10**14, taxed=bool(fee.taxes and fee.payee_taxes))
     assert min(seen.values()) > 20, seen
+
+
+def test_example_in_the_manual_has_the_stated_price():
+    page = (Path(__file__).parents[2] / "docs/concepts/fees-and-limits.md").read_text(encoding="utf-8")
+    blocks = [one.partition("```")[0] for one in page.split("```toml")[1:3]]
+    fee = tariff_of("".join(blocks).encode(), "manual").fee(PaymentKind.SEND_MONEY, 40_000)
+    assert (fee.fee_minor, named(fee.taxes)) == (700, [("VAT", 39), ("Levy", 400)])
 
 
 def band(**keys):

@@ -10,6 +10,7 @@ import tomllib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import date, datetime
+from functools import lru_cache
 from typing import Any, NamedTuple, Protocol
 
 from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
@@ -97,9 +98,7 @@ class Tariff:
         payer_minor, payee_minor = shares
         commission_minor = self.commission_minor(kind, amount_minor) if kind in self.commissions else 0
         if not self.taxes:
-            duty_minor = excise_within(payer_minor, self.excise_percent)
-            payee_duty_minor = payee_minor and excise_within(payee_minor, self.excise_percent)
-            return Fee(payer_minor, duty_minor, payee_minor, payee_duty_minor, commission_minor)
+            return _with_duty(payer_minor, payee_minor, commission_minor, self.excise_percent)
         payer_minor, payers = taxed(self.taxes_by_kind[kind], amount_minor, payer_minor, is_payee=False)
         payee_minor, payees = taxed(self.taxes_by_kind[kind], amount_minor, payee_minor, is_payee=True)
         payers_minor, payees_minor = (sum(tax.amount_minor for tax in side) for side in (payers, payees))
@@ -123,6 +122,12 @@ class Tariff:
         """Return the commission that the operator pays the agent. The last band has no upper limit."""
         commissions = self.commissions.get(kind)
         return 0 if commissions is None else commissions.price_at(amount_minor).of(amount_minor)
+
+
+@lru_cache(maxsize=1_024)  # Fixed bands have few different fees.
+def _with_duty(payer_minor: int, payee_minor: int, commission_minor: int, percent: int) -> Fee:
+    payers, payees = excise_within(payer_minor, percent), excise_within(payee_minor, percent)
+    return Fee(payer_minor, payers, payee_minor, payees, commission_minor)
 
 
 def excise_within(fee_minor: int, percent: int) -> int:

@@ -26,7 +26,7 @@ from node.service.fraud.amounts import BY_CURRENCY, DefaultAmount
 from node.service.fraud.rules import FraudRules, Listed, rules_of
 from node.service.settings import revoked_certificates
 from node.service.settings.tariffs import KIND as TARIFF
-from node.service.settings.tariffs import TariffsInForce
+from node.service.settings.tariffs import TariffsInForce, usable_tax_account
 from node.storage.books.ledger_store import LedgerStore
 
 Describer = Callable[["DocumentChanges", raft_pb2.PutDocument], Changes]
@@ -102,13 +102,23 @@ class DocumentChanges:
             raise ValueError(
                 f"{newer[0]}: a node still runs an older release that cannot read this table; upgrade all nodes first"
             )
+        if tariff.newer_field and self.store.rules < ATOMIC_GROUPS:
+            raise ValueError(
+                f"{tariff.newer_field}: a node still runs an older release that cannot read percentages, decimal "
+                "limits or taxes; upgrade all nodes first"
+            )
         first_ns = max(now_ns, _begins_ns(tariff))
         if first_ns - now_ns > _AHEAD_NS_MAX:
             line = f"effective_date: {tariff.effective} is more than two years ahead"
             return Changes([line], [line])
         if with_it.in_force(tariff.ledger, first_ns) is not tariff:
             return Changes([f"no effect: a later tariff for {tariff.currency} is already in force"])
-        return tariff_changes(self._tariffs.in_force(tariff.ledger, first_ns), tariff)
+        changes = tariff_changes(self._tariffs.in_force(tariff.ledger, first_ns), tariff)
+        for handle in sorted({f"{tariff.currency}/{tax.account}" for tax in tariff.taxes}):
+            if not usable_tax_account(self.store, self.store.account_by_handle(tariff.ledger, "system", handle)):
+                line = f"taxes: payments will be refused until system:{handle} is an open account of kind excise_duty"
+                changes.add(line, unusual=True)
+        return changes
 
     def _of_tiers(self, put: raft_pb2.PutDocument) -> Changes:
         changes, before = Changes(), self.store.tiers

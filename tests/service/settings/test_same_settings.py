@@ -14,6 +14,7 @@ from node.service.products.remittances.rate_ages import RateAges
 from node.service.setting_digests import SAME, SettingsCollector, settings_of
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 from tests.service.one_node import START_NS, OneNode
+from tests.service.taxed import TAXED
 
 NOWHERE = Path("none")
 CONFIG = NodeConfig(
@@ -57,6 +58,12 @@ def test_only_a_released_country_can_be_named_on_one_node_at_a_time(as_operator)
 
     assert digest() == digest(country="GH", brand="Acme")
     assert len({digest(), digest(country="SN"), digest(country="CI"), digest(country="CI", time_zone="UTC+01:00")}) == 4
+
+
+def test_another_tax_rate_has_another_digest() -> None:
+    files = [DatedTariffs.of([tariff_of(TAXED.replace("16", rate).encode(), "x")]) for rate in ("16", "16", "18")]
+    first, same, other = (settings_of(CONFIG, one, "aa") for one in files)
+    assert first == same != other
 
 
 def test_prometheus_hears_of_differences_and_of_old_rates(node: OneNode) -> None:

@@ -18,6 +18,7 @@ from node.service.settings.tariffs import TariffsInForce
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 from tests.service.one_node import START_NS
 from tests.service.served import ServedNode, running
+from tests.service.taxed import TAXED, named, open_tax_accounts
 
 SAMPLE = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_bytes()
 KEY = "KES/2023-07-29"
@@ -158,6 +159,27 @@ async def test_a_tariff_that_was_put_prices_from_its_own_day_on(served: Served) 
     send = next(table for table in shown.tables if table.kind == "send_money" and not table.is_commission)
     assert [(band.upto_minor, band.payer_fee_minor) for band in send.bands[:2]] == [(10_000, 0), (50_000, 900)]
     assert {table.kind for table in shown.tables if table.is_commission} >= {"cash_in", "cash_out"}
+
+
+async def test_taxed_tariff_needs_upgraded_nodes_and_its_accounts(served: Served) -> None:
+    stub, body = served.stub("operator"), TAXED.encode()
+    served.node.put_rules(4)
+    for field, text in (("taxes", body), ("send_money", SAMPLE.replace(b"[1, 100, 0]", b"{ to = 100 }", 1))):
+        with pytest.raises(grpc.aio.AioRpcError, match=f"{field}: a node still runs an older release"):
+            await stub.PutDocument(put(110, body=text))
+    served.node.put_rules()
+    preview = config_pb2.PreviewDocumentRequest(kind="tariff", body=body)
+    assert "system:KES/tax-vat" in str((await stub.PreviewDocument(preview)).unusual)
+    open_tax_accounts(served.node)
+    assert "system:KES/tax-vat" not in str(await stub.PreviewDocument(preview))
+    await stub.PutDocument(put(111, body=body, accept_unusual=True))
+    priced = await stub.QuoteTariff(quote(amount_minor=40_000, amounts_minor=[100_000, 0] * 500))
+    assert (named(priced.taxes), priced.payer_fees_minor[:2]) == ([("Levy", 600)], [2_776, -1])
+    with pytest.raises(grpc.aio.AioRpcError, match="amounts_minor: must be at most 1000"):
+        await stub.QuoteTariff(quote(amounts_minor=[1] * 1_001))
+    shown = await stub.GetTariff(config_pb2.GetTariffRequest(currency="KES"))
+    assert [(one.payer_fee_minor, one.price.rate_ppm) for one in shown.tables[0].bands] == [(750, 0), (12_700, 10_000)]
+    assert (shown.taxes[1].account, shown.taxes[1].table.bands[0].price.rate_ppm) == ("KES/tax-vat", 160_000)
 
 
 async def test_a_quote_says_who_bears_what(served: Served) -> None:

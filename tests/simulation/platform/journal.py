@@ -10,6 +10,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.entry import decode_entry
 from node.ledger.records import TransferFlag
+from node.payments.taxes import TAX_MARK
 from node.storage.books.customer_keys import split_keys
 from tests.simulation.book import UTC_OFFSET_S
 
@@ -95,6 +96,15 @@ class Journal:
         self.by_group[move.group].append(move)
         if move.state == RESERVED:
             self._reserved[high << 64 | low] = move
+
+    def about(self, narrative):
+        """Return the moves with this narrative, and the taxes beside them, whose narratives are their names."""
+        groups = {one.group for one in self.moves if one.narrative == narrative}
+        return [
+            one
+            for one in self.moves
+            if one.narrative == narrative or (one.group in groups and one.reference == TAX_MARK)
+        ]
 
     def of(self, account):
         return [one for one in self.moves if account in (one.debit, one.credit)]

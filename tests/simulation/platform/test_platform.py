@@ -15,6 +15,7 @@ from tests.simulation.run import run_many, run_seed
 from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
 
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
+TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes.
 EVENTS = {
     "interest paid", "lock released", "overdraft drawn", "overdraft repaid", "daily fee charged", "instalment paid",
     "salary paid", "hold posted", "hold voided", "credit received", "credit in suspense", "job paused", "reversal ok",
@@ -40,7 +41,7 @@ def test_every_product_has_a_workload():
 
 
 def test_two_seeds_keep_every_invariant():
-    assert "interest paid" in events_without_violation(FIXED_SEEDS[2:4])
+    assert {"interest paid", "taxed tariff"} <= events_without_violation([FIXED_SEEDS[2], TAXED_SEEDS[0]])
 
 
 def test_every_fault_can_still_be_planted():
@@ -51,7 +52,7 @@ def test_every_fault_can_still_be_planted():
 
 @pytest.mark.long
 def test_fixed_seeds_reach_every_event_and_keep_every_invariant():
-    assert EVENTS - events_without_violation(FIXED_SEEDS) == set()
+    assert EVENTS - events_without_violation([*FIXED_SEEDS, *TAXED_SEEDS]) == set()
 
 
 @pytest.mark.long
@@ -62,7 +63,8 @@ def test_seeds_derived_from_the_source_keep_every_invariant():
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
 def test_planted_fault_is_found(name):
-    found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in FIXED_SEEDS)), [])
+    seeds = TAXED_SEEDS if name == "levy_booked_as_duty" else FIXED_SEEDS
+    found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in seeds)), [])
     assert found
     assert not re.search("Error|logged|Traceback", found[0]), "an invariant must find the fault, not a crash"
 

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from kibubu.payments.v1 import payments_pb2 as p
 
 from node.ledger.columns import AccountFlag, AccountKind
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import TransferCode
 from tests.simulation.calls import CallError, request_for
 from tests.simulation.platform.journal import POSTED, RESERVED, Journal, net
@@ -25,10 +26,20 @@ FEES = {
     "remittance": (25, 50),
 }  # fmt: skip
 COMMISSION_MINOR = 400  # for a cash-out
+_HEADER = 'name = "Simulated"\ncurrency = "KES"\nledger = 404\neffective_date = 2024-01-01\nutc_offset_minutes = 180\n'
 _TARIFF = (
-    'name = "Simulated"\ncurrency = "KES"\nledger = 404\neffective_date = 2024-01-01\nutc_offset_minutes = 180\n'
-    f"excise_percent = 25\ncommission.cash_out.bands = [[1, 250000, {COMMISSION_MINOR // 100}]]\n"
+    f"{_HEADER}excise_percent = 25\ncommission.cash_out.bands = [[1, 250000, {COMMISSION_MINOR // 100}]]\n"
 ) + "".join(f"{kind}.bands = [[1, 500, {low}], [501, 250000, {high}]]\n" for kind, (low, high) in FEES.items())
+_TAXED_KINDS = [kind for kind, (_, high) in FEES.items() if high]
+_RATE = '{ to = 250000, fixed = 1, percent = "1.3", minimum = 2, cap = 11 }'
+_TAXED_TARIFF = f"""{_HEADER}
+commission.cash_out = {{ rounding = "down", bands = [{{ to = 250000, percent = "0.4" }}] }}
+taxes = [
+  {{ name = "Duty", account = "excise", on = "fee", included = true, percent = 25 }},
+  {{ name = "VAT", account = "tax-vat", on = "fee", included = false, percent = 16 }},
+  {{ name = "Levy", account = "tax-levy", on = "amount", included = false, percent = "0.5", kinds = {_TAXED_KINDS} }},
+]
+""" + "".join(f"{kind}.bands = [{_RATE if kind in _TAXED_KINDS else [1, 250000, 0]}]\n" for kind in FEES)
 _BORROWING = (TransferCode.OVERDRAFT_DRAW, TransferCode.DEBT, TransferCode.DEBT_FEE)
 _PASSING = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED")
 
@@ -79,7 +90,12 @@ class Town:
     async def set_up(self):
         await self.put("tiers", tiers_request().body.decode())
         await self.put("fraud_mode", 'mode = "decide"')
-        await self.put("tariff", _TARIFF)
+        is_upgraded = int(self.journal.documents["rules", "rules"][-1][1]) >= ATOMIC_GROUPS
+        self._is_taxed = is_upgraded and self.world.plan.seed % 40 > 20
+        if self._is_taxed:
+            self.count("taxed tariff")
+            self.vat, self.levy = [await self.system(name, AccountKind.EXCISE_DUTY) for name in ("tax-vat", "tax-levy")]
+        await self.put("tariff", _TAXED_TARIFF if self._is_taxed else _TARIFF)
         self.issuance = await self.system("issuance", AccountKind.ISSUANCE)
         self.fees = await self.system("fees", AccountKind.FEE_REVENUE)
         self.excise = await self.system("excise", AccountKind.EXCISE_DUTY)
@@ -167,7 +183,16 @@ class Town:
         return rng.choice((5_000, 12_345, 30_000, 50_000, 50_100, 90_000))
 
     def priced(self, kind, payer, payee, amount_minor):
-        """Return the flows of a payment between two accounts, by the plain table of fees."""
+        """Return the flows of a payment between two accounts, without the node's tariff code."""
+        if self._is_taxed and kind in _TAXED_KINDS:
+            fee_minor = min(max(100 + (amount_minor * 13 + 500) // 1_000, 200), 1_100)
+            duty_minor = round(fee_minor / 5)
+            return [
+                Flow(payer, payee, amount_minor), Flow(payer, self.fees, fee_minor - duty_minor),
+                Flow(payer, self.excise, duty_minor), Flow(payer, self.vat, (fee_minor * 16 + 50) // 100),
+                Flow(payer, self.levy, (amount_minor + 100) // 200),
+                Flow(self.commissions, payee, amount_minor // 250 * (kind == "cash_out")),
+            ]  # fmt: skip
         fee_minor = 100 * FEES.get(kind, (0, 0))[amount_minor > 50_000]
         return [
             Flow(payer, payee, amount_minor), Flow(payer, self.fees, fee_minor * 4 // 5),

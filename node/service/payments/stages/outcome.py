@@ -89,7 +89,7 @@ def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: R
     )
     if fee.commission_minor or fee.payee_fee_minor:
         outcome.commission_minor, outcome.payee_fee_minor = fee.commission_minor, fee.payee_fee_minor
-    if payment.transfers:  # A retry reads the taxes from the legs.
+    if (fee.taxes or fee.payee_taxes) and payment.transfers:  # A retry reads the taxes from the legs.
         add_taxes(outcome, fee)
     judge_by_legs(outcome, payment.status, legs, payment.legs, order.terms, order.payer_account, order.signer_account)
     add_details(outcome, order)

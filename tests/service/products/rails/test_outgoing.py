@@ -35,6 +35,7 @@ from tests.service.leader import SENT, Check, Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
 from tests.service.products.rails.exchange import ALPHA, BETA, FUNDS_MINOR, PLAN, PRICE_MINOR, Exchange
 from tests.service.street import AbortedError
+from tests.service.taxed import open_tax_accounts
 
 SEND, QUERY = pb.ACTION_SEND, pb.ACTION_QUERY
 RESERVED, CHARGED, REFUNDED = (PRICE_MINOR, 0), (PRICE_MINOR, PRICE_MINOR), (0, 0)
@@ -363,6 +364,11 @@ async def test_contradiction_moves_no_money_and_goes_to_staff(
         ("bands = [[1, 10000, 3]]", (PRICE_MINOR + 300, PRICE_MINOR)),
         ('bearer = "business"\nbands = [[1, 10000, 3]]', (PRICE_MINOR, PRICE_MINOR - 300)),
         ('bearer = "shared"\nbands = [[1, 10000, 3, 2]]', (PRICE_MINOR + 300, PRICE_MINOR - 200)),
+        (
+            'bands = [[1, 10000, 3]]\n[[taxes]]\nname = "VAT"\naccount = "tax-vat"\non = "fee"\nincluded = false\n'
+            "percent = 16",
+            (PRICE_MINOR + 348, PRICE_MINOR),
+        ),
     ],
 )
 async def test_reversal_refunds_a_frozen_payer_once_with_the_fee(
@@ -371,7 +377,9 @@ async def test_reversal_refunds_a_frozen_payer_once_with_the_fee(
     text = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_text(encoding="utf-8")
     start = text.index("bands", text.index("[buy_airtime]"))
     text = text[:start] + fee + text[text.index("]]", start) + 2 :]
+    text = text.replace("excise_percent = 15", "") if "taxes" in fee else text
     exchange = Exchange(node, tariffs=DatedTariffs([tariff_of(text.encode(), "with a fee")]))
+    open_tax_accounts(node)
     await exchange.buy(1)
     await exchange.claim()
     await exchange.report(1, pb.OUTCOME_SETTLED)

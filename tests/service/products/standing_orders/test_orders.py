@@ -18,6 +18,7 @@ from node.ledger import fraud_stops
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision
 from node.payments.pin import verifier
+from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.accounts.sub_accounts import opening
 from node.service.limits import NAME_LOOKUPS_DAY_MAX
 from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
@@ -40,6 +41,7 @@ from tests.service.products.standing_orders.customer import (
     SETTINGS,
     Customer,
 )
+from tests.service.taxed import TAXED, named, open_tax_accounts
 from tests.service.town import KES
 
 
@@ -316,6 +318,17 @@ async def test_a_higher_fee_is_paid_only_after_the_customer_has_accepted_it(cust
     shown_minor = (await customer.orders())[0].fee_minor
     shop.town.document("biller", biller, b'bearer = "customer"')
     assert (await customer.orders())[0].fee_minor > shown_minor
+    await customer.next_day()
+    assert await customer.change(ACTIVE) == "ok"
+    await customer.next_day()
+    assert await customer.results() == ["price_has_changed", "ok"]
+
+
+async def test_a_new_tax_is_paid_only_after_the_customer_has_accepted_it(customer: Customer, shop: Shop) -> None:
+    await customer.create(amount_minor=40_000)
+    open_tax_accounts(shop.town.node)
+    shop.leader.view.tariffs = DatedTariffs.of([tariff_of(TAXED.replace('"1.5"', "2").encode(), "taxed")])
+    assert named((await customer.orders())[0].taxes) == [("Levy", 800)]
     await customer.next_day()
     assert await customer.change(ACTIVE) == "ok"
     await customer.next_day()

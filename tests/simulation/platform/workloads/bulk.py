@@ -38,7 +38,7 @@ class Bulk(Workload):
             for row, (reference, (payee, minor)) in zip(shown.rows, due.items(), strict=True):
                 town.require(row.outcome.status_name or not is_approved, f"row {reference} was never attempted")
                 if is_approved and row.outcome.receipt:
-                    moves = [one for one in self.journal.moves if one.narrative == reference.encode()]
+                    moves = self.journal.about(reference.encode())
                     town.explain(
                         f"row {reference}",
                         moves,

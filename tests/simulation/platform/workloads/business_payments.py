@@ -91,7 +91,7 @@ class BusinessPayments(Workload):
         for operation_id, reference, flows in self._operations:
             lookup, what = {"credential": CREDENTIAL, "operation_id": operation_id}, f"the operation {reference}"
             state = (await town.ask("GetOperations", API, lookups=[lookup])).answers[0].operation.state
-            moves = [one for one in self.journal.moves if one.narrative == reference.encode()]
+            moves = self.journal.about(reference.encode())
             town.explain(what, moves, flows if moves else [])
             is_paid = any(one.state == POSTED for one in moves)
             town.require(state == (pb.STATE_COMPLETED if is_paid else pb.STATE_FAILED), f"{what} has the state {state}")

@@ -57,7 +57,7 @@ class Mandates(Workload):
         for mandate in self._mandates:
             paid, what = 0, f"the mandate {mandate.consent_id}"
             for reference, minor, is_allowed in mandate.debits:
-                if moves := [one for one in self.journal.moves if one.narrative == reference.encode()]:
+                if moves := self.journal.about(reference.encode()):
                     town.require(is_allowed, f"{what} did not allow the debit {reference}")
                     town.explain(
                         what, moves, town.priced("pay_bill", mandate.payer.account, town.paybill.account, minor)

@@ -139,7 +139,7 @@ class Rails(Workload):
             is_contradicted = "SETTLED" in fate and "FAILED" in fate
             town.require(order.number in town.in_review or not is_contradicted, f"{what} is not in review")
             flows = [Flow(self._telco, town.fees, DISCOUNT_MINOR)] if state == POSTED else []
-            moves = [one for one in self.journal.moves if one.narrative == b"%032x" % order.number]
+            moves = self.journal.about(b"%032x" % order.number)
             if "REVERSED" in fate and order.flows[0].debit in self.journal.closed and order.number in town.in_review:
                 # Staff must refund a customer who has left. An attempt before the closing has returned the discount.
                 flows = flows if len(moves) == 1 else []
