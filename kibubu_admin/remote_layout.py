@@ -15,7 +15,7 @@ from msgspec import Meta
 from kibubu_admin.layout import PORT_BASE_DEFAULT, Layout, LayoutError, needs_local_processes
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import IS_CURRENCY, Address, FilePath
+from kibubu_process.settings import IS_CURRENCY, Address, FilePath, OptionalPath
 
 Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,19}\Z", title="1 to 20 lowercase letters, digits and -")]
 _RoleAndName = Annotated[str, Meta(pattern=r"\A[a-z]+/[a-z0-9-]+\Z", title="ROLE/NAME")]
@@ -34,6 +34,7 @@ class ClusterFile(Table, frozen=True, forbid_unknown_fields=True):
         Meta(title="a list of ROLE/NAME"),
         "The certificates that are renewed from this folder.",
     ] = ()
+    profile: Annotated[OptionalPath, "The operator profile, for `kibubu host begin` and `kibubu doctor`."] = None
     operator: OperatorTable = OperatorTable()
 
 
@@ -42,6 +43,7 @@ class RemoteLayout(Layout):
     nodes: Mapping[str, str]
     sidecars: tuple[str, ...]
     certificate_folder: Path
+    profile: Path | None = None
 
     @property
     def is_local(self) -> bool:
@@ -99,4 +101,5 @@ def read_cluster_file(path: Path) -> RemoteLayout:
         nodes=file.nodes,
         sidecars=file.sidecars,
         certificate_folder=file.certificates,
+        profile=file.profile,
     )

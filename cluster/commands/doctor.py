@@ -19,10 +19,11 @@ from cluster.errors import CommandError
     help="With --cluster: the plan that lists the processes. The default is plan.toml beside the cluster's file.",
 )  # fmt: skip
 def doctor(plan_file: Path | None) -> None:
-    """Check clocks, certificates, disk space, processes, backups, providers and settings.
+    """Check that customers can register and pay, that jobs progress, and that backups are recent.
 
-    This examines the local cluster, the cluster named by --cluster, or on a production host that host. It exits with 1
-    if it finds a problem, but not for a warning.
+    It also checks clocks, certificates, disk space, processes, providers and settings, and changes nothing. It examines
+    the local cluster, the cluster named by --cluster, or on a production host only that host. It exits with 1 if it
+    finds a problem, but not for a warning.
     """
     from cluster.host import doctor as checks
     from cluster.host import services

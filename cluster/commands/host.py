@@ -134,14 +134,15 @@ def check(root: Path) -> None:
 def begin(wait_s: int, person: str) -> None:
     """Initialise the cluster named by --cluster. Run this only once.
 
-    It allows the new nodes to vote and creates the system accounts.
+    It allows the new nodes to vote, creates the system accounts, and applies the plan's profile.
     """
     from cluster.host import bootstrap
     from cluster.setup.first_accounts import SeedError
+    from kibubu_process.config import ConfigError
 
     if not os.environ.get(CLUSTER_VARIABLE):
         raise click.UsageError("--cluster: missing, must be the cluster.toml that `kibubu host make` wrote")
-    with caller_as(person, SeedError) as caller:
+    with caller_as(person, SeedError, ConfigError) as caller:
         layout = existing_layout()
         bootstrap.begin(layout, caller, wait_s, click.echo)
     text = f"the cluster is initialised on {', '.join(layout.node_ids)}, with the system accounts of {layout.currency}"

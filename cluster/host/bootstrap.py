@@ -1,4 +1,4 @@
-"""Implements `kibubu host begin`, which lets new nodes vote and creates the ledger's system accounts.
+"""Implements `kibubu host begin`, which lets new nodes vote, creates the system accounts and applies the profile.
 
 Every node must first issue a ticket, which only a node without a ledger does (node/service/servicers/admin.py). The
 tickets are saved before any is used, so an interrupted initialisation can be resumed.
@@ -13,9 +13,11 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from msgspec.structs import replace
 
+from cluster.host.plan import profile_of_cluster
 from cluster.host.plan_state import RECORD, read_record, write_record
 from cluster.host.services import HostError
 from cluster.operations import fraud_mode
+from cluster.operations.profiles import apply_profile
 from cluster.setup import system_accounts
 from kibubu_admin.calls import Caller
 from kibubu_admin.ids import fixed_id
@@ -24,6 +26,7 @@ from kibubu_admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
 from kibubu_admin.nodes.health import node_status, wait_healthy
 from kibubu_admin.progress import Say
 from kibubu_client.errors import KibubuError
+from kibubu_client.operator import current_operator
 
 WELL_TIMEOUT_S = 60.0
 SECOND_APPROVER = b'transfers = ["issue", "other"]\n'
@@ -37,6 +40,8 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
             f"this cluster is already initialised, according to {layout.home / RECORD}. A replaced node "
             "joins by itself; if all nodes are lost, restore a backup (docs/operate/hosts/backups.md)"
         )
+    if profile := profile_of_cluster(layout):
+        profile.check_place(current_operator().country, layout.currency)  # The bundles were made for these.
     _wait_for_all(layout, caller, wait_s)
     has_elected = any(status and status.term for status in node_statuses(layout, caller).values())
     if not (record.tickets and has_elected):
@@ -50,6 +55,8 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
     if not system_accounts.are_there(caller, layout.currency):
         say(str(fraud_mode.change(caller, fraud_mode.WATCH, layout.person).text))
         say(_require_second_approver(caller, layout.person))
+    if profile:
+        apply_profile(profile, caller, say)
     system_accounts.seed_currency(caller, layout.currency)
     write_record(layout.home, replace(record, tickets={}, has_begun=True))
 

@@ -17,7 +17,9 @@ from cluster.host.bundle import installed
 from cluster.host.certificate_rules import broken_rule, ends_soon
 from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
 from cluster.host.metric_checks import Process, findings_of, scrape
-from cluster.host.plan import Plan
+from cluster.host.plan import Plan, profile_of_cluster
+from cluster.host.service_checks import ServiceChecks
+from cluster.host.services import SERVICES
 from cluster.operations import fraud_mode
 from cluster.setup.config_files import CERTIFIED
 from kibubu_admin.access.certificate_authority import trusted
@@ -28,6 +30,7 @@ from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
 from kibubu_admin.nodes.settings_drift import setting_lines
 from kibubu_client.errors import KibubuError
+from kibubu_process.config import ConfigError
 
 _PASSES_S = 1.0  # Trouble of the nodes that ends within this time is not reported.
 _Statuses = Mapping[str, GetStatusResponse | None]
@@ -67,7 +70,7 @@ def of_local_cluster(layout: Layout) -> list[Finding]:
 def of_remote_cluster(layout: Layout, plan: Plan | None) -> list[Finding]:
     found = [*or_ok(list(_certificates(layout)), "certificates", "yours is valid"), *_of_nodes(layout)]
     if plan is None:
-        text = "clocks, backups, providers and the hosts' certificates were not checked"
+        text = "clocks, jobs, workers, sessions, backups, providers and the hosts' certificates were not checked"
         return [*found, Finding(WARNING, "processes", text, "pass --plan, or run `kibubu doctor` on each host")]
     watched = [
         Process(
@@ -76,6 +79,11 @@ def of_remote_cluster(layout: Layout, plan: Plan | None) -> list[Finding]:
         )
         for host, service in plan.processes()
     ]  # fmt: skip
+    found += [
+        Finding(WARNING, "processes", f"no host runs the {SERVICES[name].title}", f"add `{name}` to a host in the plan")
+        for name in ("fraud", "edge", "sms", "review")
+        if not plan.hosts_of(name)
+    ]
     clocks = {host: plan.address(host, "node", "metrics") for host in plan.hosts_of("node")}
     found += or_ok(list(machine.clocks_apart(clocks)), "clock", "agrees with that of every node that answers")
     return [*found, *findings_of(scrape(watched), is_whole_cluster=True, unprotected=PROBLEM)]
@@ -135,7 +143,17 @@ def _of_nodes(layout: Layout) -> list[Finding]:
         *or_ok(nodes, "nodes", "all are healthy, and follow one leader"),
         *or_ok(settings, "settings", "the same on every node that answers"),
         *(() if layout.is_local else _disks(statuses)),
+        *_of_service(layout),
     ]
+
+
+def _of_service(layout: Layout) -> list[Finding]:
+    try:
+        with operator_caller(layout) as caller:
+            return ServiceChecks(caller, layout.currency, profile_of_cluster(layout)).findings()
+    except (KibubuError, ConfigError) as error:
+        text = f"registration and prices were not checked: {error}"
+        return [Finding(PROBLEM, "payments", text, "correct that, and run `kibubu doctor` again")]
 
 
 def _disks(statuses: _Statuses) -> Iterator[Finding]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 import time
+import tomllib
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,6 +23,7 @@ from cluster.host.plan_state import PlanState, put, read_record, write_record
 from cluster.host.service_files import configuration, files_of
 from cluster.host.services import HostError
 from cluster.host.units import PRIVILEGED_PORT_MAX, system_files
+from cluster.profile.checking import check_profile
 from kibubu_admin.access.certificate_authority import folder_lock
 from kibubu_admin.access.certificates import (
     ensure_certificates,
@@ -34,6 +36,7 @@ from kibubu_admin.access.certificates import (
 from kibubu_admin.access.key_wrapping import KeyFolder
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.remote_layout import read_cluster_file
+from kibubu_process.config import ConfigError
 
 
 @dataclass(slots=True)
@@ -49,9 +52,10 @@ def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
 
     Raises HostError, CertificateError or OSError.
     """
+    warnings = _check_profile(plan)
     for host, service in plan.processes():
         configuration(plan, host, service)  # Find mistakes in the plan before anything is written.
-    warnings = check_rules(plan)
+    warnings += check_rules(plan)
     with folder_lock(plan.folder):
         record, made = _bring_keys(plan, is_new=is_new), GeneratedFiles(unplanned=_unplanned(plan), warnings=warnings)
         if plan.file.authority == OWN:
@@ -63,6 +67,24 @@ def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
             made.written = [path for path, content in (files | _of_staff(plan)).items() if put(path, content)]
             made.written += [path for path, content in scraping.files_of(plan).items() if put(path, content, 0o644)]
     return made
+
+
+def _check_profile(plan: Plan) -> list[str]:
+    """Raise HostError if the profile is invalid, or would move a cluster to another country. Return warnings."""
+    has_begun, warnings = read_record(plan.folder).has_begun and plan.cluster_file.exists(), list[str]()
+    before = tomllib.loads(plan.cluster_file.read_text(encoding="utf-8")) if has_begun else {}
+    if plan.profile is None:
+        if "profile" in before:
+            raise HostError("profile: missing, and the cluster would lose its brand, country and menu without it")
+        return []
+    try:
+        plan.profile.check_place(before.get("operator", {}).get("country", ""), before.get("currency", ""))
+        check_profile(plan.profile, warnings.append)
+    except ConfigError as error:
+        raise HostError(str(error)) from error
+    if before and "profile" not in before and plan.profile_settings("edge")["menu_numbering"] == "standard":
+        warnings.append('the profile changes the keys that customers know, unless it sets menu_numbering = "classic"')
+    return warnings
 
 
 def _to_keep_good(plan: Plan) -> list[tuple[str, str]]:
@@ -150,16 +172,20 @@ def _of_staff(plan: Plan) -> dict[Path, bytes]:
         folder, tls = plan.folder / "staff" / person, tls_paths(plan.certificates, OPERATOR, person)
         files |= {folder / path.name: path.read_bytes() for path in (tls.ca, tls.cert, tls.key)}
         files[folder / plan.cluster_file.name] = _cluster_file(plan, person, ".", [])
+        if plan.profile:
+            files[folder / plan.file.profile] = plan.profile.text.encode()
     return files
 
 
 def _cluster_file(plan: Plan, person: str, certificates: str, certified: list[str]) -> bytes:
-    content = {
-        "currency": plan.file.currency,
+    content: dict[str, object] = {
+        "currency": plan.currency,
         "person": person,
         "certificates": certificates,
         "sidecars": [plan.address(host, "fraud", "grpc") for host in plan.hosts_of("fraud")],
         "certified": certified,
         "nodes": {host: plan.address(host, "node", "api") for host in plan.hosts_of("node")},
     }
+    if plan.profile:
+        content |= {"profile": plan.file.profile, "operator": plan.profile.operator.table()}
     return f"# For `kibubu --cluster FILE`; made by `kibubu host make`.\n{tomli_w.dumps(content)}".encode()

@@ -11,8 +11,10 @@ from msgspec import Meta, field
 
 from cluster.host.services import SERVICES, HostError, Service
 from cluster.host.settings import Values, flattened, is_within, setting_for, settings_of
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.remote_layout import Name
+from cluster.profile.local import profile_of_home
+from cluster.profile.reading import Profile, read_profile
+from kibubu_admin.layout import OPERATOR, Layout
+from kibubu_admin.remote_layout import Name, RemoteLayout
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import IS_CURRENCY, CustomerCare, Text, host_and_port, one_of
 
@@ -23,6 +25,7 @@ _FROM_THE_PLAN = (
     "node_id", "cluster_id", "data_dir", "peers", "nodes", "tls", "pin.key_file", "sessions.key_file", "analysts_file",
     "people_file", "authority_dir", "book_file", "standby", "master_key_file",
 )  # fmt: skip
+_SHARED = ("currency", "service_code", "customer_care")  # Keys of both a plan and a profile.
 _INBOUND = ".inbound.listen"  # Ends the key of a listener that a connector has for one partner.
 _FOR_DEVELOPMENT = ("development", "sandbox")
 _Machine = Annotated[
@@ -42,11 +45,12 @@ class Host(Table, frozen=True, forbid_unknown_fields=True):
 
 class PlanFile(Table, frozen=True, forbid_unknown_fields=True):
     cluster_id: Text
-    currency: Annotated[str, IS_CURRENCY]
     staff: Annotated[tuple[Name, ...], Meta(min_length=1, title="a list of names, at least one")]
     hosts: Annotated[
         dict[Name, Host], Meta(title="tables named [hosts.NAME], with 1 to 20 lowercase letters, digits and -")
     ]
+    profile: Annotated[str, Meta(pattern=r"\A\w[\w.-]*\Z", title="the name of a file beside the plan")] = ""
+    currency: Annotated[str, IS_CURRENCY] = ""
     service_code: str = ""
     customer_care: CustomerCare = ""
     authority: Annotated[str, one_of((OWN, EXTERNAL))] = OWN
@@ -57,6 +61,11 @@ class PlanFile(Table, frozen=True, forbid_unknown_fields=True):
 class Plan:
     folder: Path  # Holds the plan and everything generated from it, laid out like a local cluster's home.
     file: PlanFile
+    profile: Profile | None = None
+
+    @property
+    def currency(self) -> str:
+        return self.profile.operator.currency if self.profile else self.file.currency
 
     @property
     def certificates(self) -> Path:
@@ -108,6 +117,12 @@ class Plan:
             values |= flattened(tables.get(ALL, {})) | flattened(tables.get(service_name, {}))
         return values
 
+    def profile_settings(self, service_name: str) -> Values:
+        """The menu stays one value, because the names of its groups need not be bare TOML keys."""
+        values = self.profile.settings(service_name) if self.profile else {}
+        menu = {"menu": values.pop("menu")} if "menu" in values else {}
+        return flattened(values) | menu
+
     def address(self, host: str, service_name: str, listener: str) -> str:
         """Return the address at which other machines reach one listener of a service."""
         own = self.own_settings(host, service_name).get(f"listen.{listener}")
@@ -130,14 +145,44 @@ def read_plan(path: Path) -> Plan:
     """Read and validate a plan file. Raises HostError."""
     try:
         with reading(path, PlanFile) as file:
-            plan = Plan(path.absolute().parent, file)
+            if not (file.profile or file.currency):
+                raise ConfigError("profile: missing; name the file that `kibubu init` wrote, or set `currency`")
+            folder = path.absolute().parent
+            plan = Plan(folder, file, read_profile(folder / file.profile) if file.profile else None)
             _check_settings(file.settings, "settings")
             for name, host in file.hosts.items():
                 _check_settings(host.settings, f"hosts.{name}.settings")
             _check_hosts(plan)
+            if plan.profile:
+                _check_agreement(plan)
             return plan
     except ConfigError as error:
         raise HostError(str(error)) from error
+
+
+def profile_of_cluster(layout: Layout) -> Profile | None:
+    """Return the profile that a cluster's file names, or that a local cluster runs. Raises ProfileError."""
+    if isinstance(layout, RemoteLayout):
+        return read_profile(layout.profile) if layout.profile else None
+    return profile_of_home(layout)
+
+
+def _check_agreement(plan: Plan) -> None:
+    """Refuse a value that contradicts the profile, because production would then differ from `kibubu up`."""
+    file = plan.file
+    given = [("", "edge", {key: value for key in _SHARED if (value := getattr(file, key))})]
+    places = {"settings": file.settings} | {f"hosts.{name}.settings": one.settings for name, one in file.hosts.items()}
+    for place, tables in places.items():
+        for name, table in tables.items():
+            given += [(f"{place}.{name}.", one, flattened(table)) for one in (SERVICES if name == ALL else (name,))]
+    for place, service_name, values in given:
+        wanted = {"currency": plan.currency} | plan.profile_settings(service_name)
+        wanted["brand"] = wanted["operator.brand"]
+        if wanted.get("languages"):
+            wanted["default_language"] = wanted["languages"][0]
+        for key, value in values.items():
+            if (key in wanted or key.startswith(("operator.", "menu."))) and value != wanted.get(key):
+                raise ConfigError(f"{place}{key}: {value!r} contradicts {file.profile}; remove it from the plan")
 
 
 def _check_hosts(plan: Plan) -> None:

@@ -34,7 +34,8 @@ def configuration(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
                 files[own[key]] = (plan.folder / value).read_bytes()
             except OSError as error:
                 raise HostError(f"settings.{service.name}.{key}: {plan.folder / value}: {error.strerror}") from error
-    values = _listeners(plan, host, service, own) | _planned(plan, host, service) | own
+    values = _listeners(plan, host, service, own) | _planned(plan, host, service)
+    values |= plan.profile_settings(service.name) | own
     if service.role:
         values |= {"tls.ca": CA, "tls.cert": CERT, "tls.key": KEY}
     for needed in service.needs:
@@ -72,11 +73,11 @@ def _planned(plan: Plan, host: str, service: Service) -> Values:
             has_one_store = len(plan.hosts_of("edge")) == 1 or "sessions.redis_url" in plan.own_settings(host, "edge")
             is_strict = has_one_store and read_record(plan.folder).has_safe_defaults
             strict: Values = {"refuse_dialled_pin": True} if is_strict else {}
-            return nodes | to_dial | strict | {"currency": file.currency, "sessions.key_file": _SESSION_KEY}
+            return nodes | to_dial | strict | {"currency": plan.currency, "sessions.key_file": _SESSION_KEY}
         case "sms":
             return nodes | to_dial | {"book_file": str(service.data / "outbox.sqlite"), "standby": True}
         case "review":
-            return nodes | _of_console(plan) | {"currency": file.currency, "data_dir": str(service.data)}
+            return nodes | _of_console(plan) | {"currency": plan.currency, "data_dir": str(service.data)}
         case "api" | "connectors":
             return nodes
     return {}

@@ -51,7 +51,10 @@ class Setting(NamedTuple):
 @cache
 def settings_of(service_name: str) -> list[Setting]:
     rows = json.loads(Path(__file__).with_name("settings.json").read_bytes())
-    return [Setting(*row) for name, *row in rows if name == service_name]
+    own = [Setting(*row) for name, *row in rows if name == service_name]
+    # A table that declares no keys takes any, such as currencies or languages.
+    free = [one for one in own if one.rule == "a table" and not any(key.startswith(f"{one.key}.") for key, *_ in own)]
+    return [one._replace(rule="a value for each key") if one in free else one for one in own]
 
 
 def setting_for(service_name: str, key: str) -> Setting | None:

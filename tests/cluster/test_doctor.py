@@ -8,7 +8,7 @@ import re
 import time
 from email.utils import formatdate
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from kibubu.admin.v1.admin_pb2 import GetStatusResponse
@@ -20,8 +20,9 @@ from cluster.host.metric_checks import Metrics, Process, findings_of
 from cluster.setup.config_files import prepare
 from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout
 from kibubu_admin.nodes import processes
+from kibubu_client.errors import NotAppliedError
 from tests.cluster.command import result_of
-from tests.cluster.host.plans import install, made, run
+from tests.cluster.host.plans import PLAN, install, made, run
 from ussd_edge.readiness import watch_store
 from ussd_edge.store import StoreDownError
 
@@ -162,12 +163,15 @@ def test_workstation_examines_every_process_of_the_plan(tmp_path: Path, monkeypa
     monkeypatch.setattr(doctor, "wait_for_healthy_nodes", lambda *_: [])
     monkeypatch.setattr(doctor, "node_statuses", lambda *_: statuses)
     monkeypatch.setattr(doctor.fraud_mode, "read", lambda _: "watch")
-    plan = made(tmp_path)
+    monkeypatch.setattr(doctor.ServiceChecks, "findings", Mock(side_effect=NotAppliedError("no leader")))
+    plan = made(tmp_path, PLAN.replace('"sms", ', ""))
     shown = run("--cluster", tmp_path / "cluster.toml", "doctor", fails=True)
     for fault in ("s from that of c", "edge on front does not answer", "fraud.rules differs", "folder of a", "watches"):
         assert re.search(rf"{fault}.*\n +-> ", shown), shown
+    assert "prices were not checked: no leader" in shown
+    assert "no host runs the SMS outbox" in shown
     staff = ("--cluster", tmp_path / "staff/baraka/cluster.toml", "doctor")
-    assert "were not checked" in run(*staff, fails=True)
+    assert "certificates were not checked" in run(*staff, fails=True)
     assert "edge on front" in run(*staff, "--plan", plan, fails=True)
 
 
@@ -188,6 +192,7 @@ def test_running_cluster_passes_until_a_process_dies(cluster: Layout) -> None:
         assert {"clock", "disk", "certificates", "nodes", "settings", "backups", "providers"} <= {
             one.topic for one in found
         }
+        assert {"registration", "payments", "jobs", "workers", "sessions"} <= {one.topic for one in found}
         return [one.text for one in found if one.level == PROBLEM and one.topic != "disk"]  # The disk may be busy.
 
     assert problems() == []

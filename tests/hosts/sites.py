@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.hosts.inside.customers import OPENING_MINOR, PHONES
+from tests.hosts.inside.customers import OPENING_MINOR, PHONES, currency_in
 from tests.hosts.inside.providers import SMS_PORT
 from tests.hosts.machines import HOSTS, SERVICES, WORKSTATION, Machine
 from tests.hosts.manual import Page
@@ -42,6 +42,10 @@ class Site:
     @property
     def home(self) -> Path:
         return self.workstation.path("/home/engineer")
+
+    @property
+    def phones(self) -> list[str]:
+        return PHONES[currency_in(self.home)]
 
     def power_on(self) -> None:
         self.services.power_on()  # It has the network's switch.
@@ -146,7 +150,7 @@ class Site:
         self.workstation.run(f"{_CUSTOMERS} audit")
         found, paid = json.loads((self.home / "audit.json").read_text()), self.paid()
         assert len({one["receipt"] for one in paid}) == len(paid), "a receipt was given twice"
-        balances = dict.fromkeys(PHONES, OPENING_MINOR)
+        balances = dict.fromkeys(self.phones, OPENING_MINOR)
         for one in paid:
             assert found["ids"].get(one["receipt"]) == (None if one in given_up else one["id"]), one
             if one not in given_up:

@@ -4,7 +4,6 @@ import hashlib
 
 from node.ledger.ruleset import NEWEST, RELATIONS
 from tests.hosts import software
-from tests.hosts.inside.customers import PHONES
 from tests.hosts.manual import Page
 from tests.hosts.sites import Site, until
 
@@ -44,7 +43,7 @@ def upgrade(site: Site) -> None:
             assert metrics("kibubu_personal_data_encrypted") == [0] * 3
             page.follow("Add the master key")
             until(lambda: metrics("kibubu_personal_data_migrated") == [1] * 3, "the encryption of all names")
-            assert "Achieng" in site.workstation.run(f"kibubu balance {PHONES[0]}")
+            assert "Achieng" in site.workstation.run(f"kibubu balance {site.phones[0]}")
             assert "the only way back is to restore" in page.follow()
             assert site.host1.run("realpath /opt/kibubu/current") == f"{_NEW}\n"
             _start_the_release_all_the_same(site)

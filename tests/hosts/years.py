@@ -1,9 +1,10 @@
 """The years of one cluster: a function for each page of the manual, which follows it and looks at what it did."""
 
 import json
+import re
 import time
+from contextlib import contextmanager
 
-from tests.hosts.inside.customers import PHONES
 from tests.hosts.inside.providers import SMS_PORT, TRACES_PORT
 from tests.hosts.machines import ADDRESSES
 from tests.hosts.sites import Site, until
@@ -14,10 +15,22 @@ def install(site: Site) -> None:
     with site.page("install.md") as page:
         site.bring_wheel("checkout", page)
         page.follow("Initialise the cluster")
-        site.open_accounts()
+        until(lambda: site.metric(site.host3, 7173, "kibubu_review_users_info") is not None, "the console")
+        code, missing = site.workstation.call("kibubu doctor")
+        assert code == 1
+        for step in ("console invite", "sanctions import", "console has no", "ledger has no", "no agent has float"):
+            assert step in missing, missing
+        page.follow("Back up the console")
+        with _first_backups(site):
+            judged = page.follow("Check the service")
+        assert not re.search(r"warning +(registration|payments|jobs|backups|console)", judged), judged
         shown = page.follow()
-    assert "5,000.00" in shown
-    assert "CON " in shown
+    assert "CON Acme Cash" in shown
+    assert "GHS 50.00" in site.workstation.run("kibubu balance 0244000002")
+    receipt = re.search(r"[A-Z0-9]{10}", shown.rpartition("END ")[2])[0]
+    site.await_texts([{"payer": "233244000001", "payee": "233244000002", "receipt": receipt}])
+    assert not re.search(r"Kibubu|\bKES\b", shown + str(site.posts(SMS_PORT)))
+    site.open_accounts()
     authority_key = (site.home / "kibubu/certificates/ca.key").read_text().splitlines()[2]
     for host in site.hosts:
         host.run(f"test ! -e {ROOT}/pyproject.toml")
@@ -26,6 +39,16 @@ def install(site: Site) -> None:
         assert host.run("stat -c %U /var/lib/kibubu/node/ledger/data.mdb") == "kibubu-node\n"
         assert "127.0.0.1" not in host.run("ss -Htn state established")
     site.check_sandboxes()
+
+
+@contextmanager
+def _first_backups(site: Site):
+    """The checklist's part of backups.md. It is undone afterwards, so that `backups` can follow the whole page."""
+    site.services.run(_S3_SERVER)
+    site.page("backups.md").follow("Back up the keys separately")
+    yield
+    site.on_each_host("systemctl disable --now kibubu-backup.timer; systemctl stop kibubu-backup")
+    site.workstation.run("rm kibubu/backup.env kibubu-keys-*; curl -fsX POST http://services:9000/moto-api/reset")
 
 
 def watching(site: Site) -> None:
@@ -49,7 +72,7 @@ def watching(site: Site) -> None:
     assert shown.count("kibubu_sms_sending_info 1") == 1
     assert json.loads((site.home / "kibubu/grafana/kibubu.json").read_text())["panels"]
     journals = "".join(host.journal() for host in site.hosts)
-    assert not [phone for phone in PHONES if phone[3:] in journals]
+    assert not [phone for phone in site.phones if phone[3:] in journals]
     until(lambda: targets_up() >= len(_files(site, "*/config.toml")), "Prometheus to reach every service")
     site.workstation.run(f"kill {prometheus}")
 
@@ -115,7 +138,6 @@ def _archive_of(host) -> set[str]:
 
 def backups(site: Site) -> None:
     """One copy is restored twice, each time after further payments: on the same hosts, then on three new ones."""
-    site.services.run(_S3_SERVER)
     site.workstation.run(
         "kibubu verify"
     )  # It has each node write a checkpoint, so the copy holds every payment so far.
@@ -159,7 +181,7 @@ until curl -s http://services:9000/moto-api/ > /dev/null; do kill -0 $!; sleep 0
 def _look_at_the_copy(site: Site) -> None:
     (copy,) = json.loads(site.host3.run("kibubu backups list --output json"))["copies"]
     assert site.metric(site.host1, 7113, "kibubu_backup_checked_position") == copy["position"]
-    assert site.metric(site.host3, 7113, "kibubu_backup_checked_timestamp_seconds") == 0
+    assert site.metric(site.host3, 7113, "kibubu_backup_checked_position") < copy["position"]
     listed = site.host3.run(f"set -a; . /etc/kibubu/backup.env; restic --no-cache --quiet ls {copy['id']}")
     names = {line.rpartition("/")[2] for line in listed.splitlines() if line.startswith("/")}
     assert names - {"archive"} == {"data.mdb", "manifest.json", *_archive_of(site.host1)}
@@ -198,6 +220,8 @@ def services(site: Site) -> None:
     site.services.run(_STORES)
     with site.load(dials_may_fail=True), site.page("services.md") as page:
         page.follow()
+        site.host3.run("rm -rf /var/backups/kibubu-console")  # Only a cluster of this version has it already.
+        site.page("install.md").follow_only("Back up the console")
         site.host2.power_off()
         site.host2.power_on()
         until(monitored_until_s, "the consoles")

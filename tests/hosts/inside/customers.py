@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 import time
+import tomllib
 import urllib.parse
 import urllib.request
 from pathlib import Path
@@ -17,15 +18,25 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.payments.v1 import payments_pb2
 
-PHONES = [f"2547110{number:05d}" for number in range(60)]
-PIN, OPENING_MINOR = "2468", 10_000_000
+# The release's guide launches in Kenya, and today's in Ghana.
+PHONES = {one: [f"{start}{number:05d}" for number in range(60)] for one, start in (("KES", 2547110), ("GHS", 2332410))}
+PIN, OPENING_MINOR = "2468", 1_000_000
 PAUSE_S, DEADLINE_S = 0.2, 60.0
 RECORD, PAYING = Path("customers.jsonl"), Path("paying")
 
 
+def currency_in(home=Path()):
+    return tomllib.loads((home / "kibubu/cluster.toml").read_text())["currency"]
+
+
+def pairs():
+    return itertools.pairwise(itertools.cycle(PHONES[currency_in()]))
+
+
 def open_accounts(demo, caller):
     terms = {"kind": demo.AccountKind.CUSTOMER, "pin": PIN, "opening_minor": OPENING_MINOR}
-    demo.create_accounts(caller, [demo.DemoAccount("Achieng", "msisdn", phone, **terms) for phone in PHONES])
+    terms |= {"ledger": 936, "tier": 2} if currency_in() == "GHS" else {}
+    demo.create_accounts(caller, [demo.DemoAccount("Achieng", "msisdn", one, **terms) for one in PHONES[currency_in()]])
 
 
 def open_with_approval(demo, caller):
@@ -49,12 +60,12 @@ def record(**fields):
 
 async def pay(client):
     dialling = asyncio.create_task(asyncio.to_thread(dial))
-    for payer, payee in itertools.pairwise(itertools.cycle(PHONES)):
+    for payer, payee in pairs():
         if not PAYING.exists():
             break
         payment = payments_pb2.Payment(
             payment_id=os.urandom(16), kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee,
-            amount_minor=100 * (10 + os.urandom(1)[0]), currency="KES",
+            amount_minor=(100 if currency_in() == "KES" else 10) * (10 + os.urandom(1)[0]), currency=currency_in(),
         )  # fmt: skip
         try:
             outcome = await client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=PIN))
@@ -72,7 +83,7 @@ async def pay(client):
 def dial():
     """Up to the screen that names the payee, which the edge learns from the ledger. Nothing is tried twice."""
     secret = Path("kibubu/secrets/ussd").read_text().strip()
-    for host, (payer, payee) in zip(itertools.cycle("123"), itertools.pairwise(itertools.cycle(PHONES)), strict=False):
+    for host, (payer, payee) in zip(itertools.cycle("123"), pairs(), strict=False):
         if not PAYING.exists():
             return
         form = {"sessionId": os.urandom(8).hex(), "serviceCode": "*384*100#", "phoneNumber": f"+{payer}"}
@@ -94,8 +105,10 @@ async def audit(client):
     for one in paid:
         if (answer := await client.lookup_receipt(one["receipt"])).found:
             ids[one["receipt"]] = answer.payment.payment_id.hex()
-    for phone in PHONES:
-        request = payments_pb2.CheckBalanceRequest(request_id=os.urandom(16), msisdn=phone, pin=PIN, currency="KES")
+    for phone in PHONES[currency_in()]:
+        request = payments_pb2.CheckBalanceRequest(
+            request_id=os.urandom(16), msisdn=phone, pin=PIN, currency=currency_in()
+        )
         balances[phone] = (await client.check_balance(request)).balance_minor
     Path("audit.json").write_text(json.dumps({"ids": ids, "balances": balances}))
 

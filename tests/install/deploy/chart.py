@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import yaml
@@ -11,6 +12,8 @@ import yaml
 from cluster.host import generation
 from cluster.host.plan import Plan, read_plan
 from cluster.packages import conda_program
+from cluster.profile.samples import new_profile
+from kibubu_client.operator import operator_of
 from tests.install.environments import OUTSIDE, ROOT, scratch
 
 DEPLOY = ROOT / "deploy"
@@ -60,8 +63,9 @@ def command_of(container: dict) -> list[str]:
 
 
 def write_plan(folder: Path, *parts: str) -> Path:
-    """Join these files of deploy/ into a plan, as the manual does, and write the secrets that it names."""
+    """Join these files of deploy/ into a plan, as the manual does, and write the profile and secrets that it names."""
     (folder / "plan.toml").write_text("".join((DEPLOY / part).read_text() for part in parts))
+    (folder / "profile.toml").write_text(new_profile(operator_of("Acme Cash", "GH"), "*384*100#"))
     for name in ("gateway", "provider", "redis", "database", "bridge"):
         (folder / f"{name}.secret").write_text(name * 8)
     (folder / "centre.secret").write_text("centre")
@@ -71,7 +75,8 @@ def write_plan(folder: Path, *parts: str) -> Path:
 def make_plan(folder: Path, *parts: str) -> Plan:
     """Write a plan and make its bundles."""
     plan = read_plan(write_plan(folder, *parts))
-    generation.make(plan, is_new=True)
+    with patch("cluster.profile.checking._document_errors", return_value={}):  # It starts a slow process.
+        generation.make(plan, is_new=True)
     return plan
 
 
