@@ -26,11 +26,11 @@ def check_profile(profile: Profile, say: Say = lambda _: None) -> None:
     if extras.missing("node"):
         say("without the extra `node`, only the cluster checks tiers, prices and rules, before it stores any")
         return
-    for kind, message in _document_errors(profile).items():
+    for kind, message in _document_errors(profile, say).items():
         raise profile.error_in(kind, message)
 
 
-def _document_errors(profile: Profile) -> dict[str, str]:
+def _document_errors(profile: Profile, say: Say) -> dict[str, str]:
     """Run the node's validators in a child process, because the command must not import a node's services."""
     given = {kind: tomli_w.dumps(content) for kind, content in profile.documents.items()} | profile.settings("")
     done = subprocess.run(
@@ -39,4 +39,6 @@ def _document_errors(profile: Profile) -> dict[str, str]:
     )  # fmt: skip
     if done.returncode:
         raise ProfileError(f"{profile.path}: the check of its documents failed: {done.stderr[-500:]}")
+    for line in done.stderr.splitlines():  # such as a tariff that can be exploited
+        say(f"warning: {line}")
     return dict(json.loads(done.stdout))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import tomllib
+import unicodedata
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, datetime
@@ -82,8 +83,8 @@ class Profile:
 
     def error_in(self, kind: str, message: str) -> ProfileError:
         """Convert the message of a document's validator, whose fields are relative to the document."""
-        message = re.sub(rf"\A(invalid.argument: )?({kind}[:.] ?)?", "", message)
-        if named := re.fullmatch(r"(.*) - at `\$\.(.*)`", message) or re.fullmatch(r"(.* field) `(\w+)`", message):
+        message = re.sub(rf"\A(invalid.argument: )?({kind.replace('_', '.')}[:.] ?)?", "", message)
+        if named := re.match(r"(.*) - at `\$\.(.*?)`", message) or re.match(r"(.* field) `(\w+)`", message):
             message = f"{named[2]}: {named[1]}"  # msgspec's form
         has_field = re.match(r"\S+: ", message)
         if kind == "tiers":
@@ -94,7 +95,7 @@ class Profile:
 def read_profile(path: Path) -> Profile:
     """Raises ProfileError."""
     try:
-        return profile_of(text_of(path.read_bytes()), path)
+        return profile_of(unicodedata.normalize("NFC", text_of(path.read_bytes())), path)
     except OSError as error:
         raise ProfileError(f"{path}: {error.strerror}; `kibubu init` writes a profile") from error
     except UnicodeDecodeError as error:

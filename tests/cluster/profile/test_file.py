@@ -22,7 +22,7 @@ FILE = Path("profile.toml")
 
 @pytest.fixture
 def layout(tmp_path, monkeypatch):
-    def in_this_process(profile):
+    def in_this_process(profile, _say):
         return errors_in({kind: tomli_w.dumps(content) for kind, content in profile.documents.items()})
 
     monkeypatch.setattr(checking, "_document_errors", in_this_process)
@@ -68,6 +68,8 @@ def test_init_writes_nothing_for_a_wrong_option_and_never_overwrites(layout):
         ("[5_001,", "\n[6_000,", "tariff.send_money.bands[1]"),
         ('"7.5"', '"700"', "tariff.taxes[0].percent: must be"),
         ("rules.currencies.NGN]", "rules]\ncap_minor = 1", "fraud_rules.cap_minor: needs a currency"),
+        ("from_minor = ", "from_minor = -", "fraud_rules.currencies.NGN.sim_cool_down_from_minor: must be"),
+        ("numbers = true", "numbers = 1", "statements.shorten_numbers: Expected `bool`"),
         ("above_minor = ", "above_minor = -", "fraud_thresholds.currencies.NGN.two_person_above_minor: must be"),
     ],
 )
@@ -79,6 +81,13 @@ def test_wrong_profile_changes_nothing_and_names_line_field_and_rule(layout, old
     assert kibubu(layout, "profile", "check", fails=True).startswith(expected)
     assert kibubu(layout, "up", "--no-prometheus", fails=True).startswith(expected)
     assert not layout.home.exists()
+
+
+def test_check_warns_of_commissions_above_the_fees(tmp_path):
+    layout, file = Layout(home=tmp_path, port_base=23_000), tmp_path / "gh.toml"
+    init(layout, "GH", file)
+    file.write_text(file.read_text().replace('"0.4", cap = 8', "3"), encoding="utf-16")
+    assert "which the operator pays" in kibubu(layout, "profile", "check", file)
 
 
 def test_existing_home_keeps_its_country_and_its_menu(layout):
