@@ -12,7 +12,7 @@ import re
 import tomllib
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, datetime
 
 import tomli_w
 from kibubu.config.v1 import config_pb2 as pb
@@ -26,6 +26,7 @@ from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.ids import fixed_id
 from kibubu_admin.progress import Say
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
+from kibubu_client.country_clock import Clock
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import InvalidRequestError, KibubuError
 from ussd_edge.menu_config import check_menu
@@ -102,7 +103,7 @@ def _wanted(profile: Profile, caller: Caller) -> dict[str, Content]:
 
 
 def _midnight(profile: Profile) -> datetime:
-    now = datetime.now(timezone(timedelta(minutes=profile.operator.offset_minutes)))
+    now = datetime.now(Clock(profile.operator.offset_minutes).zone)
     return now.replace(hour=0, minute=0, second=0, microsecond=0)
 
 
