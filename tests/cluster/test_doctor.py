@@ -187,14 +187,14 @@ def test_host_adds_its_running_services_to_host_check(tmp_path: Path, monkeypatc
 @pytest.mark.cluster
 @pytest.mark.usefixtures("operator")
 def test_running_cluster_passes_until_a_process_dies(cluster: Layout) -> None:
-    def problems() -> list[str]:
+    def problems(*topics: str) -> list[str]:
         found = examined(cluster)[1]
         assert {"clock", "disk", "certificates", "nodes", "settings", "backups", "providers"} <= {
             one.topic for one in found
         }
-        assert {"registration", "payments", "jobs", "workers", "sessions"} <= {one.topic for one in found}
+        assert {"registration", "payments", "jobs", "workers", *topics} <= {one.topic for one in found}
         return [one.text for one in found if one.level == PROBLEM and one.topic != "disk"]  # The disk may be busy.
 
-    assert problems() == []
+    assert problems("sessions") == []
     processes.kill(cluster.pid_file(EDGE))
     assert problems() == [f"edge does not answer at {cluster.metrics_address(EDGE)}"]

@@ -18,7 +18,7 @@ from kibubu_admin.calls import operator_caller
 from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import national
-from tests.cluster.command import kibubu
+from tests.cluster.command import kibubu, result_of
 from tests.cluster.phone import balance_minor, dial, wait_for
 from ussd_edge.catalogues import MENU_DOMAIN, load_catalogue
 
@@ -93,4 +93,5 @@ def test_from_init_to_a_statement(layout, monkeypatch, country, language, id_num
     again = kibubu(layout, "up", "--no-prometheus")
     assert re.findall(r"(\w+): stored", again) == ["savings", "overdraft", "qr"]
     assert ("which you edited" in again, layout.config_file(EDGE).read_text()) == (True, edited)
+    assert re.search(r"ok +registration .*\nok +payments ", judged := result_of(layout, "doctor").output), judged
     assert "has the profile's documents" in kibubu(layout, "profile", "apply", profile.path)
