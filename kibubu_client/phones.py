@@ -101,6 +101,12 @@ def normalise(text: str, region: str = HOME_REGION) -> str:
     raise MsisdnError("no such mobile number")
 
 
+def example_phone(currency: str) -> str:
+    """Return a mobile number of the currency's country in national form, or "" if libphonenumber has none."""
+    found = phonenumbers.example_number_for_type(region_of(currency), phonenumbers.PhoneNumberType.MOBILE)
+    return national(f"{found.country_code}{phonenumbers.national_significant_number(found)}", currency) if found else ""
+
+
 def masked(number: str) -> str:
     """Hide the five digits before a number's last three, as in 07*****002."""
     return f"{number[:-8]}*****{number[-3:]}" if number else ""

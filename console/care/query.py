@@ -13,6 +13,7 @@ from datetime import date, timedelta
 
 from console.index.names import words_of
 from kibubu_client.amounts import currencies_named, without_currency
+from kibubu_client.operator import current_operator
 from kibubu_client.phones import normalised
 from kibubu_tables import values
 
@@ -43,6 +44,7 @@ _CODE_AND_AMOUNT = re.compile(r"[1-9][0-9]{4,6} [1-9][0-9]*")
 _SPACED_AMOUNT = re.compile(
     r"(?<![^ ])[1-9][0-9]?(?: [0-9]{3})+(?![0-9])|(?<![^ ])[1-9][0-9]{2}(?: 0[0-9]{2})+(?![0-9])"
 )
+_SPACED_THOUSANDS = re.compile(r"(?<![^ ])[1-9][0-9]{0,2}(?: [0-9]{3})+(?![0-9])")  # where screens show 125 500
 _DOTTED_THOUSANDS = re.compile(r"[1-9][0-9]{0,2}\.[0-9]{3}")
 _SHORT_CODE = re.compile(r"[0-9]{1,8}")
 _ACCOUNT = re.compile(r"#([0-9]{1,10})")
@@ -85,7 +87,8 @@ def read_query(text: str, currencies: Sequence[str], today: date) -> Query:
             query.account_number = int(number[1])
         else:
             rest.append(token)
-    rest = _SPACED_AMOUNT.sub(
+    spaced = _SPACED_THOUSANDS if " " in current_operator().marks else _SPACED_AMOUNT
+    rest = spaced.sub(
         lambda found: found[0].replace(" ", ""), " ".join(_without_phone(rest, currencies, query))
     ).split()
     words = _without_amounts(rest, currencies, query)

@@ -191,7 +191,7 @@ def _for_people(cell: Cell) -> str:
         return cell.currency.plain(cell.minor)
     if isinstance(cell, Percent):
         return f"{cell.rounded} %"
-    return _one_line(cell) if isinstance(cell, str) else f"{cell:,}"
+    return _one_line(cell) if isinstance(cell, str) else f"{cell:,}".replace(",", current_operator().marks[0])
 
 
 def _one_line(text: str) -> str:

@@ -17,7 +17,7 @@ from kibubu_admin.money import money
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of, currency_of_ledger
 from kibubu_client.operator import current_operator
-from kibubu_client.phones import national, normalised
+from kibubu_client.phones import example_phone, national, normalised
 
 STATIC = {path.name: path.read_bytes() for path in (Path(__file__).parents[1] / "static").iterdir()}
 _VERSION = hashlib.sha256(b"".join(STATIC[name] for name in sorted(STATIC))).hexdigest()[:12]
@@ -35,7 +35,7 @@ def _environment(language: str) -> Environment:
     )  # fmt: skip
     environment.globals.update(
         _=functools.partial(languages.say, language), LANGUAGES=languages.LANGUAGES, VERSION=_VERSION, limits=limits,
-        words=labels, navigation=navigation, operator=current_operator,
+        words=labels, navigation=navigation, operator=current_operator, example_phone=example_phone,
     )  # fmt: skip
     environment.filters.update(
         money=lambda amount_minor, letters: money(letters, amount_minor).replace(" ", "\N{NO-BREAK SPACE}"),
@@ -44,7 +44,9 @@ def _environment(language: str) -> Environment:
             currency_of(letters).plain(amount_minor).replace(" ", "\N{NO-BREAK SPACE}")
         ),
         letters=lambda ledger: currency_of_ledger(ledger).letters,
-        count=lambda number: f"{number:,.0f}",
+        count=lambda number: f"{number:,.0f}".replace(
+            ",", current_operator().marks[0].replace(" ", "\N{NO-BREAK SPACE}")
+        ),
         phone=_phone,
         time=time_text,
         labelled=_labelled,

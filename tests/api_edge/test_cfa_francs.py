@@ -13,27 +13,18 @@ from kibubu_admin.money import plain
 from kibubu_admin.tables.salaries import read_salaries
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind
-from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.products.qr import codes
 from tests.api_edge.dialects.gsma.caller import BASE, payment
 from tests.api_edge.dialects.mtn.test_payments import outcome, post
 from tests.api_edge.running import auth_of
 from tests.console.finance.bank import test_camt as camt
-from tests.service import town
-
-XOF = 952
+from tests.service.francs import XOF, add_francs
 
 
 @pytest.fixture(autouse=True)
 def _in_abidjan(as_operator, monkeypatch):
-    def with_francs(path, usual=town.tariffs):
-        body = path.read_bytes().replace(b'"KES"', b'"XOF"').replace(b"ledger = 404", b"ledger = 952")
-        return DatedTariffs.of([*usual(path).dated, tariff_of(body, "francs")])
-
     as_operator(country="CI")
-    monkeypatch.setattr(town, "tariffs", with_francs)
-    for table, value in ((town.CURRENCY, "XOF"), (town.MINOR, 1), (town._PHONES, "2250707{:06}")):
-        monkeypatch.setitem(table, XOF, value)
+    add_francs(monkeypatch, "2250707{:06}")
 
 
 async def test_each_dialect_pays_whole_francs_to_a_number_with_a_leading_zero(shop):

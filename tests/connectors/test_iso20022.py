@@ -158,6 +158,17 @@ async def test_every_message_that_is_sent_matches_its_schema() -> None:
     assert {version[:8] for version in versions} == {*SAMPLES} - {"pacs.007"}
 
 
+async def test_an_operator_in_senegal_exchanges_whole_francs(as_operator: Any) -> None:
+    as_operator(country="SN")
+    adapter = Iso20022(None, leader := AgreeableLeader(), TABLE)
+    messages = bank.transfer(bytes(16), "770000001", 125_500, "XOF"), bank.deposit("D1", "TILL 1", 125_500, "XOF")
+    for message in messages:
+        assert b'Ccy="XOF">125500<' in message
+        await adapter.handle(message)
+    assert [(one.currency, one.amount_minor) for one in leader.moved] == [("XOF", 125_500)] * 2
+    assert [validate(one)[:8] for one in messages] == ["pacs.008", "camt.054"]
+
+
 def test_the_schema_check_finds_a_planted_fault() -> None:
     with pytest.raises(xmlschema.XMLSchemaValidationError):
         validate(SAMPLES["pacs.008"].replace(b"<ChrgBr>SLEV</ChrgBr>", b""))

@@ -11,7 +11,7 @@ import pytest
 
 from kibubu_process.restic import BackupError
 from node.storage.backup import restore, take
-from node.storage.books.ledger_db import read_copy
+from node.storage.books.ledger_db import ForeignDataError, read_copy
 from node.storage.data_folder import open_data_folder
 from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.host import FolderInUseError, own_folder
@@ -68,6 +68,25 @@ def test_of_a_stopped_node_the_journal_counts_as_well(node: Kept, tmp_path: Path
         data.store.close()
         data.log.close()
     assert len(states) == 1
+
+
+def test_a_backup_keeps_the_operators_time_zone(tmp_path: Path, as_operator) -> None:
+    as_operator(country="SN")
+    node = Kept(tmp_path / "n1")
+    node.account("msisdn", "221770000001", ledger=952)
+    node.store.checkpoint(wait=True)
+    node.log.sync()
+    node.die()
+    as_operator()
+    with pytest.raises(ForeignDataError, match="must stay at UTC,"):
+        take(tmp_path / "n1", tmp_path / "refused", config())
+    as_operator(country="SN")
+    take(tmp_path / "n1", tmp_path / "backup", config())
+    as_operator()
+    with pytest.raises(ForeignDataError, match="must stay at UTC,"):
+        restore(tmp_path / "backup", tmp_path / "new", config(), None)
+    as_operator(country="SN")
+    restore(tmp_path / "backup", tmp_path / "new", config(), None)
 
 
 def test_of_a_running_node_it_is_the_last_checkpoint(node: Kept, tmp_path: Path) -> None:

@@ -7,6 +7,8 @@ import pytest
 
 from console.care.query import Query, read_query
 from console.limits import QUERY_CHARACTERS_MAX
+from kibubu_client.currencies import currency_of
+from kibubu_client.phones import example_phone
 
 TODAY, CURRENCIES = date(2026, 12, 10), ("KES", "UGX", "NGN")
 
@@ -30,6 +32,17 @@ def test_a_whole_text_tells_all_that_finds_its_payment_without_the_receipt():
     )
     assert (query.receipts[0], query.phones["KES"], query.day) == ("UKO1A2B3C4", "254712000002", date(2026, 11, 24))
     assert (query.numbers, query.currency) == (["1,500.00"], "KES")
+
+
+@pytest.mark.parametrize(
+    ("country", "letters", "number"), [("SN", "XOF", "125500"), ("MZ", "MZN", "125500,00"), ("BF", "XOF", "125500")]
+)
+def test_an_sms_and_the_hint_in_the_local_format(as_operator, country, letters, number):
+    as_operator(country=country)
+    currency, phone = currency_of(letters), example_phone(letters)
+    query = read(f"{currency.text(125_500 * currency.minor_per_unit)} sent to AWA {phone}", [letters])
+    assert (query.numbers, [*query.phones]) == ([number], [letters])
+    assert read(f"{phone} 1500", [letters]) == Query(phones=query.phones, numbers=["1500"])
 
 
 def test_an_id_and_an_account_s_number():
