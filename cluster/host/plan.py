@@ -26,6 +26,7 @@ _FROM_THE_PLAN = (
     "people_file", "authority_dir", "book_file", "standby", "master_key_file",
 )  # fmt: skip
 _SHARED = ("currency", "service_code", "customer_care")  # Keys of both a plan and a profile.
+_PROFILE_DEFAULTS = ("mask_payer_numbers", "vouchers.needs_number")  # Only a plan can turn these off.
 _INBOUND = ".inbound.listen"  # Ends the key of a listener that a connector has for one partner.
 _FOR_DEVELOPMENT = ("development", "sandbox")
 _Machine = Annotated[
@@ -181,7 +182,8 @@ def _check_agreement(plan: Plan) -> None:
         if wanted.get("languages"):
             wanted["default_language"] = wanted["languages"][0]
         for key, value in values.items():
-            if (key in wanted or key.startswith(("operator.", "menu."))) and value != wanted.get(key):
+            is_of_profile = key in wanted or key.startswith(("operator.", "menu."))
+            if is_of_profile and key not in _PROFILE_DEFAULTS and value != wanted.get(key):
                 raise ConfigError(f"{place}{key}: {value!r} contradicts {file.profile}; remove it from the plan")
 
 

@@ -20,7 +20,7 @@ groups."my shop" = { title = { fr = "Payer", en = "Pay" }, items = ["pay_till", 
 
 @pytest.fixture
 def profile(tmp_path, monkeypatch):
-    monkeypatch.setattr("cluster.profile.checking._document_errors", lambda _: {})  # It starts a slow process.
+    monkeypatch.setattr("cluster.profile.checking._document_errors", lambda *_: {})  # It starts a slow process.
     run("init", path := tmp_path / "acme.toml", "--country=SN", "--brand=Acme", "--service-code=*165#")
     return path
 
@@ -33,11 +33,12 @@ def begun(plan):
 
 def test_every_service_and_every_member_of_staff_gets_the_profile(tmp_path, profile):
     profile.write_text(profile.read_text() + MENU)
-    made(tmp_path, WITH_PROFILE)
+    made(tmp_path, WITH_PROFILE + "sms.mask_payer_numbers = false\nnode.vouchers.needs_number = false")
     files = unpack((tmp_path / "bundles/a.tar").read_bytes()).files
     configs = {one.parent.name: tomllib.loads(files[one].decode()) for one in files if one.name == "config.toml"}
     assert [(one["operator"]["brand"], one["operator"]["country"]) for one in configs.values()] == [("Acme", "SN")] * 8
     assert configs["edge"]["menu"] == configs["sms"]["menu"] == tomllib.loads(MENU)["menu"]
+    assert (configs["sms"]["mask_payer_numbers"], configs["node"]["vouchers"]["needs_number"]) == (False, False)
     staff = read_cluster_file((tmp_path / "staff/baraka").rename(tmp_path / "laptop") / "cluster.toml")
     assert (staff.currency, profile_of_cluster(staff).text) == ("XOF", profile.read_text())
 
