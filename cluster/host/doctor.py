@@ -31,6 +31,7 @@ from kibubu_admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
 from kibubu_admin.nodes.settings_drift import setting_lines
 from kibubu_client.errors import KibubuError
 from kibubu_process.config import ConfigError
+from kibubu_process.setting_digest import setting_digest
 
 _PASSES_S = 1.0  # Trouble of the nodes that ends within this time is not reported.
 _Statuses = Mapping[str, GetStatusResponse | None]
@@ -143,14 +144,16 @@ def _of_nodes(layout: Layout) -> list[Finding]:
         *or_ok(nodes, "nodes", "all are healthy, and follow one leader"),
         *or_ok(settings, "settings", "the same on every node that answers"),
         *(() if layout.is_local else _disks(statuses)),
-        *_of_service(layout),
+        *_of_service(layout, statuses),
     ]
 
 
-def _of_service(layout: Layout) -> list[Finding]:
+def _of_service(layout: Layout, statuses: _Statuses) -> list[Finding]:
+    providers = {status.settings.get("airtime.provider") for status in statuses.values() if status}
     try:
         with operator_caller(layout) as caller:
-            return ServiceChecks(caller, layout.currency, profile_of_cluster(layout)).findings()
+            checks = ServiceChecks(caller, layout.currency, profile_of_cluster(layout))
+            return checks.findings(routes_airtime=setting_digest("connectors") in providers)
     except (KibubuError, ConfigError) as error:
         text = f"registration and prices were not checked: {error}"
         return [Finding(PROBLEM, "payments", text, "correct that, and run `kibubu doctor` again")]

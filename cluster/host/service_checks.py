@@ -31,14 +31,19 @@ class ServiceChecks:
         self._caller, self._currency, self._profile = caller, currency, profile
         self._ledger, self._products = CURRENCIES[currency].number, profile.products if profile else ()
 
-    def findings(self) -> list[Finding]:
-        """Raises KibubuError."""
+    def findings(self, *, routes_airtime: bool) -> list[Finding]:
+        """`routes_airtime` says whether the nodes send airtime purchases to partners. Raises KibubuError."""
         tariff = ask_leader(self._caller, config_pb2.GetTariffRequest(currency=self._currency))
         priced = [table.kind for table in tariff.tables if not table.is_commission]
-        payments = [*self._prices(priced), *self._accounts(tariff, priced), *self._terms(), *self._rates()]
+        products = [one for one in self._products if one != "airtime" or routes_airtime]
+        payments = [*self._prices(priced), *self._accounts(tariff, priced), *self._terms(products), *self._rates()]
+        payments = or_ok(payments, "payments", f"{len(priced)} kinds have a price in {self._currency} today")
+        if "buy_airtime" in priced and not routes_airtime:
+            remedy = "unless a program of your own delivers it, set `airtime.provider`: docs/operate/airtime.md"
+            payments.append(Finding(WARNING, "payments", "airtime is charged, but sent to no partner", remedy))
         return [
             *or_ok(list(self._registration()), "registration", "a customer can register, and deposit at an agent"),
-            *or_ok(payments, "payments", f"{len(priced)} kinds have a price in {self._currency} today"),
+            *payments,
         ]
 
     def _registration(self) -> Iterator[Finding]:
@@ -85,8 +90,8 @@ class ServiceChecks:
         if missing := [handle for handle, one in zip(handles, found, strict=True) if not one.account_number]:
             yield Finding(PROBLEM, "payments", f"system accounts are missing: {', '.join(missing)}", remedy)
 
-    def _terms(self) -> Iterator[Finding]:
-        for product in self._products:
+    def _terms(self, products: Collection[str]) -> Iterator[Finding]:
+        for product in products:
             if product in _WITH_TERMS and not self._in_force(product):
                 yield Finding(PROBLEM, "payments", f"{product} is enabled, but has no terms in force", _APPLY)
             elif product in _ROUTES and not self._in_force("rails").get(_ROUTES[product]):

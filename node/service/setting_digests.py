@@ -6,7 +6,6 @@ differ.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable
 from dataclasses import astuple, replace
 
@@ -14,6 +13,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from kibubu_client.country_clock import COUNTRY_CLOCKS
 from kibubu_client.operator import current_operator, issuer_of
+from kibubu_process.setting_digest import setting_digest
 from node.consensus.peer_settings import OPERATOR, PeerSettings
 from node.payments.tariffs import DatedTariffs
 from node.service.config import NodeConfig
@@ -31,22 +31,18 @@ SAME = {  # fields of NodeConfig, with their names in the configuration file
 
 def settings_of(config: NodeConfig, files: DatedTariffs, pin_key_fingerprint: str) -> dict[str, str]:
     """Return the digest of each shared setting. `files` are the installed tariffs, whose file names are ignored."""
-    found = {name: _digest(getattr(config, field)) for field, name in SAME.items()}
-    found["fraud.address"] = _digest(bool(config.fraud_address))  # Each node may have its own sidecar.
-    found["operator.reference_amounts"] = _digest(current_operator().reference_amounts)
+    found = {name: setting_digest(getattr(config, field)) for field, name in SAME.items()}
+    found["fraud.address"] = setting_digest(bool(config.fraud_address))  # Each node may have its own sidecar.
+    found["operator.reference_amounts"] = setting_digest(current_operator().reference_amounts)
     tariffs = sorted(files.dated, key=lambda one: (one.ledger, one.version))
     unnamed = [replace(one, name="") for one in tariffs]  # The `repr` of a tariff omits its rates and taxes.
-    found["tariff.file"] = _digest([astuple(one) if one.newer_field else one for one in unnamed])
+    found["tariff.file"] = setting_digest([astuple(one) if one.newer_field else one for one in unnamed])
     operator = current_operator()
-    found["operator.country"] = _digest(operator.country)
+    found["operator.country"] = setting_digest(operator.country)
     # A cluster that needed no [operator] table in release 0.3.0 can add it to one node at a time.
     is_implied = operator.currency in COUNTRY_CLOCKS and operator.country == issuer_of(operator.currency)
-    found[OPERATOR] = _digest(is_implied or (operator.country, operator.currency, operator.offset_minutes))
+    found[OPERATOR] = setting_digest(is_implied or (operator.country, operator.currency, operator.offset_minutes))
     return found | {PIN_KEY: pin_key_fingerprint}
-
-
-def _digest(value: object) -> str:
-    return hashlib.blake2b(repr(value).encode(), digest_size=4).hexdigest()
 
 
 class SettingsCollector:

@@ -21,6 +21,7 @@ from cluster.setup.config_files import prepare
 from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout
 from kibubu_admin.nodes import processes
 from kibubu_client.errors import NotAppliedError
+from kibubu_process.setting_digest import setting_digest
 from tests.cluster.command import result_of
 from tests.cluster.host.plans import PLAN, install, made, run
 from ussd_edge.readiness import watch_store
@@ -169,10 +170,13 @@ def test_workstation_examines_every_process_of_the_plan(tmp_path: Path, monkeypa
     for fault in ("s from that of c", "edge on front does not answer", "fraud.rules differs", "folder of a", "watches"):
         assert re.search(rf"{fault}.*\n +-> ", shown), shown
     assert "prices were not checked: no leader" in shown
+    doctor.ServiceChecks.findings.assert_called_with(routes_airtime=False)
+    next(filter(None, statuses.values())).settings["airtime.provider"] = setting_digest("connectors")
     assert "no host runs the SMS outbox" in shown
     staff = ("--cluster", tmp_path / "staff/baraka/cluster.toml", "doctor")
     assert "certificates were not checked" in run(*staff, fails=True)
     assert "edge on front" in run(*staff, "--plan", plan, fails=True)
+    doctor.ServiceChecks.findings.assert_called_with(routes_airtime=True)
 
 
 def test_host_adds_its_running_services_to_host_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -42,9 +42,10 @@ class NewService:
         )
         assert ask_leader(self.caller, put).status_name == "ok"
 
-    def expect(self, *beginnings, profile=PROFILE):
+    def expect(self, *beginnings, profile=PROFILE, routes_airtime=True):
         position = self.node.store.applied_position
-        found = [one for one in ServiceChecks(self.caller, "GHS", profile).findings() if one.level != "ok"]
+        checks = ServiceChecks(self.caller, "GHS", profile)
+        found = [one for one in checks.findings(routes_airtime=routes_airtime) if one.level != "ok"]
         assert self.node.store.applied_position == position
         assert len(found) == len(beginnings), found
         for one, beginning in zip(found, beginnings, strict=True):
@@ -84,6 +85,7 @@ def test_each_missing_step_is_named_until_it_is_taken(service, monkeypatch):
     service.expect("problem system accounts are missing: GHS/tax-vat")
     service.put("tariff", TARIFF)
     service.expect()
+    service.expect("warning airtime is charged", profile=replace(PROFILE, products=("airtime",)), routes_airtime=False)
 
     more = replace(PROFILE, products=("airtime", "standing_orders", "remittances"))
     service.put("standing_orders", {"currency": "GHS", "effective": datetime(2099, 1, 1, tzinfo=UTC)})
