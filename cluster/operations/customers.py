@@ -26,7 +26,7 @@ def open_account(caller: Caller, msisdn: str, name: str, tier: int | None, curre
     handle = ledger_pb2.Handle(key="msisdn", value=msisdn, ledger=CURRENCIES[currency].number)
     new = ledger_pb2.NewAccount(
         ledger=handle.ledger, kind=int(AccountKind.CUSTOMER), flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name,
-        tier=tier, without_limits=tier == 0, handles=[handle],
+        tier=tier or 0, without_limits=tier == 0, handles=[handle],
     )  # fmt: skip
     purpose = f"account {currency} msisdn:{msisdn}"
     while True:
