@@ -215,7 +215,7 @@ class PaymentPipeline:
         """Start a micro-batch. Ready orders and new requests each get a share of it, so that neither starves."""
         ready = self._queue.ready
         size_max = TAXED_PAYMENTS_IN_SCORE_MAX if self._view.tariffs.has_taxes else PAYMENTS_IN_SCORE_MAX
-        requests, callers = self._inbox.take(size_max - min(len(ready), PAYMENTS_IN_CALL_MAX))
+        requests, callers = self._inbox.take(max(size_max - len(ready), PAYMENTS_IN_CALL_MAX))  # Any call fits.
         batch = [ready.popleft() for _ in range(min(len(ready), size_max - len(requests)))]
         watch = self._admission.revocations.watch()  # It must begin before any payment is validated.
         if requests:

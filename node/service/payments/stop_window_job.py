@@ -28,7 +28,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.2
-POSTS_IN_ENTRY_MAX = 500  # Each payment has at most three legs.
+POSTS_IN_ENTRY_MAX = 500  # Each payment has at most eight legs.
 _Due = tuple[int, int, int, int]  # Monotonic due time, payment ID, number of legs, and refused attempts.
 _USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
 

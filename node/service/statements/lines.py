@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_PAID, LINE_STATE_RESERVED, StatementLine
 
 from node.ledger import layout
+from node.ledger.columns import AccountKind, Column
 from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KindTerms, terms_of
@@ -92,16 +93,23 @@ class Lines:
             elif move.code in _FEE_CODES:
                 line.fee_minor -= gain_minor
                 if move.code != TransferCode.PAYEE_FEE or gain_minor > 0:  # The payer only passes on the payee's taxes.
-                    _add_tax(line, move.leg.record, -gain_minor)
+                    self._add_tax(line, move.leg.record, -gain_minor)
             elif gain_minor > 0:
                 line.in_minor += gain_minor + _payees_share_minor(move)
                 line.fee_minor += (share_minor := _payees_share_minor(move))
                 for leg in move.payment.transfers if share_minor and move.payment is not None else ():
                     if int(leg["code"]) == TransferCode.PAYEE_FEE:
-                        _add_tax(line, leg, int(leg["amount_minor"]))
+                        self._add_tax(line, leg, int(leg["amount_minor"]))
             else:
                 line.out_minor += _payees_share_minor(move) - gain_minor
                 line.fee_minor -= _payees_share_minor(move)
+
+    def _add_tax(self, line: StatementLine, leg: Records, amount_minor: int) -> None:
+        """A raw transfer can copy a tax's mark, so one side must also be a tax account."""
+        if name := tax_name(leg):
+            sides = [leg["debit_account"], leg["credit_account"]]
+            if AccountKind.EXCISE_DUTY in self._store.columns[sides, Column.KIND].tolist():
+                line.taxes.add(name=name, amount_minor=amount_minor)
 
     def _add_words(self, line: StatementLine, move: Move, *, pays: bool) -> None:
         payment = move.payment
@@ -142,11 +150,6 @@ class Lines:
             sent = self._past.paid_by(original)  # A voucher's sender knows it by the receipt for sending it.
             return receipt_text(self._store, sent if int(sent.record["payer_account"]) == self._account else original)
         return "" if terms.reference_is_payee else whole_reference(self._store, payment)
-
-
-def _add_tax(line: StatementLine, leg: Records, amount_minor: int) -> None:
-    if name := tax_name(leg):
-        line.taxes.add(name=name, amount_minor=amount_minor)
 
 
 def _payees_share_minor(move: Move) -> int:

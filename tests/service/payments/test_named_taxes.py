@@ -11,12 +11,14 @@ from kibubu.screens.v1.screens_pb2 import ReadResponse
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import TransferFlag
-from node.ledger.statuses import FraudDecision
-from node.payments.plan import pack_verdict
+from node.ledger.statuses import FraudDecision, TransferCode
+from node.payments.plan import Leg, pack_chain, pack_verdict
 from node.payments.tariffs import KIND_NAMES, DatedTariffs, tariff_of
-from node.service.limits import PAYMENTS_IN_SCORE_MAX
+from node.payments.taxes import TAX_MARK
+from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX
 from node.service.outputs.feed import transfer_events
 from node.service.payments.calls import unpacked
+from node.service.payments.stages.intake import order_or_result
 from node.service.products.reversals.orders import propose_reversal
 from node.service.servicers.screens.quotes import Quotes
 from tests.service import every_kind
@@ -164,6 +166,28 @@ async def test_payment_is_refused_whole_if_its_tax_cannot_be_paid(town, fast_pat
     assert await status() == "operator_account_missing"
     assert await status(amount_minor=100) == "ok"
     assert town.earned() == [0] * 4
+
+
+async def test_large_call_does_not_wait_for_a_backlog_of_ready_orders(town):
+    def payments(count):
+        payers = town.parties([AccountKind.CUSTOMER] * count, shillings=2_000)
+        return [town.bill | {"payer_msisdn": one.phone, "payment_id": raw(one.account)} for one in payers]
+
+    backlog, call, leader = payments(PAYMENTS_IN_SCORE_MAX), payments(PAYMENTS_IN_CALL_MAX), town.leader()
+    requests = [p.MakePaymentRequest(payment=one, pin=PIN) for one in backlog]
+    orders = [order_or_result(leader.view, one, one.payment, {}) for one in requests]
+    await asyncio.gather(*(leader.pipeline.decide(one, PIN) for one in orders), pay_together(leader, call))
+    first, last = (leader.view.past.payment(int.from_bytes(one["payment_id"])) for one in (call[0], backlog[-1]))
+    assert first.position < last.position
+
+
+async def test_raw_transfer_cannot_pose_as_a_tax_on_a_statement(town):
+    leg = Leg(
+        town.me.account, town.friend.account, 500, TransferCode.EXCISE_DUTY, 404, narrative=b"VAT", reference=TAX_MARK
+    )
+    await town.leader().admission.submit(transfers=pack_chain(1, [leg]))
+    lines = [Reader(town).newest(one) for one in (town.me, town.friend)]
+    assert [(one.fee_minor, named(one.taxes)) for one in lines] == [(500, []), (-500, [])]
 
 
 async def test_legs_of_the_largest_micro_batch_fit_in_a_log_entry(town):
