@@ -23,6 +23,7 @@ from kibubu_client.currencies import currency_of
 
 pages = Pages()
 _ROLES = (BUSINESS,)
+_QUOTES_MAX = 8  # Each quote is logged.
 
 
 def _bank_account(ctx: RequestContext, account: keys_pb2.KeyAccount) -> rails_pb2.BankAccount:
@@ -55,8 +56,7 @@ def _settle(ctx: RequestContext) -> Response:
     if ctx.text("amount"):
         pay.amount_minor = ctx.amount_minor("amount", currency_of(letters))
     else:
-        pay.amount_minor = balance_of(ctx, account).balance.available_minor
-        pay.amount_minor -= _quote(ctx, pay).fee_minor if pay.amount_minor > 0 else 0
+        pay.amount_minor = _most_minor(ctx, pay, balance_of(ctx, account).balance.available_minor)
         if pay.amount_minor <= 0:
             raise RefusedError(N_("There is nothing to settle."))
         ctx.form["amount"] = plain(pay.amount_minor, currency_of(letters))  # the confirmed amount stays fixed
@@ -70,6 +70,16 @@ def _settle(ctx: RequestContext) -> Response:
     ctx.confirm(N_("Confirm this settlement?"), facts, f"/business/settle?account={account.account_number}")
     operation = payouts.submit(ctx, pb.Order(pay=pay))
     return payouts.submitted(ctx, operation, f"/business/pay?account={account.account_number}")
+
+
+def _most_minor(ctx: RequestContext, pay: pb.Pay, available_minor: int) -> int:
+    """Return the balance less the fee, or 0. The fee depends on that amount, so each quote corrects the last."""
+    fees_minor: dict[int, int] = {}
+    pay.amount_minor = available_minor
+    while pay.amount_minor > 0 and pay.amount_minor not in fees_minor and len(fees_minor) < _QUOTES_MAX:
+        fees_minor[pay.amount_minor] = _quote(ctx, pay).fee_minor
+        pay.amount_minor = available_minor - fees_minor[pay.amount_minor]
+    return max((minor for minor, fee_minor in fees_minor.items() if minor + fee_minor <= available_minor), default=0)
 
 
 def _quote(ctx: RequestContext, pay: pb.Pay) -> pb.Transaction:

@@ -3,6 +3,8 @@
 import re
 
 import pytest
+from kibubu.business.v1.operations_pb2 import Transaction
+from kibubu.rails.v1.rails_pb2 import BankAccount
 
 from cluster.setup import demo_products
 from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
@@ -71,6 +73,27 @@ def test_certificate_alone_gets_no_code(office, outlets, who):
     account = {"kind": "till", "number": outlets[0].number}
     answer = office.run(office.bank.call("GetQrCode", who, account=account, currency="KES"))
     assert (answer.refusal.field, answer.payee.name) == ("credential", "")
+
+
+@pytest.mark.parametrize(
+    ("fee_of", "shown"),
+    [
+        (lambda minor: minor // 50, "Amount KES 10,000.00 Fee KES 200.00 Tax in the fee VAT KES 20.00"),
+        (lambda _: 50_00, "Amount KES 10,150.00 Fee KES 50.00"),
+        (lambda minor: 50_00 * (minor > 10_150_00), "Amount KES 10,150.00 Fee KES 0.00"),
+        (lambda _: 10_200_00, "There is nothing to settle."),
+    ],
+)
+def test_whole_balance_is_settled_less_its_own_fee(office, outlets, credential, monkeypatch, fee_of, shown):
+    def quote(_, pay):
+        fee_minor = fee_of(pay.amount_minor)
+        return Transaction(fee_minor=fee_minor, taxes=[{"name": "VAT", "amount_minor": fee_minor // 10}])
+
+    town, till = office.bank.town, outlets[0].account
+    town.fund([(till, 10_200_00 - town.balance(till))])
+    monkeypatch.setattr(settlement, "_quote", quote)
+    monkeypatch.setattr(settlement, "_bank_account", lambda *_: BankAccount(institution_name="Bank", account="1"))
+    assert shown in office.user("amina", "business").post("/business/settle", account=till)
 
 
 def test_business_reads_the_bank_account_of_its_own_accounts_only(office, outlets, credential):

@@ -6,14 +6,18 @@ Sending 200.00 costs 0.75% = 1.50, which includes 0.25 of VAT, plus a levy of 1%
 import csv
 import io
 import json
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
+from kibubu.config.v1.config_pb2 import QuoteTariffRequest
 from kibubu.review.v1.review_pb2 import VERDICT_RELEASE
 from pypdf import PdfReader
 
 from cluster.commands import books, documents
+from cluster.operations import payments
 from cluster.publishing.cloud_events import EventWriter
+from console.operations import uploads
 from fraud.ledger.replay import Replay
 from kibubu_admin.reports.customer_statement.pdf import write_pdf
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
@@ -29,6 +33,7 @@ from tests.console.office import _Caller
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.kibubu_admin.tables.test_documents import RATES
 from tests.kibubu_tables.savings import saved
+from tests.service.one_node import PIN
 from tests.service.town import Town
 from tests.ussd_edge.sms.events import WORDS_OF
 from ussd_edge.sms.formatting import SmsFormatters, Style
@@ -132,6 +137,18 @@ def test_the_console_shows_and_sums_each_tax(office, sent):
     }  # fmt: skip
 
 
+def test_bulk_preview_has_the_same_fees_if_the_leader_quotes_no_lists(office):
+    def older(method, request, *_):
+        if isinstance(request, QuoteTariffRequest):
+            request.ClearField("amounts_minor")
+        return caller.leader(method, request)
+
+    caller, amounts = _Caller(office, "operator/amina"), [100_00, 100_01, 1_500_00, 1_500_01, 10**12]
+    fees = uploads._fees_minor(caller, amounts, "KES")
+    assert uploads._fees_minor(SimpleNamespace(leader=older), amounts, "KES") == fees
+    assert fees[10**12] == -1 < 0 < fees[1_500_01]
+
+
 def test_statements_commands_receipts_and_events_show_each_tax(office, sent, tmp_path, monkeypatch):
     bank, caller = office.bank, _Caller(office, "operator/amina")
     (account,) = office.run(bank.call("LookupAccounts", "operator/amina", account_numbers=[bank.me.account])).accounts
@@ -153,6 +170,13 @@ def test_statements_commands_receipts_and_events_show_each_tax(office, sent, tmp
         (books.receipt, sent.receipt, "fee 3.50 (includes VAT 0.25, Levy 2.00),"),
     ):
         assert wanted in CliRunner().invoke(command, arguments, catch_exceptions=False).output
+
+    payment, fee = bank.payment(None, amount_minor=800_00), "fee 14.00 (includes VAT 1.00, Levy 8.00)"
+    edge = SimpleNamespace(
+        leader=lambda _, request: office.run(bank.call("MakePayment", payment=request.payment, pin=PIN))
+    )
+    assert fee in payments.quote_line(office.run(bank.call("QuotePayment", payment=payment)), payment)
+    assert fee in payments.pay(edge, payment, PIN, "", "", input).text
 
     def feed(**form):
         return bank.feed.read(1, 0, bank.store.applied_position, payments=True, transfers=False, **form)
