@@ -28,7 +28,7 @@ from ussd_edge.septets import without_marks
 from ussd_edge.store import StoreDownError
 
 FOLDER = Path(__file__).resolve().parent / "locale"
-MENU_DOMAIN, SMS_DOMAIN = "kibubu", "sms"
+MENU_DOMAIN, SMS_DOMAIN, STATEMENT_DOMAIN = "kibubu", "sms", "statement"
 SOURCE_LANGUAGE = "en"  # the language of the source code
 # The GSM alphabet has Yoruba's low tones, but few of its high tones and none of its dots. Partial marks would mislead,
 # so all are left out, as people do when they write an SMS.

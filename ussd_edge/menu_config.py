@@ -59,6 +59,11 @@ class MenuSettings(Table, frozen=True, kw_only=True):
         "The layout of the menu, the same on all edges and outboxes. Changing it breaks customers' saved short codes.",
     ] = "classic"
     menu: Annotated[MenuTable, "The operator's changes to the standard layout."] = MenuTable()
+    launch_products: Annotated[
+        tuple[Annotated[str, one_of(tuple(layouts.PRODUCT_ITEMS))], ...],
+        Meta(title="a list of products"),
+        "The products that get the first keys of the standard layout. Changing it breaks customers' saved short codes.",
+    ] = tuple(layouts.PRODUCT_ITEMS)
 
     @property
     def first_language(self) -> str:
@@ -69,7 +74,7 @@ class MenuSettings(Table, frozen=True, kw_only=True):
         _check_distinct(self.languages, "languages")
         languages = self.languages or tuple(LANGUAGES)
         if self.menu_numbering not in RELEASED:
-            layout = _LayoutBuilder(self.menu, languages).build(brand)
+            layout = _LayoutBuilder(self.menu, languages).build(brand, self.launch_products)
         elif self.menu != MenuTable():
             raise ConfigError(f'menu: needs menu_numbering = "standard", which is {self.menu_numbering!r}')
         else:
@@ -108,7 +113,7 @@ class _LayoutBuilder:
         self._titles: dict[str, dict[str, str]] = {language: {} for language in languages}
         self._groups: dict[str, Menu] = {}
 
-    def build(self, brand: str) -> Layout:
+    def build(self, brand: str, products: Sequence[str]) -> Layout:
         main = self._items(self._table.main or STANDARD_MAIN, "menu.main", 0)
         for name in self._table.groups:
             if name not in self._groups:
@@ -120,7 +125,9 @@ class _LayoutBuilder:
         self._check_fit("menu.main", Menu("", "", main), brand, {"0": texts.EXIT})
         for name, group in self._groups.items():
             self._check_fit(f"menu.groups.{name}", group, "", {"0": texts.BACK})
-        return replace(layouts.layout_of(main), titles=self._titles)
+        unlisted = {one for name, items in layouts.PRODUCT_ITEMS.items() if name not in products for one in items}
+        unlisted.update((journeys.AGENT, journeys.BUSINESS), (journeys.LANGUAGE,) * (len(self._titles) == 1))
+        return replace(layouts.layout_of(_listed_first(main, unlisted)), titles=self._titles)
 
     def _items(self, names: Sequence[str], key: str, depth: int) -> Items:
         _check_distinct(names, key)
@@ -161,6 +168,15 @@ class _LayoutBuilder:
                     f"{key}: must fit a screen of {SCREEN_SEPTETS_MAX} characters, but has {size} in the language "
                     f"{language}; move items into a group or shorten the titles"
                 )
+
+
+def _listed_first(items: Items, unlisted: set[Item]) -> Items:
+    """Move what customers do not see to the end of each menu, so that their keys are consecutive."""
+    named = set(ITEMS.values())
+    return tuple(
+        replace(one, items=_listed_first(one.items, unlisted)) if isinstance(one, Menu) and one not in named else one
+        for one in sorted(items, key=lambda item: named.intersection(with_all_below(item)) <= unlisted)
+    )
 
 
 def _unplaced(names: Sequence[str], placed: set[Item]) -> Items:

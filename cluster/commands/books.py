@@ -11,7 +11,8 @@ import click
 
 from cluster import output
 from cluster.commands.days import DAY, day_of, moment_of
-from cluster.commands.shared_options import usual_caller
+from cluster.commands.shared_options import cluster_errors, usual_caller
+from cluster.environment import existing_layout
 from cluster.json_fields import fields_of, name_in
 from kibubu_admin.money import money
 from kibubu_admin.vocabulary import AccountKind
@@ -60,14 +61,24 @@ def statement(
     if csv_file and pdf_file:
         raise click.ClickException("--csv or --pdf, not both in one call")
     lines_max = None if from_day or to_day or csv_file or pdf_file else limit
+    languages = _offered_languages() if for_customer and pdf_file else []
     wanted = StatementOptions(
-        account, day_of("--from", from_day), day_of("--to", to_day), lines_max, csv_file, pdf_file
+        account, day_of("--from", from_day), day_of("--to", to_day), lines_max, csv_file, pdf_file, languages
     )
     make = statements.for_customer if for_customer else statements.for_operator
     with usual_caller(TooLongError) as caller:
         lines = make(caller, wanted, output.console())
     if csv_file or pdf_file:
         output.result(f"{lines:,} lines in {csv_file or pdf_file}", line_count=lines, file=csv_file or pdf_file)
+
+
+def _offered_languages() -> list[str]:
+    from cluster.host.plan import profile_of_cluster
+    from cluster.profile.reading import ProfileError
+
+    with cluster_errors(ProfileError):
+        profile = profile_of_cluster(existing_layout())
+    return profile.phone_settings["languages"] if profile else []
 
 
 @click.command()

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import gettext
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from datetime import date
 from itertools import islice
 from pathlib import Path
 
-from kibubu.payments.v1.payments_pb2 import PaymentKind
+from kibubu.ledger.v1.ledger_pb2 import Account
+from kibubu.payments.v1.payments_pb2 import GetLanguageRequest, PaymentKind
+from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
@@ -20,7 +23,7 @@ from cluster.operations.accounts import find_account
 from kibubu_admin import progress
 from kibubu_admin.calls import Caller
 from kibubu_admin.reports import books
-from kibubu_admin.reports.customer_statement import spreadsheet, terminal
+from kibubu_admin.reports.customer_statement import spreadsheet, terminal, wording
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_admin.reports.display_names import party_fields, party_text
 from kibubu_admin.reports.statement_files import PDF_LINES_MAX, write_csv
@@ -36,6 +39,7 @@ class StatementOptions:
     lines_max: int | None
     csv_file: Path | None
     pdf_file: Path | None
+    languages: Sequence[str] = ()  # those that the operator offers, if they are known
 
     def span_ns(self, clock: Clock) -> tuple[int, int]:
         """Return the start and end of the period in nanoseconds; 0 means unbounded."""
@@ -43,11 +47,6 @@ class StatementOptions:
             clock.start_ns(self.first_day) if self.first_day else 0,
             clock.end_ns(self.last_day) if self.last_day else 0,
         )
-
-    def period(self, end: str = "") -> str:
-        first = f"{self.first_day:%d/%m/%Y}" if self.first_day else "the beginning"
-        last = f"{self.last_day:%d/%m/%Y}" if self.last_day else "now"
-        return f"from {first} to {end or last}"
 
 
 def for_operator(caller: Caller, wanted: StatementOptions, console: Console) -> int:
@@ -65,7 +64,7 @@ def for_operator(caller: Caller, wanted: StatementOptions, console: Console) -> 
 
         printed = list(islice(lines, PDF_LINES_MAX + 1))
         ends = books.ends_of(caller, number, printed, from_ns)
-        period = wanted.period() if from_ns or to_ns else "all transfers"
+        period = wording.period_text(wanted.first_day, wanted.last_day) if from_ns or to_ns else "all transfers"
         write_pdf(wanted.pdf_file, Heading(found.name, wanted.account, currency, period, *ends), printed)
         return len(printed)
     if output.is_json():
@@ -86,13 +85,15 @@ def for_customer(caller: Caller, wanted: StatementOptions, console: Console) -> 
     statement.lines = progress.counted("lines read", statement.lines)
     # A printed statement is read later, and must not seem to cover a day that was not over.
     is_running = from_ns <= now_ns and not 0 < to_ns <= now_ns
-    period = wanted.period(f"{clock.local(now_ns):%d/%m/%Y %H:%M}" if is_running else "")
+    end = f"{clock.local(now_ns):%d/%m/%Y %H:%M}" if is_running else ""
+    translate = _translator(caller, found, wanted.languages) if wanted.pdf_file else str
+    period = wording.period_text(wanted.first_day, wanted.last_day, end, translate)
     if wanted.csv_file:
         spreadsheet.write_csv(wanted.csv_file, statement)
     elif wanted.pdf_file:
         from kibubu_admin.reports.customer_statement.pdf import write_pdf
 
-        write_pdf(wanted.pdf_file, statement, period)
+        write_pdf(wanted.pdf_file, statement, period, translate)
     elif output.is_json():
         kinds = PaymentKind.DESCRIPTOR
         output.result(
@@ -103,6 +104,19 @@ def for_customer(caller: Caller, wanted: StatementOptions, console: Console) -> 
     totals = asdict(statement.totals) | {"opening_minor": statement.totals.opening_minor}
     output.result(name=found.name, currency=statement.currency.letters, totals=totals)
     return statement.totals.lines
+
+
+def _translator(caller: Caller, account: Account, offered: Sequence[str]) -> wording.Translate:
+    """Return the catalogue of the customer's language, or else of the operator's first one, or else English."""
+    from ussd_edge.catalogues import FOLDER, STATEMENT_DOMAIN
+
+    language = ""
+    if phone := next((one.value for one in account.handles if one.key == "msisdn"), ""):
+        request = GetLanguageRequest(msisdn=phone, currency=currency_of_ledger(account.ledger).letters)
+        language = caller.leader(lambda channel: PaymentsServiceStub(channel).GetLanguage, request).language
+    if offered and language not in offered:
+        language = offered[0]
+    return gettext.translation(STATEMENT_DOMAIN, FOLDER, [language], fallback=True).gettext
 
 
 def _table_of_legs(title: str, lines: Iterable[books.BookLine], currency: Currency) -> Table:

@@ -20,9 +20,12 @@ from ussd_edge.menu_config import check_menu
 def check_profile(profile: Profile, say: Say = lambda _: None) -> None:
     """Raises ProfileError."""
     try:
-        check_menu(profile.phone_settings, profile.operator.brand)
+        menu = check_menu(profile.phone_settings, profile.operator.brand)
     except ConfigError as error:
         raise profile.error(str(error)) from error
+    gapless = check_menu(profile.phone_settings | {"launch_products": profile.products}, profile.operator.brand)
+    if menu.fingerprint != gapless.fingerprint:
+        say("warning: the menu's keys may have gaps; if you have no customers yet, copy products to launch_products")
     if extras.missing("node"):
         say("without the extra `node`, only the cluster checks tiers, prices and rules, before it stores any")
         return

@@ -45,6 +45,7 @@ class _Head(Table, frozen=True, forbid_unknown_fields=True):
     languages: _Names
     service_code: Annotated[str, Meta(pattern=r"\A\*[0-9]{1,8}(\*[0-9]{1,8}){0,3}#\Z", title="a code such as *123#")]
     products: _Names
+    launch_products: _Names = ()
     customer_care: CustomerCare = ""
     menu_numbering: Annotated[str, one_of(("standard", "classic"))] = "standard"
     reference_amount: Annotated[int, between(1, 10**8)] = 0
@@ -120,7 +121,8 @@ def profile_of(text: str, path: Path) -> Profile:
         check_products(head.products, documents)
     except (ConfigError, OperatorError) as error:
         raise _located(path, text, str(error)) from error
-    phone = {name: content[name] for name in ("languages", "service_code", "customer_care", "menu") if name in content}
+    shared = "languages", "service_code", "customer_care", "launch_products", "menu"
+    phone = {name: content[name] for name in shared if name in content}
     return Profile(path, text, operator, head.products, phone | {"menu_numbering": head.menu_numbering}, documents)
 
 

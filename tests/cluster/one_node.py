@@ -12,6 +12,7 @@ import grpc
 from kibubu.audit.v1 import audit_pb2_grpc
 from kibubu.config.v1 import config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2_grpc
+from kibubu.payments.v1 import payments_pb2_grpc
 from prometheus_client import CollectorRegistry
 
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
@@ -26,9 +27,11 @@ from node.service.rpc.report_threads import ReportThreads
 from node.service.rpc.tls import load_server_credentials
 from node.service.servicers.config import ConfigServicer
 from node.service.servicers.ledger import LedgerServicer
+from node.service.servicers.payments import PaymentsServicer
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.storage.tariff_files import load_tariffs
+from tests.service.leader import Leader
 from tests.service.one_node import PIN_KEY, START_NS, OneNode
 
 
@@ -76,6 +79,11 @@ def _server(layout: Layout, node: OneNode) -> grpc.aio.Server:
     )
     audit_pb2_grpc.add_AuditServiceServicer_to_server(
         AuditServicer(node.store, barrier, guard, ReportThreads(guard.queue_full)),
+        RoleChecks(server),  # type: ignore[arg-type]
+    )
+    leader = Leader(node)
+    payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
+        PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY),
         RoleChecks(server),  # type: ignore[arg-type]
     )
     tls = tls_paths(layout.certificates, "node", "n1")

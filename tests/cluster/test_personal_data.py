@@ -132,10 +132,10 @@ def register_by_every_entry_point(operator: Operator) -> None:
 
     by_api(KYC | {"dateOfBirth": "2025-01-01"}, "failed")
     by_api(KYC, "completed")
-    assert "Registered" in operator.dial(AGENT_PHONE, "10", "4", AT_AGENT.phone, *typed(AT_AGENT), DEMO_PIN)
+    assert "Registered" in operator.dial(AGENT_PHONE, "8", "4", AT_AGENT.phone, *typed(AT_AGENT), DEMO_PIN)
     for person in (BY_API, AT_AGENT):
         assert "account is open" in operator.dial(person.phone, person.id_number, OWN_PIN, OWN_PIN)
-    assert "account is open" in operator.dial(ALONE.phone, "16", *typed(ALONE), "1", OWN_PIN, OWN_PIN)
+    assert "account is open" in operator.dial(ALONE.phone, "94", *typed(ALONE), "1", OWN_PIN, OWN_PIN)
     operator.run("account", "register", BY_COMMAND.phone, BY_COMMAND.name, "--tier", 1)
     operator.run("account", "import", operator.table(f"phone,name,tier\n{IMPORTED.phone},{IMPORTED.name},1\n"), "--yes")
     for person in (BY_COMMAND, IMPORTED):

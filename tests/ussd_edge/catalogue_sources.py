@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from io import BytesIO
+from itertools import chain
 from pathlib import Path
 
 from babel.messages.catalog import Catalog
@@ -15,8 +16,9 @@ from babel.messages.pofile import read_po, write_po
 import console
 from console import languages as console_languages
 from fraud import words as fraud_words
+from kibubu_admin.reports.customer_statement import wording
 from ussd_edge import menu, sms
-from ussd_edge.catalogues import FOLDER, MENU_DOMAIN, SMS_DOMAIN, SOURCE_LANGUAGE
+from ussd_edge.catalogues import FOLDER, MENU_DOMAIN, SMS_DOMAIN, SOURCE_LANGUAGE, STATEMENT_DOMAIN
 from ussd_edge.menu.texts import LANGUAGES
 
 _EPOCH = datetime(2026, 11, 24, tzinfo=UTC)  # the history is in the repository
@@ -24,6 +26,7 @@ KEYWORDS = {"N_": None, "plural": (1, 2)}
 TRANSLATED = [language for language in LANGUAGES if language != SOURCE_LANGUAGE]
 PACKAGES = {MENU_DOMAIN: Path(menu.__file__).parent, SMS_DOMAIN: Path(sms.__file__).parent}
 CATALOGUES = [(language, domain) for language in TRANSLATED for domain in PACKAGES]
+STATEMENTS = [(language, STATEMENT_DOMAIN) for language in TRANSLATED]
 CONSOLE = [(language, console_languages.DOMAIN) for language in TRANSLATED if language in console_languages.LANGUAGES]
 _OF_THE_CONSOLE = [("**.py", "python"), ("**.html", "jinja2.ext:babel_extract")]
 
@@ -45,6 +48,13 @@ def extracted(language: str, domain: str = MENU_DOMAIN) -> Catalog:
         for words in (fraud_words.WORDS, fraud_words.QUESTIONS, fraud_words.ANSWERS):
             for message in words.values():
                 catalogue.add(message)
+    elif domain == STATEMENT_DOMAIN:
+        import node.service.installed  # noqa: F401 - It adds the products' texts.
+        from node.service.statements.lines import _OF_TRANSFER, TRANSFER_WORDS, WORDS
+
+        found = extract_from_dir(Path(wording.__file__).parent, keywords={"_": None})
+        for message in chain(wording.LABELS, _OF_TRANSFER, *WORDS.values(), *TRANSFER_WORDS.values()):
+            catalogue.add(message)
     else:
         found = extract_from_dir(PACKAGES[domain], keywords=KEYWORDS)
     for _, _, message, comments, context in found:
@@ -64,7 +74,7 @@ def compiled(catalogue: Catalog) -> bytes:
 
 
 def main() -> None:
-    for language, domain in (*CATALOGUES, *CONSOLE):
+    for language, domain in (*CATALOGUES, *STATEMENTS, *CONSOLE):
         catalogue = stored(language, domain)
         catalogue.update(extracted(language, domain), no_fuzzy_matching=True, update_header_comment=False)
         catalogue.obsolete.clear()

@@ -10,7 +10,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.ussd_edge.catalogue_sources import CATALOGUES, TRANSLATED, compiled, extracted, po_file, stored
+from tests.ussd_edge.catalogue_sources import CATALOGUES, STATEMENTS, TRANSLATED, compiled, extracted, po_file, stored
 from tests.ussd_edge.edge import PIN, Node, running_edge, running_node
 from tests.ussd_edge.phone import ENGLISH, HOME, KES, SmallLedger, home, screen
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Arkesel, Hubtel
@@ -32,11 +32,15 @@ def texts_of(one: str | tuple[str, ...] | list[str]) -> list[str]:
     return [one] if isinstance(one, str) else list(one)
 
 
-@pytest.mark.parametrize(("language", "domain"), CATALOGUES)
+@pytest.mark.parametrize(("language", "domain"), CATALOGUES + STATEMENTS)
 def test_a_catalogue_is_complete_and_fresh(language: str, domain: str) -> None:
     catalogue, source = stored(language, domain), extracted(language, domain)
     assert {str(message.id) for message in catalogue} == {str(message.id) for message in source}
-    some = {"Back", "Home", "Exit", "More", "Fee {fee}."} if domain == MENU_DOMAIN else {"To pay, dial {code}."}
+    some = {
+        MENU_DOMAIN: {"Back", "Home", "Exit", "More", "Fee {fee}."},
+        "sms": {"To pay, dial {code}."},
+        "statement": {"Voucher sent"},
+    }[domain]
     assert some <= {str(message.id) for message in catalogue}
     assert not catalogue.obsolete
     for message in catalogue:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 import tomllib
+from itertools import combinations
 from pathlib import Path
 
 import pytest
 
+from cluster.profile.products import PRODUCTS, TARIFF_TABLES
 from kibubu_process.config import ConfigError
 from tests.service.one_node import PIN
 from tests.ussd_edge.catalogue_sources import CATALOGUES, stored
@@ -79,6 +81,22 @@ def test_own_layout_has_its_titles_and_languages():
 @pytest.mark.parametrize("layout", [STANDARD, OWN, layout_of('menu.main = ["help"]'), *RELEASED.values()])
 def test_every_layout_reaches_every_journey(layout):
     assert all(reached(layout, layout.keys_to(one)) == (one, ()) for one in JOURNEYS)
+
+
+@pytest.mark.parametrize("own", ["", 'menu.main = ["savings", "agent", "language", "send_money"]'])
+def test_customers_keys_are_consecutive_for_any_products(own):
+    def check(layout, rails, *path):
+        if isinstance(reached(layout, path)[0] if path else None, Journey):
+            return
+        keys = re.findall(r"^([1-9]\d?) ", shown(layout, *path, rails=rails, size=400), re.MULTILINE)
+        assert keys == [*"123456789"][: len(keys) or 1], (rails, path)
+        for key in keys:
+            check(layout, rails, *path, key)
+
+    for products in (some for count in (0, 1, 2, 9, 10) for some in combinations(PRODUCTS, count)):
+        closed = frozenset(one for name in TARIFF_TABLES.keys() - products for one in TARIFF_TABLES[name])
+        rails = Rails(True, ONE, ONE, ONE, EVERYTHING.products.intersection(products), closed=closed)
+        check(layout_of(f'languages = ["en"]\nlaunch_products = {[*products]}\n{own}'), rails)
 
 
 def test_hidden_items_move_no_key():

@@ -37,7 +37,7 @@ _NEW_BUSINESS: Mapping[str, Items] = {  # by the name of a tariff's table or of 
     ),
 }  # fmt: skip
 # Float leaves an agent's account only by a settlement.
-_NOT_FOR_AGENTS: Items = (j.PAY_UTILITY, j.SEND_TO_WALLET, j.SEND_TO_BANK, *_PRODUCTS.values())
+_NOT_FOR_AGENTS: Items = (j.PAY_UTILITY, j.SEND_TO_WALLET, j.SEND_TO_BANK, *_PRODUCTS.values(), orders.STANDARD_MENU)
 
 
 def unavailable(rails: Rails) -> frozenset[Item]:

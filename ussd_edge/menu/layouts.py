@@ -113,7 +113,13 @@ ITEMS: Mapping[str, Item] = {
     "permissions": j.CONSENTS, "help": j.HELP, "language": j.LANGUAGE, "send_voucher": j.SEND_VOUCHER,
     "withdrawal_code": j.VOUCHER_SECRET, "collect_voucher": j.COLLECT_VOUCHER, "send_to_wallet": j.SEND_TO_WALLET,
     "send_to_bank": j.SEND_TO_BANK, "send_abroad": j.SEND_ABROAD, "savings": savings_menu.MENU, "overdraft": OVERDRAFT,
-    "standing_orders": standing_order_journeys.MENU, "agent": j.AGENT, "business": j.BUSINESS,
+    "standing_orders": standing_order_journeys.STANDARD_MENU, "agent": j.AGENT, "business": j.BUSINESS,
+}  # fmt: skip
+PRODUCT_ITEMS: Mapping[str, Items] = {  # by the product's name in a profile
+    "airtime": (j.AIRTIME,), "vouchers": (j.SEND_VOUCHER, j.VOUCHER_SECRET, j.COLLECT_VOUCHER),
+    "remittances": (j.SEND_ABROAD,), "utilities": (j.PAY_UTILITY, j.TOKENS), "other_wallets": (j.SEND_TO_WALLET,),
+    "bank_transfers": (j.SEND_TO_BANK,), "bulk_payments": (), "savings": (savings_menu.MENU,),
+    "overdraft": (OVERDRAFT,), "standing_orders": (standing_order_journeys.STANDARD_MENU,),
 }  # fmt: skip
 _ACCOUNT, _SAVE_AND_BORROW, OTHER_SERVICES = N_("My account"), N_("Save and borrow"), N_("Other services")
 

@@ -33,6 +33,7 @@ CANCEL = Journey(N_("View or cancel"), (_ORDER,), last=fields.YES)
 MENU = Menu(
     N_("Standing orders"), N_("Standing orders"), (TO_PERSON, TO_TILL, TO_BILL, TO_SAVINGS, RESUME, PAUSE, CANCEL)
 )
+STANDARD_MENU = Menu(MENU.item, MENU.title, (TO_PERSON, TO_TILL, TO_BILL, RESUME, PAUSE, CANCEL, TO_SAVINGS))
 
 
 def shown_payee(kind: int, payee: str, currency: str) -> str:

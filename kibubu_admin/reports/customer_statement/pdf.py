@@ -28,9 +28,9 @@ _NEED_SHAPING = frozenset({"AL", "R", "NSM"})  # Unicode's classes for right-to-
 
 
 class PdfDocument(FPDF):
-    def __init__(self, footnote: str) -> None:
+    def __init__(self, footnote: str, _: wording.Translate = str) -> None:
         super().__init__(format="A4")
-        self._footnote = footnote
+        self._footnote, self._page_text = footnote, _("Page {page} of {pages}")
         add_fonts(self)
         self.alias_nb_pages(_PAGE_COUNT)
         self._alphabets = [font.cmap for font in self.fonts.values() if isinstance(font, TTFFont)]
@@ -39,7 +39,7 @@ class PdfDocument(FPDF):
         self.set_y(-12)
         self.set_font(FONT, size=7)
         self.cell(self.epw - 22, 6, self.legible(self._footnote))
-        self.cell(22, 6, f"Page {self.page_no()} of {_PAGE_COUNT}")
+        self.cell(22, 6, self._page_text.format(page=self.page_no(), pages=_PAGE_COUNT))
 
     def multi_cell(self, *args: Any, **options: Any) -> Any:
         """Draw a table cell. Text shaping is slow, so it is enabled only for the cells that need it."""
@@ -66,27 +66,27 @@ def _spelled(letter: str) -> str:
     return latin if len(latin) <= _SYLLABLE_LETTERS_MAX else "?"
 
 
-def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
+def write_pdf(path: Path, statement: CustomerStatement, period: str, _: wording.Translate = str) -> None:
     """Write the statement as a PDF. Raises TooLongError if it has more than PDF_LINES_MAX lines."""
     lines = list(islice(statement.lines, PDF_LINES_MAX + 1))
     if len(lines) > PDF_LINES_MAX:
         raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
-    title, owner, facts = wording.heading(statement, period)
-    titles, rows = wording.table(lines, statement.currency)
-    pdf = PdfDocument(facts)
+    title, owner, facts = wording.heading(statement, period, _)
+    titles, rows = wording.table(lines, statement.currency, _)
+    pdf = PdfDocument(facts, _)
     pdf.set_creator(current_operator().brand)
-    pdf.set_title(f"{title} of {owner}")
+    pdf.set_title(f"{title}: {owner}")
     pdf.add_page()
     for text, style, size in ((title, "", 10), (owner, "B", 15), (facts, "", 9)):
         pdf.set_font(FONT, style, size)
         pdf.multi_cell(0, size * 0.55, text=pdf.legible(text), align="L", new_x="LMARGIN", new_y="NEXT")
-    _draw_summary(pdf, wording.summary(statement))
-    if note := wording.tax_note(statement):
+    _draw_summary(pdf, {_(name): amount for name, amount in wording.summary(statement).items()})
+    if note := wording.tax_note(statement, _):
         pdf.multi_cell(0, 6, text=pdf.legible(note), align="L", new_x="LMARGIN", new_y="NEXT")
     if rows:
-        _draw_payments(pdf, titles, rows)
+        _draw_payments(pdf, [*map(_, titles)], rows)
     else:
-        pdf.cell(text=wording.NO_PAYMENTS)
+        pdf.cell(text=_(wording.NO_PAYMENTS))
     with atomic_path(path) as partial:
         pdf.output(str(partial))
 
@@ -101,10 +101,11 @@ def _draw_summary(pdf: PdfDocument, sums: dict[str, str]) -> None:
 
 
 def _draw_payments(pdf: PdfDocument, titles: list[str], rows: list[list[str]]) -> None:
+    sides = ["LEFT" if at < len(wording.TEXT_TITLES) else "RIGHT" for at in range(len(titles))]
     widths_mm = _column_widths_mm(pdf, titles, rows)
     pdf.set_font(FONT, size=7)
     with pdf.table(
-        col_widths=widths_mm, text_align=["LEFT" if title in wording.TEXT_TITLES else "RIGHT" for title in titles],
+        col_widths=widths_mm, text_align=sides,
         v_align="TOP", line_height=3.4, padding=_PADDING_MM, borders_layout="NONE", headings_style=_TITLES,
         cell_fill_color=_STRIPE, cell_fill_mode=TableCellFillMode.EVEN_ROWS,
     ) as table:  # fmt: skip

@@ -9,6 +9,7 @@ import shlex
 
 import httpx
 import pytest
+from pypdf import PdfReader
 
 from cluster.operations import lifecycle
 from cluster.profile.local import profile_of_home
@@ -25,6 +26,11 @@ from ussd_edge.catalogues import MENU_DOMAIN, load_catalogue
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 MANUAL = (PROJECT_ROOT / "docs/operate/profile.md").read_text(encoding="utf-8")
 PIN = "7391"
+ON_PAPER = {
+    "en": ("Acme Cash statement", "Closing balance", "Receipt", "Money sent"),
+    "sw": ("Taarifa ya Acme Cash", "Salio la mwisho", "Risiti", "Pesa zilizotumwa"),
+    "fr": ("Relevé Acme Cash", "Solde final", "Reçu", "Argent envoyé"),
+}
 
 
 @pytest.fixture
@@ -63,6 +69,11 @@ def test_from_init_to_a_statement(layout, monkeypatch, country, language, id_num
         seen.extend(dial(layout, msisdn, "*".join(map(str, inputs[:n])), name, code) for n in range(len(inputs) + 1))
         return seen[-1]
 
+    def check_pdf(expected):
+        kibubu(layout, "statement", own, "--for-customer", "--pdf", "own.pdf")
+        text = " ".join(PdfReader("own.pdf").pages[0].extract_text().split())
+        assert tuple(one for one in itertools.chain(*ON_PAPER.values()) if one in text) == ON_PAPER[expected], text
+
     def messages():
         return [json.loads(line)["text"] for line in layout.sms_file.read_text().splitlines() if phone in line]
 
@@ -80,6 +91,11 @@ def test_from_init_to_a_statement(layout, monkeypatch, country, language, id_num
     assert currency.plain(local_minor(20_000)) in session(phone, 5, 2, PIN)
     statement = kibubu(layout, "statement", own, "--for-customer")
     assert "Awa Diop" in statement
+    check_pdf(language)
+    for key, chosen in enumerate(profile.phone_settings["languages"][1:], 2):
+        if chosen in ON_PAPER:
+            session(phone, 91, key)
+            check_pdf(chosen)
     wait_for(lambda: len(messages()) >= 7)
     login = re.sub(r"<[^>]*>", "", httpx.get(layout.console_url, follow_redirects=True).text)
     assert "Acme Cash" in login
@@ -87,10 +103,11 @@ def test_from_init_to_a_statement(layout, monkeypatch, country, language, id_num
 
     with profile.path.open("a") as file:
         file.write(re.search(r"```toml\n(\[savings].*?)```", MANUAL, re.DOTALL)[1])
-    profile.path.write_text(profile.path.read_text().replace('"airtime"', '"airtime", "savings", "overdraft"'))
+    profile.path.write_text(profile.path.read_text().replace('"airtime"', '"airtime", "savings", "overdraft"', 1))
     layout.config_file(EDGE).write_text(edited := layout.config_file(EDGE).read_text() + "# mine\n")
     monkeypatch.chdir(layout.home)
     again = kibubu(layout, "up", "--no-prometheus")
+    assert ("launch_products" in started, "launch_products" in again) == (False, True)
     assert re.findall(r"(\w+): stored", again) == ["savings", "overdraft", "qr"]
     assert ("which you edited" in again, layout.config_file(EDGE).read_text()) == (True, edited)
     assert re.search(r"ok +registration .*\nok +payments ", judged := result_of(layout, "doctor").output), judged
