@@ -52,11 +52,12 @@ def up(file: Path | None, *, prometheus: bool, empty: bool) -> None:
     from cluster.operations import fraud_mode, grafana, lifecycle
     from cluster.profile.local import choose_profile
     from cluster.setup import demo
+    from cluster.setup.generated_files import restored_on_refusal
     from kibubu_admin.calls import operator_caller
     from kibubu_admin.nodes import services
 
     layout = _layout()
-    with _clear_errors():
+    with _clear_errors(), restored_on_refusal(layout):
         if profile := choose_profile(layout, file, click.echo):
             layout = replace(layout, currency=profile.operator.currency)
         lifecycle.up(layout, click.echo, with_prometheus=prometheus, empty=empty, with_simulator=True)

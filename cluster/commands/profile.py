@@ -101,8 +101,8 @@ def apply(file: Path, overwrite: tuple[str, ...], person: str, *, accept_unusual
     from cluster.setup.first_accounts import SeedError
 
     with caller_as(person, ProfileError, SeedError) as caller:
-        found, running = read_profile(file), current_operator()
-        found.check_place(running.country, running.currency)
+        found = read_profile(file)
+        found.check_operator(current_operator())
         use_operator(found.operator)
         check_profile(found, click.echo)
         steps = apply_profile(

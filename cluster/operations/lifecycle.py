@@ -7,10 +7,10 @@ import shutil
 from collections.abc import Callable, Collection, Mapping
 
 from cluster.operations import console_users, fraud_mode
-from cluster.operations.profiles import apply_profile
+from cluster.operations.profiles import apply_profile, preview_profile
 from cluster.packages import ensure_packages
 from cluster.profile.local import profile_of_home
-from cluster.profile.reading import Profile
+from cluster.profile.reading import Profile, ProfileError
 from cluster.setup import (
     api_edge,
     demo,
@@ -78,6 +78,8 @@ def up(
             simulator.switch_on(layout)
     profile = profile_of_home(layout)
     prepare(layout, say)
+    if profile and seed and has_ledger:
+        _check_with_ledger(layout, profile, say)
     if layout.has_simulator:
         simulator.prepare(layout, say)
     prometheus = with_prometheus and _prometheus_program(say) is not None
@@ -90,8 +92,7 @@ def up(
     for name in names:
         if start_service(layout, name):
             say(f"started {name}")
-    for node_id in filter(lambda name: processes.is_paused(layout.pid_file(name)), NODE_IDS):
-        raise ClusterError(f"{node_id} is paused: `{command_name()} resume {node_id}`")
+    _refuse_paused_nodes(layout)
     with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
         wait_for_services(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
         if not has_ledger and not wait_until_encrypting(caller):
@@ -113,6 +114,30 @@ def up(
         for ailment in wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):
             say(str(ailment))
     _demand_roles_once_proved(layout, say)
+
+
+def _refuse_paused_nodes(layout: Layout) -> None:
+    for node_id in filter(lambda name: processes.is_paused(layout.pid_file(name)), NODE_IDS):
+        raise ClusterError(f"{node_id} is paused: `{command_name()} resume {node_id}`")
+
+
+def _check_with_ledger(layout: Layout, profile: Profile, say: Say) -> None:
+    """Have the leader check the profile before an edge starts with it. A refusal stops what was started for this."""
+    _refuse_paused_nodes(layout)
+    started = [name for name in (FRAUD, *NODE_IDS) if start_service(layout, name)]
+    try:
+        with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
+            health = checks(layout, caller, prometheus=False)
+            wait_for_services(layout, NODE_IDS, {name: health[name] for name in (*NODE_IDS, "leader")})
+            preview_profile(profile, caller, lambda _: None)
+    except ProfileError as error:
+        for name in reversed(started):
+            processes.stop(layout.pid_file(name))
+        starts = "; ".join(f"{command_name()} start {name}" for name in started if name in NODE_IDS)
+        advice = f" `{command_name()} profile apply` needs running nodes: {starts}" if starts else ""
+        raise ProfileError(f"{error}\nThe ledger and the configuration are as before.{advice}") from error
+    for name in started:
+        say(f"started {name}")
 
 
 def menu_of(layout: Layout) -> MenuLayout:

@@ -54,15 +54,7 @@ def apply_profile(
     `overwrite` names the kinds whose changes by staff may be replaced. `confirm` runs before the first write, and
     `seed` between the tiers and the first account. Raises ProfileError before any write, or KibubuError or SeedError.
     """
-    is_new = _check_ledger(profile, caller)
-    documents, puts = _wanted(profile, caller), {}
-    steps = [Step(kind, _key_of(kind, content)) for kind, content in documents.items()]
-    for step in steps:
-        if put := _change(profile, caller, step, documents[step.kind], say, may_overwrite=step.kind in overwrite):
-            put.accept_unusual = accept_unusual or is_new
-            for line in _preview(profile, caller, put, is_new=is_new):
-                say(f"{step.kind}: {line}")
-            puts[step.kind] = put
+    steps, puts = preview_profile(profile, caller, say, overwrite=overwrite, accept_unusual=accept_unusual)
     if puts:
         confirm()
     tiers, *others = steps
@@ -74,6 +66,22 @@ def apply_profile(
     for step in others:
         _store(profile, caller, step, puts.get(step.kind), say)
     return steps
+
+
+def preview_profile(
+    profile: Profile, caller: Caller, say: Say, *, overwrite: Collection[str] = (), accept_unusual: bool = False
+) -> tuple[list[Step], dict[str, pb.PutDocumentRequest]]:
+    """Return a step for each document, and the necessary writes by kind, without writing. Raises ProfileError."""
+    is_new = _check_ledger(profile, caller)
+    documents, puts = _wanted(profile, caller), {}
+    steps = [Step(kind, _key_of(kind, content)) for kind, content in documents.items()]
+    for step in steps:
+        if put := _change(profile, caller, step, documents[step.kind], say, may_overwrite=step.kind in overwrite):
+            put.accept_unusual = accept_unusual or is_new
+            for line in _preview(profile, caller, put, is_new=is_new):
+                say(f"{step.kind}: {line}")
+            puts[step.kind] = put
+    return steps, puts
 
 
 def _check_ledger(profile: Profile, caller: Caller) -> bool:

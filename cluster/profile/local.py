@@ -43,7 +43,7 @@ def choose_profile(layout: Layout, named: Path | None, say: Say) -> Profile | No
             (layout.home / STANDARD_MENU).touch()
         return None
     if not layout.is_new and layout.config_file(layout.node_ids[0]).exists():
-        profile.check_place(current_operator().country, current_operator().currency)
+        profile.check_operator(current_operator())
         has_old_keys = not (layout.profile_link.is_symlink() or (layout.home / STANDARD_MENU).exists())
         if has_old_keys and "menu_numbering" not in tomllib.loads(profile.text):
             raise profile.error(
@@ -52,7 +52,14 @@ def choose_profile(layout: Layout, named: Path | None, say: Say) -> Profile | No
     use_operator(profile.operator)
     check_profile(profile, say)
     layout.home.mkdir(parents=True, exist_ok=True, mode=0o700)
-    (link := layout.profile_link.with_suffix(".new")).unlink(missing_ok=True)
-    link.symlink_to(profile.path.resolve())
-    link.replace(layout.profile_link)
+    link_profile(layout, profile.path.resolve())
     return profile
+
+
+def link_profile(layout: Layout, path: Path | None) -> None:
+    if path is None:
+        layout.profile_link.unlink(missing_ok=True)
+        return
+    (link := layout.profile_link.with_suffix(".new")).unlink(missing_ok=True)
+    link.symlink_to(path)
+    link.replace(layout.profile_link)

@@ -79,6 +79,12 @@ class Profile:
                 rule = f"must stay {value}, as in the existing ledger; another {name} needs a new cluster (--home)"
                 raise self.error(f"{name}: {rule}")
 
+    def check_operator(self, running: Operator) -> None:
+        """Raise ProfileError unless the profile has an existing cluster's country, currency and UTC offset."""
+        self.check_place(running.country, running.currency)
+        if self.operator.offset_minutes != running.offset_minutes:
+            raise self.error(f"time_zone: must keep the offset of {running.time_zone}, where the ledger's days end")
+
     def error(self, message: str) -> ProfileError:
         return _located(self.path, self.text, message)
 

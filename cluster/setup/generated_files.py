@@ -6,9 +6,13 @@ edited. It stays, and the generated text goes beside it as NAME.new.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
 
+from cluster.profile.local import link_profile
+from cluster.profile.reading import ProfileError
 from kibubu_admin.atomic_file import atomic_path
 from kibubu_admin.layout import Layout
 from kibubu_admin.progress import Say
@@ -32,6 +36,30 @@ def write_config(layout: Layout, name: str, text: str, say: Say = lambda _: None
     _write(record, _checksum(new))
     offered.unlink(missing_ok=True)
     return old != new
+
+
+@contextmanager
+def restored_on_refusal(layout: Layout) -> Iterator[None]:
+    """Restore an existing home's configuration and its link to the profile if the block raises ProfileError.
+
+    Some mistakes show only in the ledger, and its nodes need their configuration before they can be asked.
+    """
+
+    def files() -> set[Path]:
+        return {file for name in ("config", "generated") for file in layout.home.glob(f"{name}/*") if file.is_file()}
+
+    before = {file: file.read_bytes() for file in files()}
+    linked = layout.profile_link.readlink() if layout.profile_link.is_symlink() else None
+    try:
+        yield
+    except ProfileError:
+        if before:
+            for file, content in before.items():
+                _write(file, content)
+            for file in files() - before.keys():
+                file.unlink()
+            link_profile(layout, linked)
+        raise
 
 
 def _checksum(content: bytes) -> bytes:

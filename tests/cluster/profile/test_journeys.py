@@ -112,3 +112,23 @@ def test_from_init_to_a_statement(layout, monkeypatch, country, language, id_num
     assert ("which you edited" in again, layout.config_file(EDGE).read_text()) == (True, edited)
     assert re.search(r"ok +registration .*\nok +payments ", judged := result_of(layout, "doctor").output), judged
     assert "has the profile's documents" in kibubu(layout, "profile", "apply", profile.path)
+    if country == "ET":
+        refused_profile_changes_nothing(layout, profile_of_home(layout))
+
+
+def refused_profile_changes_nothing(layout, profile):
+    def state():
+        files = [*layout.home.glob("config/*"), *layout.home.glob("generated/*"), layout.profile_link]
+        return {file: file.read_bytes() for file in files}, lifecycle.running(layout)
+
+    def refusal(field, value):
+        before, wrong = state(), profile.path.with_name("wrong.toml")
+        wrong.write_text(re.sub(rf"(?m)^{field} = .*", f"{field} = {value}", profile.text.replace("Acme", "Other")))
+        said = kibubu(layout, "up", "--no-prometheus", "--profile", wrong, fails=True)
+        assert state() == before
+        return said
+
+    assert "time_zone: must keep" in refusal("time_zone", '"UTC+02:00"')
+    assert "past terms are final" in refusal("effective_date", "2020-01-01")
+    lifecycle.down(layout, print)
+    assert "start n1" in refusal("effective_date", "2020-01-01")
