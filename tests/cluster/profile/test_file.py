@@ -13,7 +13,8 @@ from cluster.profile.reading import read_profile
 from cluster.setup.config_files import prepare
 from kibubu_admin.layout import Layout
 from node.check_documents import errors_in
-from node.payments.tariff_changes import circle_text
+from node.ledger.statuses import PaymentKind
+from node.payments.tariff_changes import best_ring, circle_text
 from node.payments.tariffs import tariff_of
 from tests.cluster.command import kibubu
 
@@ -39,7 +40,15 @@ def test_new_profile_is_valid_and_marked_and_pays_nobody_for_moving_money_in_a_c
     init(layout, country)
     assert "no mistake found" in kibubu(layout, "profile", "check")
     assert f"# {'PLACEHOLDER' if country in ('CM', 'ZM') else 'SAMPLE'} prices" in FILE.read_text()
-    assert not circle_text(tariff_of(tomli_w.dumps(read_profile(FILE).documents["tariff"]).encode(), country))
+    tariff = tariff_of(tomli_w.dumps(read_profile(FILE).documents["tariff"]).encode(), country)
+    assert (circle_text(tariff), best_ring(tariff).earned_minor) == ("", 0)
+    # Many agents can each deposit the best-paid amount, and the customer can withdraw in the cheapest amounts.
+    amounts = {*(int(1.05**n) for n in range(450)), *tariff.tables[PaymentKind.CASH_OUT].uppers_minor}
+    deposit, withdrawal = (
+        max((fee.commission_minor - fee.fee_minor) / minor for minor in amounts if (fee := tariff.fee(kind, minor)))
+        for kind in (PaymentKind.CASH_IN, PaymentKind.CASH_OUT)
+    )
+    assert deposit + withdrawal < 0
 
 
 def test_init_writes_nothing_for_a_wrong_option_and_never_overwrites(layout):
