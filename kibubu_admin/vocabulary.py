@@ -26,6 +26,7 @@ CODE_OPERATOR = 1_001  # transfers made by hand with `kibubu transfer`
 CODE_BENCH = 1_002
 CODE_CHAOS = 1_003
 CODE_INTEREST = 1_004
+TAX_MARK = int.from_bytes(b"tax name")  # the `reference` of a transfer whose narrative names a tax
 
 # The choices and limits of options. They are defined here so that --help imports no protobuf or table reader.
 TIER_MAX = 63

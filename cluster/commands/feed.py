@@ -103,7 +103,7 @@ def _names(event: Event, name_of: _NameOf) -> dict[str, str]:
         return {}
     transfer = event.transfer.transfer
     return {
-        "kind": display_names.kind_of(transfer.code),
+        "kind": display_names.kind_of(transfer),
         "from": name_of(transfer.debit_account),
         "to": name_of(transfer.credit_account),
         "currency": currency_of_ledger(transfer.ledger).letters,

@@ -110,7 +110,7 @@ def _line(
         code=entry.code,
         note=" ".join([*texts, entry.narrative]).strip(),
         receipt=receipt,
-        kind=display_names.kind_of(entry.code, kind),
+        kind=display_names.kind_of(entry, kind),
     )
 
 

@@ -9,7 +9,7 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1.payments_pb2 import Payment
 
 from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import CODE_BENCH, CODE_CHAOS, CODE_INTEREST, CODE_OPERATOR
+from kibubu_admin.vocabulary import CODE_BENCH, CODE_CHAOS, CODE_INTEREST, CODE_OPERATOR, TAX_MARK
 from kibubu_client.currencies import currency_of, currency_of_ledger
 from node.ledger.statuses import PaymentKind, TransferCode
 
@@ -29,15 +29,23 @@ _KINDS: dict[int, str] = {
     CODE_CHAOS: "chaos run",
     CODE_INTEREST: "interest",
 }
+_NAMED_TAXES: dict[int, str] = {
+    TransferCode.EXCISE_DUTY: "tax",
+    TransferCode.PAYEE_FEE: "tax",
+    TransferCode.EXCISE_RETURNED: "tax returned",
+}
 _PAYMENT_KINDS: dict[int, str] = {kind: kind.name.lower().replace("_", " ") for kind in PaymentKind}
 _HANDLES = ("till", "paybill", "agent", "msisdn", "walletid")  # In order of preference: a shop's till before its phone.
 
 
-def kind_of(code: int, payment_kind: int = 0) -> str:
+def kind_of(transfer: ledger_pb2.Transfer, payment_kind: int = 0) -> str:
     """Return the display name of a transfer's kind.
 
     Codes that ledger clients define themselves are shown as numbers.
     """
+    code = transfer.code
+    if transfer.reference == TAX_MARK and code in _NAMED_TAXES:
+        return _NAMED_TAXES[code]
     if code == TransferCode.PRINCIPAL and payment_kind in _PAYMENT_KINDS:
         return _PAYMENT_KINDS[payment_kind]
     return _KINDS.get(code, f"transfer, code {code}")

@@ -19,10 +19,12 @@ from cluster.operations import payments
 from cluster.publishing.cloud_events import EventWriter
 from console.operations import uploads
 from fraud.ledger.replay import Replay
+from kibubu_admin.reports.books import statement as transfers_of
 from kibubu_admin.reports.customer_statement.pdf import write_pdf
 from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_admin.reports.customer_statement.spreadsheet import write_csv
 from kibubu_admin.tables.documents import read_document
+from kibubu_client.country_clock import clock_of
 from node.ledger import features
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
@@ -158,6 +160,9 @@ def test_statements_commands_receipts_and_events_show_each_tax(office, sent, tmp
         ("0.00", "0.00", "0.00"), ("-7.00", "-0.50", "-4.00"), ("0.00", "0.00", "0.00"), ("27.50", "1.25", "20.00"),
         ("7.00", "0.50", "4.00"), ("3.50", "0.25", "2.00"), ("7.00", "0.00", "0.00"),
     ]  # fmt: skip
+    legs = {(one.other_name, one.kind) for one in transfers_of(caller, bank.me.account, clock_of("KES"))}
+    assert {kind for name, kind in legs if name == "VAT"} == {"tax", "tax returned", "end of hold", "end of reversal"}
+    assert "excise duty" in {kind for _, kind in legs}
     write_pdf(tmp_path / "statement.pdf", CustomerStatement(caller, account), "")
     text = " ".join(PdfReader(tmp_path / "statement.pdf").pages[0].extract_text().split())
     assert all(one in text for one in ("Fee includes VAT 0.25, Levy 2.00", "The fees include VAT 1.50, Levy 22.00."))
