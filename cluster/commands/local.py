@@ -142,7 +142,7 @@ def _print_demo(layout: Layout, code: str) -> None:
     click.echo("\nTry:")
     click.echo(
         f"  curl -s http://{layout.edge_address}/ussd/africastalking -d sessionId=s1 -d serviceCode='{code}' "
-        f"-d phoneNumber=+{payer} -d networkCode=63902 --data-urlencode 'text={text}'"
+        f"-d phoneNumber=+{payer} --data-urlencode 'text={text}'"
     )
     click.echo(f"  {command_name()} transfer {payer} {payee} {amount}")
 

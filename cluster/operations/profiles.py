@@ -132,6 +132,9 @@ def _change(
     if step.kind in DATE_FIELDS:
         today_key = _key_of(step.kind, wanted | {"effective": today, "effective_date": today.date()})
         keys = _dated_keys(caller, step.kind, profile.operator.currency)
+        if step.kind == "tariff" and (first := min([step.key, *keys])) > today_key:
+            rule = f"you have no prices before {first[-10:]}; set {today.date()} so that customers can pay"
+            say(f"warning: {profile.error_in(step.kind, f'effective_date: {rule}')}")
         for key in (one for one in keys if one != step.key and one > min(step.key, today_key)):
             step.state = "kept"
             say(f"{step.kind}: the ledger also has {key}, which applies from then until a document with a later date")

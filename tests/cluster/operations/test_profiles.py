@@ -135,6 +135,14 @@ def test_country_currency_and_past_prices_are_final(caller):
 
 
 @in_thread
+def test_future_tariff_warns_until_one_is_in_force(caller, capsys):
+    today = str(profiles._midnight(profile_of(new_profile(operator_of("Acme", "SN"), "*1#"), Path())).date())
+    for day, warns in ("2099-01-01", True), ("2099-01-01", True), (today, False), ("2099-01-01", False):
+        apply(caller, day=day)
+        assert ("tariff.effective_date: you have no prices before" in capsys.readouterr().out) == warns
+
+
+@in_thread
 def test_maker_checker_gets_one_proposal_and_the_dependent_document_is_deferred(caller):
     apply(caller)
     put(caller, "two_persons", b'documents = ["tiers"]')
