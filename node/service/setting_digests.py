@@ -17,6 +17,8 @@ from kibubu_process.setting_digest import setting_digest
 from node.consensus.peer_settings import OPERATOR, PeerSettings
 from node.payments.tariffs import DatedTariffs
 from node.service.config import NodeConfig
+from node.service.config_file import Fraud
+from node.service.fraud.rules import NO_LISTS, NUMBERS
 
 PIN_KEY = "pin.key_file"
 SAME = {  # fields of NodeConfig, with their names in the configuration file
@@ -33,6 +35,7 @@ def settings_of(config: NodeConfig, files: DatedTariffs, pin_key_fingerprint: st
     """Return the digest of each shared setting. `files` are the installed tariffs, whose file names are ignored."""
     found = {name: setting_digest(getattr(config, field)) for field, name in SAME.items()}
     found["fraud.address"] = setting_digest(bool(config.fraud_address))  # Each node may have its own sidecar.
+    found["fraud"] = setting_digest(_unscaled_defaults(config))
     found["operator.reference_amounts"] = setting_digest(current_operator().reference_amounts)
     tariffs = sorted(files.dated, key=lambda one: (one.ledger, one.version))
     unnamed = [replace(one, name="") for one in tariffs]  # The `repr` of a tariff omits its rates and taxes.
@@ -43,6 +46,13 @@ def settings_of(config: NodeConfig, files: DatedTariffs, pin_key_fingerprint: st
     is_implied = operator.currency in COUNTRY_CLOCKS and operator.country == issuer_of(operator.currency)
     found[OPERATOR] = setting_digest(is_implied or (operator.country, operator.currency, operator.offset_minutes))
     return found | {PIN_KEY: pin_key_fingerprint}
+
+
+def _unscaled_defaults(config: NodeConfig) -> list[bool]:
+    """Return which fraud amounts are set to their default's number. They have its digest, but are not scaled."""
+    pairs = [(getattr(config.fraud_rules, name), getattr(NO_LISTS, name)) for name in NUMBERS]
+    pairs.append((config.unscored_allow_max_minor, Fraud().unscored_allow_max_minor))
+    return [value == default and type(value) is not type(default) for value, default in pairs]
 
 
 class SettingsCollector:

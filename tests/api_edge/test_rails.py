@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ
@@ -13,13 +14,16 @@ from kibubu.business.v1.operations_pb2 import WAIT_APPROVAL, WAIT_PARTNER
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_UTILITY, MakePaymentRequest, Payment
 from kibubu.rails.v1 import rails_pb2 as pb
 
+from cluster.profile.products import TARIFF_TABLES
 from node.ledger.columns import AccountKind
+from node.payments.tariffs import KIND_NAMES
 from tests.api_edge.callbacks.receiver import receiving
 from tests.api_edge.dialects.gsma.caller import Caller, ids, named
 from tests.api_edge.running import Api, auth_of
 from tests.api_edge.shop import open_shop
 from tests.service.one_node import PIN
 from tests.service.products.rails.partner import TOKENS, Partner
+from tests.service.town import UGX
 
 BANK = named("bankaccountno", "0000014579") + named("sortcode", "000016")
 METER = named("serviceprovider", "power") + named("consumerno", "12345678901")
@@ -153,6 +157,18 @@ async def test_refused_orders_move_nothing(api: Api, gsma: Caller, partner: Part
         assert await gsma.failed(f"/transactions/type/{kind}", body) == fault, body
     collector = auth_of(api.key(rights=[RIGHT_COLLECT, RIGHT_READ]))
     assert (await gsma.refusal("POST", "/transactions/type/transfer", to(api, BANK), auth=collector))[0] == 401
+    assert (await partner.claim(), spent_minor(api)) == ([], 0)
+
+
+async def test_disabled_products_are_refused(api: Api, gsma: Caller, partner: Partner) -> None:
+    (abroad,) = api.town.parties([AccountKind.CUSTOMER], UGX)
+    disabled = {name for product in TARIFF_TABLES.values() for name in product}
+    tables = next(one.tables for one in api.town.tariffs.dated if one.currency == "KES")
+    with patch.dict(
+        tables, {kind: one for kind, one in tables.items() if KIND_NAMES[kind] not in disabled}, clear=True
+    ):
+        for name, payee in (("transfer", BANK), ("transfer", OTHER), ("billpay", METER), ("inttransfer", ids(abroad))):
+            assert (await gsma.failed(f"/transactions/type/{name}", to(api, payee)))[0] == "transactionTypeError", payee
     assert (await partner.claim(), spent_minor(api)) == ([], 0)
 
 

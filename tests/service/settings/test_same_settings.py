@@ -51,6 +51,14 @@ def test_what_decides_otherwise_has_another_digest() -> None:
         assert {one for one in before if before[one] != now[one]} == {name}
 
 
+def test_an_amount_that_only_looks_like_its_scaled_default_has_another_digest() -> None:
+    before = settings_of(CONFIG, load_tariffs(), "aa")
+    rules = replace(CONFIG.fraud_rules, sim_cool_down_from_minor=100_000)
+    for config in (replace(CONFIG, unscored_allow_max_minor=100_000), replace(CONFIG, fraud_rules=rules)):
+        now = settings_of(config, load_tariffs(), "aa")
+        assert {one for one in before if before[one] != now[one]} == {"fraud"}
+
+
 def test_only_a_released_country_can_be_named_on_one_node_at_a_time(as_operator) -> None:
     def digest(**table: str) -> str:
         as_operator(**table)
