@@ -31,6 +31,6 @@ async def test_each_day_is_done_in_order_after_its_midnight_and_a_failed_one_is_
     node.is_leader = True
     assert await look_at(leader.now_ns) == [0, 1, 2, 2, 3]
     for day in (3, 5):  # The metric names the failed run until a look finds it finished.
-        *_, due = leader.view.cached(Jobs).collect()
+        due = {one.name: one for one in leader.view.cached(Jobs).collect()}["kibubu_job_due_timestamp_seconds"]
         assert [one.value for one in due.samples] == [HOME.day_start_ns(today + day) / 1e9]
         await look_at(leader.now_ns)
