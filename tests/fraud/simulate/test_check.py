@@ -57,11 +57,11 @@ def of_a_node(columns: np.ndarray, payee: int, amount_minor: int, decision: Frau
     view: Any = SimpleNamespace(store=SimpleNamespace(columns=columns), parties=parties)
     order: Any = SimpleNamespace(
         payer_account=PAYER, payee_account=payee, amount_minor=amount_minor, signing=Signing(), reference=b"",
-        terms=KINDS[PaymentKind.CASH_OUT if payee == AGENT else PaymentKind.SEND_MONEY],
+        terms=KINDS[PaymentKind.CASH_OUT if payee == AGENT else PaymentKind.SEND_MONEY], ledger=404,
     )  # fmt: skip
     check = RiskCheck(view, None, None, 0, FraudRules, Thresholds)
     payment = StagedPayment(order, risk=Risk(decision, model_version=1), model_asks=asks)
-    rules = BatchRiskRules(check, [payment], np.array([PAYER]), NOW_NS)
+    rules = BatchRiskRules(check, [payment], np.array([PAYER]), {order.ledger}, NOW_NS)
     apply_risk_rules(view, [payment], Context(NOW_NS, risk_rules=rules))
     return payment.risk.decision
 
