@@ -244,7 +244,7 @@ def load_model(folder: Path, trees: Trees | None = None) -> Model:
     card, content = _card(folder)
     try:
         costs = costs_from(card["costs"])
-        if card["feature_schema"] != features.FEATURE_SCHEMA:
+        if card["feature_schema"] == features.schema_of(features.FIRST_FEATURE_COUNT):
             costs = costs_from(FIRST_COSTS | card["costs"])
     except CostsError as error:
         raise ModelError(f"{CARD_FILE}: {error}") from error

@@ -88,9 +88,22 @@ FEATURE_NAMES: tuple[str, ...] = (
     "drained_share_7d",
     "pin_reset_age_h",  # 1e6 if the PIN is the account's first
     "payer_stops",
+    "payee_reporters",  # customers who reported the payee; the caller fills this and the next, which no row holds
+    "destination_reporters",  # the same for a number behind a partner
+    "sim_newness",  # 1 at a recorded SIM swap, 1/2 a day later, and 0 without one
+    "available_minor",
+    "available_to_usual",
+    "last_out_to_usual",  # the mean payment of the payer's last active hour, however long ago that was
+    "amount_to_last_out",
+    "out_1d_to_usual",
+    "route_recency",  # 4 for the newest of the last four accounts paid, or 0; a partner counts as one account
+    "route_age_h",  # since the payer first paid this account or partner; 0 if never
+    "last_in_share",  # the last receipt / what the payer may spend now
+    "amount_to_usual_in",
 )
 FEATURE_COUNT = len(FEATURE_NAMES)
 FIRST_FEATURE_COUNT = 44  # in release 0.1.0; later features are only appended
+SECOND_FEATURE_COUNT = 64  # in releases 0.2.0 and 0.3.0
 
 
 def schema_of(count: int) -> int:
@@ -99,7 +112,7 @@ def schema_of(count: int) -> int:
 
 
 FEATURE_SCHEMA = schema_of(FEATURE_COUNT)
-COUNTS_BY_SCHEMA = {schema_of(count): count for count in (FIRST_FEATURE_COUNT, FEATURE_COUNT)}
+COUNTS_BY_SCHEMA = {schema_of(count): count for count in (FIRST_FEATURE_COUNT, SECOND_FEATURE_COUNT, FEATURE_COUNT)}
 
 _AT = int(Column.FEATURES)
 OUT, IN = _AT + 0, _AT + 7  # two blocks of seven: last time, then count and sum for 1 h, 1 d and 7 d
@@ -139,6 +152,7 @@ OUTSIDE_KINDS = (int(PaymentKind.PAY_UTILITY), int(PaymentKind.SEND_TO_WALLET), 
 """The payment kinds whose payee in the ledger is a partner's account, which stands for all of its destinations."""
 _PAY_UTILITY, _PAY_BILL, _SEND_MONEY = map(int, (PaymentKind.PAY_UTILITY, PaymentKind.PAY_BILL, PaymentKind.SEND_MONEY))
 _PAYBILL, _CUSTOMER = int(AccountKind.PAYBILL), int(AccountKind.CUSTOMER)
+_TIER, _SIM_SHIFT = int(Column.TIER), 28  # see usage.py, which imports this module
 NEVER_S = 1e9  # the time since an event that has not happened
 
 
@@ -379,6 +393,7 @@ def extract_one(
 ) -> None:
     extract_first(payer, payee, payer_number, payee_number, amount_minor, kind, now_ns, out)
     _extract_relations(payer, payee, payer_number, payee_number, amount_minor, kind, now_ns, out)
+    _extract_sequence(payer, payee_number, amount_minor, now_ns, out)
     if kind in OUTSIDE_KINDS:
         _describe_outside_payee(payer, amount_minor, kind, now_ns, out)
 
@@ -502,3 +517,24 @@ def _extract_relations(
     out[61] = _ratio(out_7d + amount, available + out_7d)
     out[62] = _since_s(payer[PIN_SET], now_ns) / 3_600.0 if payer[PIN_SET] > payer[CREATED] + FIRST_PIN_NS else 1e6
     out[63] = fraud_stops.stops(payer, now_ns)
+
+
+@njit
+def _extract_sequence(payer: Any, payee_number: int, amount_minor: int, now_ns: int, out: Any) -> None:
+    """Compare a payment with those just before it, so that a theft in ordinary amounts shows at its second payment."""
+    amount, available, swapped_s = float(amount_minor), _available(payer), payer[_TIER] >> _SIM_SHIFT
+    usual = relations.usual_minor(payer, relations.OUT_WORD)
+    last_out = float(payer[OUT + SUM_1H]) * ONE / max(payer[OUT + COUNT_1H], ONE)
+    out[64] = out[65] = out[72] = 0.0
+    out[66] = 1.0 / (1.0 + _since_s(swapped_s * 1_000_000_000, now_ns) / 86_400.0) if swapped_s else 0.0
+    out[67] = available
+    out[68] = _to_usual(available, usual)
+    out[69] = _to_usual(last_out, usual)
+    out[70] = _ratio(amount, last_out)
+    out[71] = _to_usual(_now(payer, OUT, SUM_1D, now_ns, QUARTER_1D), usual)
+    for k in range(RING):
+        if payer[PAYEES + ((payer[PAYEES_NEXT] + k) & (RING - 1))] & _ring_mask(payer) == payee_number:
+            out[72] = k + 1
+    out[73] = relations.age_h(relations.find(payer, payee_number), now_ns) + 1
+    out[74] = _ratio(float(payer[LAST_IN_AMOUNT]), available)
+    out[75] = _to_usual(amount, relations.usual_minor(payer, relations.IN_WORD))

@@ -7,7 +7,7 @@ Applying an entry does not read it.
 - Bits 12..19: the low bits of the log position of the accounts' rows.
 - Bits 20..21: how many earlier micro-batches were in flight.
 - Bit 22: set for the first scored payment of a micro-batch.
-- Bits 23..29: a checksum of the features, never 0.
+- Bits 23..29: a checksum of the first 64 features, never 0.
 - Bits 30..31: `WatchOnlyDecision`.
 """
 
@@ -21,7 +21,7 @@ import numpy.typing as npt
 
 from node.ledger.columns import Column
 from node.ledger.compiled import njit
-from node.ledger.features import FEATURE_NAMES
+from node.ledger.features import FEATURE_NAMES, SECOND_FEATURE_COUNT
 from node.ledger.overlay import Payments, lay_over
 from node.ledger.records import OFFSET_BITS
 from node.ledger.statuses import Answer
@@ -66,7 +66,7 @@ def _stamp(rows: Any, accounts: Any, position: int, common: int, sights: Any) ->
         position = max(position, accounts[i, _LAST] >> OFFSET_BITS)
     for i in range(len(rows)):
         total = np.int64(0)
-        for k in range(rows.shape[1]):
+        for k in range(SECOND_FEATURE_COUNT):  # so that the logs of earlier releases still match
             total += np.int64(rows[i, k]) * (k + 1)
         sights[i] = common | (position % POSITIONS) << 12 | (total % 127 + 1) << 23 | (0 if i else BEGINS_ROUND)
 

@@ -20,7 +20,7 @@ def test_the_shipped_model_is_the_cards() -> None:
     model = load_model(SHIPPED)
     card = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))
     assert model.sha256 == card["model_sha256"]
-    assert tuple(card["feature_names"]) == features.FEATURE_NAMES
+    assert tuple(card["feature_names"]) == features.FEATURE_NAMES[: model.feature_count]
     assert card["model_sha256"][:8] in (SHIPPED / "CARD.md").read_text(encoding="utf-8")
 
 
@@ -49,7 +49,7 @@ def broken(tmp_path: Path, **changes: Any) -> Path:
     return folder
 
 
-ROW = [0.0] * features.FEATURE_COUNT
+ROW = [0.0] * features.SECOND_FEATURE_COUNT
 
 DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
 
