@@ -17,6 +17,7 @@ from kibubu_client.credentials import CredentialCalls
 from kibubu_client.customers import CustomerCalls
 from kibubu_client.destinations import DestinationCalls
 from kibubu_client.feed import Feed
+from kibubu_client.fraud_reports import FraudReportCalls
 from kibubu_client.habits import HabitCalls
 from kibubu_client.overdrafts import OverdraftCalls
 from kibubu_client.pay_requests import PayRequestCalls
@@ -35,6 +36,7 @@ class Client(
     PayRequestCalls,
     CustomerCalls,
     DestinationCalls,
+    FraudReportCalls,
     QrCodeCalls,
     CredentialCalls,
     CallbackCalls,

@@ -1,4 +1,4 @@
-"""Defines the statuses of registration and PIN reset, which supplement PaymentStatus.
+"""Defines the statuses of registration, PIN reset and fraud reports, which supplement PaymentStatus.
 
 The numbers are stored and sent to clients, so they must not change. They start above the range of PaymentStatus.
 """
@@ -33,6 +33,10 @@ class CustomerStatus(IntEnum):
     NOTHING_TO_CANCEL = 225
     # Recording an ID
     WAITS_FOR_ANOTHER_PERSON = 240
+    # Reporting fraud
+    REPORTS_NOT_OFFERED = 250
+    NOTHING_TO_REPORT = 251  # no such payment within the reporting window, or it was reported before
+    TOO_MANY_REPORTS = 252  # only customer care can take another one
 
 
 def name_of(status: int) -> str:

@@ -25,41 +25,42 @@ _sym_db = _symbol_database.Default()
 from kibubu.business.v1 import accounts_pb2 as kibubu_dot_business_dot_v1_dot_accounts__pb2
 from kibubu.consents.v1 import consents_pb2 as kibubu_dot_consents_dot_v1_dot_consents__pb2
 from kibubu.customers.v1 import customers_pb2 as kibubu_dot_customers_dot_v1_dot_customers__pb2
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as kibubu_dot_fraud__reports_dot_v1_dot_fraud__reports__pb2
 from kibubu.holdings.v1 import holdings_pb2 as kibubu_dot_holdings_dot_v1_dot_holdings__pb2
 from kibubu.overdraft.v1 import overdraft_pb2 as kibubu_dot_overdraft_dot_v1_dot_overdraft__pb2
 from kibubu.savings.v1 import savings_pb2 as kibubu_dot_savings_dot_v1_dot_savings__pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as kibubu_dot_standing__orders_dot_v1_dot_standing__orders__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'kibubu/customers/v1/personal_data.proto\x12\x13kibubu.customers.v1\x1a!kibubu/business/v1/accounts.proto\x1a!kibubu/consents/v1/consents.proto\x1a#kibubu/customers/v1/customers.proto\x1a!kibubu/holdings/v1/holdings.proto\x1a#kibubu/overdraft/v1/overdraft.proto\x1a\x1fkibubu/savings/v1/savings.proto\x1a/kibubu/standing_orders/v1/standing_orders.proto\"f\n\x06Person\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x11\n\tid_number\x18\x03 \x01(\t\x12\x0f\n\x07id_kind\x18\x04 \x01(\t\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\"D\n\x15\x45xportCustomerRequest\x12+\n\x06person\x18\x01 \x01(\x0b\x32\x1b.kibubu.customers.v1.Person\"\xa4\x01\n\x16\x45xportCustomerResponse\x12\x36\n\x08\x61\x63\x63ounts\x18\x01 \x03(\x0b\x32$.kibubu.customers.v1.PersonalAccount\x12\x38\n\rregistrations\x18\x02 \x03(\x0b\x32!.kibubu.customers.v1.Registration\x12\x18\n\x10similar_accounts\x18\x03 \x03(\x04\"\xda\x06\n\x0fPersonalAccount\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x15\n\rphone_numbers\x18\x04 \x03(\t\x12\x1c\n\x14\x66ormer_phone_numbers\x18\x05 \x03(\t\x12\x10\n\x08language\x18\x06 \x01(\t\x12\x0c\n\x04tier\x18\x07 \x01(\r\x12\x11\n\tis_closed\x18\x08 \x01(\x08\x12\x11\n\tis_erased\x18\t \x01(\x08\x12\x16\n\x0e\x63reate_time_ns\x18\n \x01(\x03\x12\x15\n\rclose_time_ns\x18\x0b \x01(\x03\x12\x17\n\x0fpin_set_time_ns\x18\x0c \x01(\x03\x12\x18\n\x10sim_swap_time_ns\x18\r \x01(\x03\x12\x15\n\rbalance_minor\x18\x0e \x01(\x03\x12\x38\n\rregistrations\x18\x0f \x03(\x0b\x32!.kibubu.customers.v1.Registration\x12\x13\n\x0b\x61gent_notes\x18\x10 \x03(\t\x12\x14\n\x0csub_accounts\x18\x11 \x03(\x04\x12G\n\rsaved_billers\x18\x12 \x03(\x0b\x32\x30.kibubu.customers.v1.PersonalAccount.SavedBiller\x12+\n\x07savings\x18\x13 \x01(\x0b\x32\x1a.kibubu.savings.v1.Savings\x12\x31\n\toverdraft\x18\x14 \x01(\x0b\x32\x1e.kibubu.overdraft.v1.Overdraft\x12\x41\n\x0fstanding_orders\x18\x15 \x03(\x0b\x32(.kibubu.standing_orders.v1.StandingOrder\x12\x32\n\x08\x63onsents\x18\x16 \x03(\x0b\x32 .kibubu.consents.v1.PhoneConsent\x12\'\n\x05\x62ills\x18\x17 \x03(\x0b\x32\x18.kibubu.business.v1.Bill\x12-\n\x08holdings\x18\x18 \x03(\x0b\x32\x1b.kibubu.holdings.v1.Holding\x1a>\n\x0bSavedBiller\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\t\x12\x11\n\treference\x18\x03 \x01(\t\"W\n\x15PlaceLegalHoldRequest\x12+\n\x06person\x18\x01 \x01(\x0b\x32\x1b.kibubu.customers.v1.Person\x12\x11\n\treference\x18\x02 \x01(\t\"_\n\x16PlaceLegalHoldResponse\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x01 \x03(\x04\x12\x18\n\x10similar_accounts\x18\x02 \x03(\x04\x12\x12\n\nreferences\x18\x03 \x03(\t\"`\n\x1eProposeLegalHoldReleaseRequest\x12+\n\x06person\x18\x01 \x01(\x0b\x32\x1b.kibubu.customers.v1.Person\x12\x11\n\treference\x18\x02 \x01(\t\"6\n\x1fProposeLegalHoldReleaseResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\"[\n\x15ProposeErasureRequest\x12+\n\x06person\x18\x01 \x01(\x0b\x32\x1b.kibubu.customers.v1.Person\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\"`\n\x16ProposeErasureResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x02 \x03(\x04\x12\x18\n\x10similar_accounts\x18\x03 \x03(\x04\x32\xdd\x03\n\x13PersonalDataService\x12i\n\x0e\x45xportCustomer\x12*.kibubu.customers.v1.ExportCustomerRequest\x1a+.kibubu.customers.v1.ExportCustomerResponse\x12i\n\x0eProposeErasure\x12*.kibubu.customers.v1.ProposeErasureRequest\x1a+.kibubu.customers.v1.ProposeErasureResponse\x12i\n\x0ePlaceLegalHold\x12*.kibubu.customers.v1.PlaceLegalHoldRequest\x1a+.kibubu.customers.v1.PlaceLegalHoldResponse\x12\x84\x01\n\x17ProposeLegalHoldRelease\x12\x33.kibubu.customers.v1.ProposeLegalHoldReleaseRequest\x1a\x34.kibubu.customers.v1.ProposeLegalHoldReleaseResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'kibubu/customers/v1/personal_data.proto\x12\x13kibubu.customers.v1\x1a!kibubu/business/v1/accounts.proto\x1a!kibubu/consents/v1/consents.proto\x1a#kibubu/customers/v1/customers.proto\x1a+kibubu/fraud_reports/v1/fraud_reports.proto\x1a!kibubu/holdings/v1/holdings.proto\x1a#kibubu/overdraft/v1/overdraft.proto\x1a\x1fkibubu/savings/v1/savings.proto\x1a/kibubu/standing_orders/v1/standing_orders.proto\"f\n\x06Person\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x11\n\tid_number\x18\x03 \x01(\t\x12\x0f\n\x07id_kind\x18\x04 \x01(\t\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\"D\n\x15\x45xportCustomerRequest\x12+\n\x06person\x18\x01 \x01(\x0b\x32\x1b.kibubu.customers.v1.Person\"\xa4\x01\n\x16\x45xportCustomerResponse\x12\x36\n\x08\x61\x63\x63ounts\x18\x01 \x03(\x0b\x32$.kibubu.customers.v1.PersonalAccount\x12\x38\n\rregistrations\x18\x02 \x03(\x0b\x32!.kibubu.customers.v1.Registration\x12\x18\n\x10similar_accounts\x18\x03 \x03(\x04\"\x97\x07\n\x0fPersonalAccount\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x15\n\rphone_numbers\x18\x04 \x03(\t\x12\x1c\n\x14\x66ormer_phone_numbers\x18\x05 \x03(\t\x12\x10\n\x08language\x18\x06 \x01(\t\x12\x0c\n\x04tier\x18\x07 \x01(\r\x12\x11\n\tis_closed\x18\x08 \x01(\x08\x12\x11\n\tis_erased\x18\t \x01(\x08\x12\x16\n\x0e\x63reate_time_ns\x18\n \x01(\x03\x12\x15\n\rclose_time_ns\x18\x0b \x01(\x03\x12\x17\n\x0fpin_set_time_ns\x18\x0c \x01(\x03\x12\x18\n\x10sim_swap_time_ns\x18\r \x01(\x03\x12\x15\n\rbalance_minor\x18\x0e \x01(\x03\x12\x38\n\rregistrations\x18\x0f \x03(\x0b\x32!.kibubu.customers.v1.Registration\x12\x13\n\x0b\x61gent_notes\x18\x10 \x03(\t\x12\x14\n\x0csub_accounts\x18\x11 \x03(\x04\x12G\n\rsaved_billers\x18\x12 \x03(\x0b\x32\x30.kibubu.customers.v1.PersonalAccount.SavedBiller\x12+\n\x07savings\x18\x13 \x01(\x0b\x32\x1a.kibubu.savings.v1.Savings\x12\x31\n\toverdraft\x18\x14 \x01(\x0b\x32\x1e.kibubu.overdraft.v1.Overdraft\x12\x41\n\x0fstanding_orders\x18\x15 \x03(\x0b\x32(.kibubu.standing_orders.v1.StandingOrder\x12\x32\n\x08\x63onsents\x18\x16 \x03(\x0b\x32 .kibubu.consents.v1.PhoneConsent\x12\'\n\x05\x62ills\x18\x17 \x03(\x0b\x32\x18.kibubu.business.v1.Bill\x12-\n\x08holdings\x18\x18 \x03(\x0b\x32\x1b.kibubu.holdings.v1.Holding\x12;\n\rfraud_reports\x18\x1e \x03(\x0b\x32$.kibubu.fraud_reports.v1.FraudReport\x1a>\n\x0bSavedBiller\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\t\x12\x11\n\treference\x18\x03 \x01(\t\"W\n\x15PlaceLegalHoldRequest\x12+\n\x06person\x18\x01 \x01(\x0b\x32\x1b.kibubu.customers.v1.Person\x12\x11\n\treference\x18\x02 \x01(\t\"_\n\x16PlaceLegalHoldResponse\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x01 \x03(\x04\x12\x18\n\x10similar_accounts\x18\x02 \x03(\x04\x12\x12\n\nreferences\x18\x03 \x03(\t\"`\n\x1eProposeLegalHoldReleaseRequest\x12+\n\x06person\x18\x01 \x01(\x0b\x32\x1b.kibubu.customers.v1.Person\x12\x11\n\treference\x18\x02 \x01(\t\"6\n\x1fProposeLegalHoldReleaseResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\"[\n\x15ProposeErasureRequest\x12+\n\x06person\x18\x01 \x01(\x0b\x32\x1b.kibubu.customers.v1.Person\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\"`\n\x16ProposeErasureResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x02 \x03(\x04\x12\x18\n\x10similar_accounts\x18\x03 \x03(\x04\x32\xdd\x03\n\x13PersonalDataService\x12i\n\x0e\x45xportCustomer\x12*.kibubu.customers.v1.ExportCustomerRequest\x1a+.kibubu.customers.v1.ExportCustomerResponse\x12i\n\x0eProposeErasure\x12*.kibubu.customers.v1.ProposeErasureRequest\x1a+.kibubu.customers.v1.ProposeErasureResponse\x12i\n\x0ePlaceLegalHold\x12*.kibubu.customers.v1.PlaceLegalHoldRequest\x1a+.kibubu.customers.v1.PlaceLegalHoldResponse\x12\x84\x01\n\x17ProposeLegalHoldRelease\x12\x33.kibubu.customers.v1.ProposeLegalHoldReleaseRequest\x1a\x34.kibubu.customers.v1.ProposeLegalHoldReleaseResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.customers.v1.personal_data_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_PERSON']._serialized_start=325
-  _globals['_PERSON']._serialized_end=427
-  _globals['_EXPORTCUSTOMERREQUEST']._serialized_start=429
-  _globals['_EXPORTCUSTOMERREQUEST']._serialized_end=497
-  _globals['_EXPORTCUSTOMERRESPONSE']._serialized_start=500
-  _globals['_EXPORTCUSTOMERRESPONSE']._serialized_end=664
-  _globals['_PERSONALACCOUNT']._serialized_start=667
-  _globals['_PERSONALACCOUNT']._serialized_end=1525
-  _globals['_PERSONALACCOUNT_SAVEDBILLER']._serialized_start=1463
-  _globals['_PERSONALACCOUNT_SAVEDBILLER']._serialized_end=1525
-  _globals['_PLACELEGALHOLDREQUEST']._serialized_start=1527
-  _globals['_PLACELEGALHOLDREQUEST']._serialized_end=1614
-  _globals['_PLACELEGALHOLDRESPONSE']._serialized_start=1616
-  _globals['_PLACELEGALHOLDRESPONSE']._serialized_end=1711
-  _globals['_PROPOSELEGALHOLDRELEASEREQUEST']._serialized_start=1713
-  _globals['_PROPOSELEGALHOLDRELEASEREQUEST']._serialized_end=1809
-  _globals['_PROPOSELEGALHOLDRELEASERESPONSE']._serialized_start=1811
-  _globals['_PROPOSELEGALHOLDRELEASERESPONSE']._serialized_end=1865
-  _globals['_PROPOSEERASUREREQUEST']._serialized_start=1867
-  _globals['_PROPOSEERASUREREQUEST']._serialized_end=1958
-  _globals['_PROPOSEERASURERESPONSE']._serialized_start=1960
-  _globals['_PROPOSEERASURERESPONSE']._serialized_end=2056
-  _globals['_PERSONALDATASERVICE']._serialized_start=2059
-  _globals['_PERSONALDATASERVICE']._serialized_end=2536
+  _globals['_PERSON']._serialized_start=370
+  _globals['_PERSON']._serialized_end=472
+  _globals['_EXPORTCUSTOMERREQUEST']._serialized_start=474
+  _globals['_EXPORTCUSTOMERREQUEST']._serialized_end=542
+  _globals['_EXPORTCUSTOMERRESPONSE']._serialized_start=545
+  _globals['_EXPORTCUSTOMERRESPONSE']._serialized_end=709
+  _globals['_PERSONALACCOUNT']._serialized_start=712
+  _globals['_PERSONALACCOUNT']._serialized_end=1631
+  _globals['_PERSONALACCOUNT_SAVEDBILLER']._serialized_start=1569
+  _globals['_PERSONALACCOUNT_SAVEDBILLER']._serialized_end=1631
+  _globals['_PLACELEGALHOLDREQUEST']._serialized_start=1633
+  _globals['_PLACELEGALHOLDREQUEST']._serialized_end=1720
+  _globals['_PLACELEGALHOLDRESPONSE']._serialized_start=1722
+  _globals['_PLACELEGALHOLDRESPONSE']._serialized_end=1817
+  _globals['_PROPOSELEGALHOLDRELEASEREQUEST']._serialized_start=1819
+  _globals['_PROPOSELEGALHOLDRELEASEREQUEST']._serialized_end=1915
+  _globals['_PROPOSELEGALHOLDRELEASERESPONSE']._serialized_start=1917
+  _globals['_PROPOSELEGALHOLDRELEASERESPONSE']._serialized_end=1971
+  _globals['_PROPOSEERASUREREQUEST']._serialized_start=1973
+  _globals['_PROPOSEERASUREREQUEST']._serialized_end=2064
+  _globals['_PROPOSEERASURERESPONSE']._serialized_start=2066
+  _globals['_PROPOSEERASURERESPONSE']._serialized_end=2162
+  _globals['_PERSONALDATASERVICE']._serialized_start=2165
+  _globals['_PERSONALDATASERVICE']._serialized_end=2642
 # @@protoc_insertion_point(module_scope)

@@ -9,6 +9,7 @@ from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from kibubu.consents.v1 import consents_pb2 as _consents_pb2
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as _fraud_reports_pb2
 from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 from kibubu.overdraft.v1 import overdraft_pb2 as _overdraft_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
@@ -696,6 +697,7 @@ class Event(_message.Message):
     TOKEN_FIELD_NUMBER: _builtins.int
     SAVINGS_FIELD_NUMBER: _builtins.int
     OVERDRAFT_FIELD_NUMBER: _builtins.int
+    FRAUD_REPORT_FIELD_NUMBER: _builtins.int
     ERASURE_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
@@ -754,6 +756,10 @@ class Event(_message.Message):
         """a notice: a customer opted in or out, borrowed or repaid"""
 
     @_builtins.property
+    def fraud_report(self) -> _fraud_reports_pb2.FraudReportEvent:
+        """a notice: to a reporter, or about a hold"""
+
+    @_builtins.property
     def erasure(self) -> Global___ErasureEvent:
         """a notice, which every shard receives: an account's personal data was erased"""
 
@@ -777,13 +783,14 @@ class Event(_message.Message):
         token: _rails_pb2.Token | None = ...,
         savings: _savings_pb2.SavingsEvent | None = ...,
         overdraft: _overdraft_pb2.OverdraftEvent | None = ...,
+        fraud_report: _fraud_reports_pb2.FraudReportEvent | None = ...,
         erasure: Global___ErasureEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "erasure", b"erasure", "manual_debit", b"manual_debit", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "standing_order", b"standing_order", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "erasure", b"erasure", "fraud_report", b"fraud_report", "manual_debit", b"manual_debit", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "savings", b"savings", "standing_order", b"standing_order", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "erasure", b"erasure", "manual_debit", b"manual_debit", "offset", b"offset", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "standing_order", b"standing_order", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "erasure", b"erasure", "fraud_report", b"fraud_report", "manual_debit", b"manual_debit", "offset", b"offset", "overdraft", b"overdraft", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "savings", b"savings", "standing_order", b"standing_order", "timestamp_ns", b"timestamp_ns", "token", b"token", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "standing_order", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings", "overdraft", "erasure"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "standing_order", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit", "token", "savings", "overdraft", "fraud_report", "erasure"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 

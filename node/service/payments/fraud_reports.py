@@ -1,0 +1,75 @@
+"""The record of a customer's fraud report. The product fraud_reports writes it, and the fraud check reads it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.service.records.codecs import NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType, never
+from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.personal_data import Fields
+
+
+class ReportHold(Struct, frozen=True, array_like=True):
+    """One reservation of a report. IDs are hexadecimal."""
+
+    transfer: str
+    disputed: str  # the payment whose loss it covers
+    through: str  # the payment that brought the money to the holder
+    holder: int
+    amount_minor: int
+
+
+class FraudReport(JsonRecord, frozen=True, kw_only=True):
+    number: int = 0
+    request_ids: tuple[str, ...] = ()  # of the report, and then of its decisions
+    account: int = 0  # the reporter's
+    time_ns: int = 0
+    kind: int = 0  # FraudKind
+    state: int = pb.REPORT_STATE_OPEN
+    proof: str = ""
+    caller: str = ""
+    has_blocked: bool = False
+    payments: tuple[str, ...] = ()  # the hexadecimal stored IDs of the disputed payments, oldest first
+    disputed_minor: int = 0
+    cancelled_minor: int = 0
+    holds: tuple[ReportHold, ...] = ()
+    hold_end_ns: int = 0
+    returned: tuple[tuple[str, int], ...] = ()  # the amounts, by `ReportHold.through`
+    reimbursed_minor: int = 0
+    analyst: str = ""
+    comment: str = ""
+    decide_time_ns: int = 0
+
+
+class ReportRegister(JsonRecord, frozen=True, kw_only=True):
+    """Numbers the reports from 1. Each new report and each decision writes a version."""
+
+    last: int = 0
+    first_active: int = 1  # no earlier report is open or holds money
+    changed: int = 0  # the report that this version opened or decided
+
+
+def _personal(fields: Fields, key: str, report: FraudReport) -> FraudReport:
+    caller, comment = (fields.of_account(report.account, text) for text in (report.caller, report.comment))
+    return replace(report, caller=caller, comment=comment)
+
+
+REPORT = RecordType(
+    "fraud-report", NUMBER_KEY, versioned_json(FraudReport), personal=_personal,
+    is_finished=lambda one: one.state != pb.REPORT_STATE_OPEN,
+)  # fmt: skip
+REGISTER = RecordType("fraud-report-register", TEXT_KEY, versioned_json(ReportRegister), is_finished=never)
+REGISTER_KEY = "all"
+
+
+def reports_since(store: LedgerStore, since_ns: int) -> Iterator[FraudReport]:
+    """Yield the reports that were made from this time on, newest first."""
+    for number in range(REGISTER.read_or_empty(store, REGISTER_KEY).last, 0, -1):
+        if (report := REPORT.read_or_empty(store, number)).time_ns < since_ns:
+            return
+        yield report
