@@ -35,7 +35,7 @@ OVERDRAFT, PIN, NUMBER = "overdraft", "pin", "number"
 ISSUE, OTHER = "issue", "other"
 _NAMES = {"accounts": (OVERDRAFT, PIN, NUMBER), "transfers": (ISSUE, OTHER)}
 # These follow the same rule as API keys.
-_MOVE_MONEY = ("allowances", "interest", "job", "overdraft", "qr", "rails", "savings", "standing_orders")
+_MOVE_MONEY = ("allowances", "interest", "job", "overdraft", "protection", "qr", "rails", "savings", "standing_orders")
 _BOUNDED, _LOCKED = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS), int(AccountFlag.PIN_LOCKED)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 

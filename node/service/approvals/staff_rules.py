@@ -26,7 +26,7 @@ from node.service.rpc.roles import ANALYST, CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
 # staff may read these, and change them with a second approver
-DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")
+DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest", "protection")
 LABEL = "fraud_label"  # the only document of analysts, who need no second approver for it
 _RECORDS = (API_KEY.name, BUSINESS_ACCOUNT.name, CUSTOMER.name)  # staff may also decide proposals to change these
 CHANGES = RecordType("staff_changes", NUMBER_KEY, TEXT)  # who changed an account, by account number

@@ -20,6 +20,7 @@ from msgspec import Struct
 from node.ledger.history import Int64s
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, PinVerdict, Question
 from node.payments.tariffs import Fee
+from node.protection import NO_OBSTACLES, Obstacles
 from node.service.payments.order import OK, Order
 from node.service.payments.view import LedgerView
 
@@ -82,6 +83,8 @@ class StagedPayment(Struct, gc=False):
     risk: Risk = NOT_SCORED
     model_asks: bool = False  # The model prefers a step-up challenge to its own decision.
     has_challenge_history: bool = False
+    reporters: int = 0  # The customers who have reported the recipient.
+    obstacles: Obstacles = NO_OBSTACLES
     # Posting
     status: PaymentStatus = OK  # The leader's decision. The ledger may still refuse a leg.
     transfers: bytes | None = None  # The packed legs, or None until they are built.

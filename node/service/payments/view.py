@@ -18,6 +18,7 @@ from node.service.payments.parties import PaymentParties
 from node.service.payments.repeats import Repeats
 from node.service.records.in_force import InForce
 from node.service.settings.key_ring import KeyRing, KeySource
+from node.service.settings.protection import ProtectionInForce
 from node.storage.books.ledger_store import LedgerStore
 
 T = TypeVar("T")
@@ -42,6 +43,7 @@ class LedgerView:
         self.parties = PaymentParties(store, tariffs)
         self.past = PaymentHistory(store)
         self.name_lookups = NameLookups(store, tariffs, self.parties, time_ns)
+        self.protection = ProtectionInForce(store)
         self.cap_probes = CapProbes()
         self.repeats = Repeats(store, self.past)
         self.customer_settings = {

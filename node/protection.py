@@ -1,0 +1,220 @@
+"""Decides what the customer protection controls do to a payment or a fraud report. All functions here are pure.
+
+The node and the fraud trial both decide through this module, so the trial measures the rules that a node applies.
+docs/staff/protection.md describes the controls.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from enum import Enum, auto
+from typing import Annotated, Any, NamedTuple
+
+import msgspec
+from msgspec import Meta, Struct
+
+from kibubu_client.currencies import Currency
+from kibubu_client.default_amounts import minor_like
+from node.ledger import features as f
+from node.ledger.features import HOUR_NS
+from node.ledger.tiers import NS
+from node.ledger.usage import SIM_SHIFT, TIER
+
+DAY_NS = 24 * HOUR_NS
+ONWARD_HOLDS_MAX = 5
+Amount = Annotated[int, Meta(ge=0, le=10**15)]
+Hours = Annotated[int, Meta(ge=0, le=7 * 24)]
+Count = Annotated[int, Meta(ge=0, le=366)]
+
+
+class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """One currency's settings. The defaults are in KES, and 0 turns a control off.
+
+    A `_risk_` threshold applies to `risk_of` a payment that a deciding model has scored. Otherwise a `_from_` threshold
+    applies to the last 24 hours' total to payees who are not established.
+    """
+
+    # Reports
+    report_hold_h: Hours = 72
+    report_within_days: Count = 7
+    reports_max: Count = 2  # in 30 days
+    report_bar_days: Count = 90  # no automatic holds for this long after a rejected report
+    # Waits
+    wait_h: Hours = 48
+    wait_inside_risk_minor: Amount = 2_000_00
+    wait_outside_risk_minor: Amount = 3_000_00
+    wait_from_minor: Amount = 100_000_00
+    # Cooling-off. It ends before a payee who was first paid during it can become established.
+    cooling_days: Annotated[int, Meta(ge=0, le=6)] = 3
+    cooling_growth: Annotated[int, Meta(ge=1, le=5)] = 3  # each day multiplies the allowance by this
+    swap_allowance_minor: Amount = 2_000_00
+    reset_allowance_minor: Amount = 30_000_00
+    exempts_own_bank: bool = True
+    # Customers' own limits
+    own_limit_raise_h: Hours = 48
+    # Identity checks
+    id_check_risk_minor: Amount = 700_00
+    id_check_from_minor: Amount = 100_000_00
+    # Reported recipients
+    reporters_min: Count = 1
+    business_reporters_min: Count = 2
+    reported_wait_h: Hours = 72
+
+
+def protection_from(table: Mapping[str, Any], currency: Currency, reference_amount: int = 0) -> Protection:
+    """Return a document's settings, with the default amounts scaled to its currency. Raises ValueError."""
+    amounts = {name: value for name, value in msgspec.structs.asdict(Protection()).items() if name.endswith("_minor")}
+    defaults = {name: minor_like(value, currency, reference_amount) for name, value in amounts.items()}
+    own = {name: value for name, value in table.items() if name not in ("currency", "effective")}
+    try:
+        return msgspec.convert(defaults | own, Protection)
+    except msgspec.ValidationError as error:
+        raise ValueError(str(error)) from error
+
+
+class Exit(Enum):
+    """Where a payment takes the customer's money."""
+
+    PERSON = auto()
+    BUSINESS = auto()
+    CASH = auto()
+    PARTNER = auto()
+    AIRTIME = auto()
+
+
+class Facts(NamedTuple):
+    """What the controls know about one payment. The sums are of earlier payments that are not `is_exempt`."""
+
+    now_ns: int
+    amount_minor: int
+    exit: Exit
+    is_established: bool = False
+    swapped_ns: int = 0  # the last SIM swap or change of number
+    reset_ns: int = 0  # the last PIN reset
+    new_today_minor: int = 0  # in the last 24 hours
+    new_since_swap_minor: int = 0
+    new_since_reset_minor: int = 0
+    reporters: int = 0  # the customers who have reported the recipient
+    probability: float | None = None  # of fraud; None in watch mode and without a score
+    is_own_bank: bool = False
+
+
+class Obstacles(NamedTuple):
+    """What the rules do to one payment."""
+
+    refuses: bool = False
+    challenges: bool = False
+    until_ns: int = 0  # when the refusal or the challenge ends, or the allowance grows
+    waits_ns: int = 0  # for this long, the recipient cannot spend the money, or the partner does not get it
+    checks_id: bool = False
+    warns: bool = False
+    cites_reports: bool = False  # in the warning
+    left_minor: int = 0  # what remains of the allowance that the payment exceeds
+
+
+NO_OBSTACLES = Obstacles()
+
+
+def risk_of(probability: Any, amount_minor: Any) -> Any:
+    """Return the expected loss in minor units, of one payment or of arrays."""
+    return probability * amount_minor
+
+
+def cooling_ends_ns(settings: Protection, event_ns: int) -> int:
+    return event_ns + settings.cooling_days * DAY_NS if event_ns and settings.cooling_days else 0
+
+
+def allowances(settings: Protection, facts: Facts) -> list[Obstacles]:
+    """Return, for each cooling-off that is running, the obstacle to a payment above `left_minor`. A swap's is first."""
+    found = []
+    for is_swap, event_ns, first_minor, used_minor in (
+        (True, facts.swapped_ns, settings.swap_allowance_minor, facts.new_since_swap_minor),
+        (False, facts.reset_ns, settings.reset_allowance_minor, facts.new_since_reset_minor),
+    ):
+        if first_minor and facts.now_ns < cooling_ends_ns(settings, event_ns):
+            day = max(facts.now_ns - event_ns, 0) // DAY_NS
+            left_minor = max(first_minor * settings.cooling_growth**day - used_minor, 0)
+            found.append(Obstacles(is_swap, not is_swap, event_ns + (day + 1) * DAY_NS, left_minor=left_minor))
+    return found
+
+
+def is_exempt(settings: Protection, facts: Facts) -> bool:
+    """Return whether no control concerns the payee.
+
+    A thief with the customer's ID can open a bank account in that name, so the name does not count during cooling-off.
+    """
+    is_own = facts.is_own_bank and settings.exempts_own_bank and not facts.reporters
+    return facts.is_established or (is_own and not allowances(settings, facts))
+
+
+def obstacles(settings: Protection, facts: Facts) -> Obstacles:
+    if is_exempt(settings, facts):
+        return NO_OBSTACLES
+    found = next((one for one in allowances(settings, facts) if facts.amount_minor > one.left_minor), NO_OBSTACLES)
+    if found.refuses or facts.exit is Exit.AIRTIME:
+        return found
+    if facts.exit is Exit.CASH:
+        return found._replace(checks_id=_is_unusual(facts, settings.id_check_risk_minor, settings.id_check_from_minor))
+    risk_minor = settings.wait_outside_risk_minor if facts.exit is Exit.PARTNER else settings.wait_inside_risk_minor
+    wait_h = settings.wait_h if _is_unusual(facts, risk_minor, settings.wait_from_minor) else 0
+    reporters_min = settings.business_reporters_min if facts.exit is Exit.BUSINESS else settings.reporters_min
+    if 0 < reporters_min <= facts.reporters:
+        return found._replace(waits_ns=max(wait_h, settings.reported_wait_h) * HOUR_NS, warns=True, cites_reports=True)
+    return found._replace(waits_ns=wait_h * HOUR_NS)
+
+
+def _is_unusual(facts: Facts, risk_minor: int, from_minor: int) -> bool:
+    if facts.probability is None:
+        return 0 < from_minor <= facts.amount_minor + facts.new_today_minor
+    return bool(0 < risk_minor <= risk_of(facts.probability, facts.amount_minor))
+
+
+def may_concern(settings: Protection, payers: Any, amounts_minor: Any, probabilities: Any, now_ns: int) -> Any:
+    """Return a mask that includes every payment with `obstacles`, unless these are due only to reports.
+
+    `payers` has each payer's account row. `probabilities` is None in watch mode and without scores.
+    """
+    since_ns = max(now_ns - settings.cooling_days * DAY_NS, NS)
+    mask = payers[:, TIER] >= since_ns // NS << SIM_SHIFT
+    mask |= (payers[:, f.PIN_SET] > since_ns) & (payers[:, f.PIN_SET] > payers[:, f.CREATED] + f.FIRST_PIN_NS)
+    if probabilities is None:
+        # The row's sum halves in a day, and omits the payee's share of a fee.
+        most_minor = amounts_minor + 2.4 * payers[:, f.OUT + f.SUM_1D]
+        return mask | (most_minor >= _lowest(settings.wait_from_minor, settings.id_check_from_minor))
+    lowest = _lowest(settings.wait_inside_risk_minor, settings.wait_outside_risk_minor, settings.id_check_risk_minor)
+    return mask | (risk_of(probabilities, amounts_minor) >= lowest)
+
+
+def _lowest(*thresholds: float) -> float:
+    return min(filter(None, thresholds), default=float("inf"))
+
+
+class Reach(NamedTuple):
+    """What a report achieves before an analyst sees it."""
+
+    secures: bool = False
+    steps: int = 0  # 1 holds money at the recipient, and 2 also one step further
+    includes_savings: bool = False
+    hold_ns: int = 3 * DAY_NS
+
+
+def reach(settings: Protection, *, knows_pin: bool, knows_id: bool, age_ns: int, earlier_reports: int) -> Reach:
+    """Return what a report of a payment of this age does. `earlier_reports` counts those of the last 30 days."""
+    if not settings.report_hold_h or not (knows_pin or knows_id):
+        return Reach()
+    if age_ns > settings.report_within_days * DAY_NS or earlier_reports >= settings.reports_max:
+        return Reach(secures=True)
+    return Reach(secures=True, steps=2, includes_savings=True, hold_ns=settings.report_hold_h * HOUR_NS)
+
+
+def divide_hold(disputed_minor: int, available_minor: int, onward: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Return the accounts and amounts to hold one step further, for what the recipient no longer has.
+
+    `onward` has each later payee, with the lesser of what it received and what it has.
+    """
+    short_minor, holds = disputed_minor - max(available_minor, 0), []
+    for account, most_minor in sorted(onward, key=lambda one: -one[1])[:ONWARD_HOLDS_MAX]:
+        if (minor := min(short_minor, most_minor)) > 0:
+            holds.append((account, minor))
+            short_minor -= minor
+    return holds

@@ -1,0 +1,1 @@
+"""Customer protection: the setting, and what staff and monitoring see of it."""
