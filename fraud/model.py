@@ -39,6 +39,7 @@ MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD
 SHIPPED = Path(__file__).parent / "model"
 FIRST = Path(__file__).parent / "first_model"  # the model of release 0.1.0, whose nodes send fewer features
 SECOND = Path(__file__).parent / "second_model"  # the model of release 0.2.0
+PROTECTION = Path(__file__).parent / "protection_model"  # for clusters that have the `protection` setting
 REASONS = 3
 OWN_ROWS_MAX = 256  # up to this batch size, the compiled trees beat CatBoost; `calibrate` measures it again
 CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)

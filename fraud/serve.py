@@ -28,7 +28,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from fraud.config import FraudConfig, load_config
-from fraud.model import FIRST, Model, ModelError, Scored, load_model
+from fraud.model import FIRST, SHIPPED, Model, ModelError, Scored, load_model
 from fraud.reading_apart import load_checked_in_subprocess
 from fraud.slots import Slots, disagreements
 from fraud.tracing import note_scores
@@ -288,7 +288,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
 
 
 def build_server(
-    config: FraudConfig, model: Model, registry: CollectorRegistry, first: Model | None = None
+    config: FraudConfig, model: Model, registry: CollectorRegistry, *older: Model
 ) -> tuple[grpc.aio.Server, health.aio.HealthServicer, int]:
     """Create the gRPC server, and return it with its health service and port. Raises OSError if it cannot listen."""
     options = [
@@ -300,7 +300,7 @@ def build_server(
         # allows the pings that kibubu_client/channels.py sends
         ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
     ]
-    server, slots = grpc.aio.server(options=options), Slots(model, first)
+    server, slots = grpc.aio.server(options=options), Slots(model, *older)
     servicer = FraudServicer(slots, Metrics(registry, slots), source_of(config).distrusts)
     fraud_pb2_grpc.add_FraudServiceServicer_to_server(servicer, server)
     health_servicer = health.aio.HealthServicer()
@@ -335,7 +335,8 @@ async def serve(config: FraudConfig, model: Model) -> None:
         registry.register(collector)
     note_certificate(tls := source_of(config), registry)
     Reloader(tls=tls).start(registry)
-    server, server_health, _ = build_server(config, model, registry, load_model(FIRST))
+    released = model if model.feature_count <= features.SECOND_FEATURE_COUNT else load_model(SHIPPED)
+    server, server_health, _ = build_server(config, model, registry, released, load_model(FIRST))
     serve_metrics(host_and_port(config.metrics_address), registry)
     rows = warm_up(model)
     _log.info("up to %d rows are scored by the compiled trees, more by CatBoost", rows)

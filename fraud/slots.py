@@ -19,12 +19,12 @@ _log = logging.getLogger("kibubu.fraud")
 
 
 class Slots:
-    def __init__(self, champion: Model, first: Model | None = None) -> None:
+    def __init__(self, champion: Model, *older: Model) -> None:
         """Start with a champion.
 
-        `first` is the fallback for older nodes, which send fewer features than the champion reads.
+        `older`, newest first, are the fallbacks for older nodes, which send fewer features than the champion reads.
         """
-        self._first = first
+        self._older = older
         self.champion = champion
         self.challenger: Model | None = None
         self.previous: Model | None = None
@@ -56,7 +56,7 @@ class Slots:
 
         Raises ModelError if none fits.
         """
-        for model in (self.champion, self.previous, self._first):
+        for model in (self.champion, self.previous, *self._older):
             if model is not None and model.feature_count <= rows.shape[1]:
                 return model
         raise ModelError(f"feature_schema: no model here reads only {rows.shape[1]} features")

@@ -38,6 +38,7 @@ from kibubu_admin.nodes import rolling_restart
 from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.progress import Say
 from kibubu_client.channels import COMMAND_TO_SIDECAR, TlsIdentity
+from node.ledger.features import COUNTS_BY_SCHEMA
 
 SHARE_MIN = 0.95  # The target, as a share of the throughput without the check.
 P99_MS_MAX, ONE_ROW_MS_MAX = 5.0, 0.5  # Latency targets for a call when a core is free.
@@ -159,7 +160,8 @@ def _request(layout: Layout, schema: int, rows: int) -> fraud_pb2.ScoreRequest:
     """Build a request by repeating the golden test rows of the model's card."""
     card = json.loads((layout.fraud_model_dir / "card.json").read_text(encoding="utf-8"))
     golden = np.array(card["golden"]["rows"], dtype="<f4")
-    features = np.resize(golden, (rows, golden.shape[1]))
+    features = np.zeros((rows, COUNTS_BY_SCHEMA[schema]), "<f4")
+    features[:, : golden.shape[1]] = np.resize(golden, (rows, golden.shape[1]))
     return fraud_pb2.ScoreRequest(feature_schema=schema, rows=rows, features=features.tobytes())
 
 

@@ -74,6 +74,11 @@ def read_history(path: Path) -> SimulatedHistory:
     except (OSError, pa.ArrowException) as error:
         raise DataError(f"{path}: {str(error).splitlines()[0]}") from error
     made_with = (table.schema.metadata or {}).get(_SCHEMA_KEY, b"").decode(errors="replace")
+    if made_with == str(f.schema_of(f.SECOND_FEATURE_COUNT)):  # A constant column teaches a model nothing.
+        made_with = str(f.FEATURE_SCHEMA)
+        for name in SCHEMA.names[f.SECOND_FEATURE_COUNT - f.FEATURE_COUNT :]:
+            if name not in table.schema.names:
+                table = table.append_column(name, pa.array(np.zeros(table.num_rows, np.float32)))
     missing = [name for name in SCHEMA.names if name not in table.schema.names]
     if missing:
         raise DataError(f"{path}: missing columns: {', '.join(missing[:5])}")

@@ -27,7 +27,7 @@ from node.ledger import features
 pytestmark = [pytest.mark.long, pytest.mark.timeout(180)]
 ROWS = np.array(load_model(SHIPPED).card["golden"]["rows"], dtype="<f4")
 QUESTION = fraud_pb2.ScoreRequest(
-    feature_schema=features.FEATURE_SCHEMA, rows=len(ROWS), features=ROWS.tobytes()
+    feature_schema=features.schema_of(ROWS.shape[1]), rows=len(ROWS), features=ROWS.tobytes()
 )  # fmt: skip
 DAMAGES = ("noise", "empty", "half", "end", "foreign", "other card")
 

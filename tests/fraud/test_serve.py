@@ -207,7 +207,8 @@ def another_model(folder: Path) -> Path:
 
 
 async def test_costs_that_come_with_the_question_decide(stub: Stub, model: Model) -> None:
-    row = np.array(model.card["golden"]["rows"][-1:], dtype="<f4")
+    row = np.zeros((1, COUNT), "<f4")
+    row[0, : model.feature_count] = model.card["golden"]["rows"][-1]
     row[0, features.FEATURE_NAMES.index("amount_minor")] = 1e6
     request = fraud_pb2.ScoreRequest(feature_schema=SCHEMA, rows=1, features=row.tobytes())
     assert (await stub("node").Score(request)).decisions != b"\1"

@@ -91,7 +91,7 @@ def test_each_payment_alone_is_decided_as_its_costs_say(model: Model) -> None:
 def test_contributions_add_up_and_agree_with_exact_shap(model: Model) -> None:
     history = simulate(1_500, 25, 9)
     raw = model.raw(history.features)
-    risky = history.features[np.argsort(-raw)[:100]]
+    risky = model.own_columns(history.features[np.argsort(-raw)[:100]])
     mine = model.trees.contributions(risky)
     start = model.trees.means.sum() * model.trees.scale + model.trees.bias
     assert np.allclose(mine.sum(axis=1) + start, model.raw(risky))

@@ -11,6 +11,7 @@ import pytest
 from fraud.paysim.errors import DataError
 from fraud.simulate import SimulatedHistory
 from fraud.simulate.files import read_history, write_simulated
+from node.ledger.features import FEATURE_NAMES, schema_of
 from tests.fraud.test_train import silent
 
 
@@ -20,6 +21,15 @@ def test_a_history_goes_through_a_file(history: SimulatedHistory, tmp_path: Path
     read = read_history(path)
     for name in SimulatedHistory.__slots__:
         assert np.array_equal(getattr(read, name), getattr(history, name)), name
+
+
+def test_a_history_with_the_features_of_release_0_3_is_still_read(tmp_path: Path) -> None:
+    write_simulated(path := tmp_path / "h.parquet", 300, 12, 3, silent)
+    expected = read_history(path).features
+    expected[:, 64:] = 0
+    table = pq.read_table(path).drop_columns(["f_" + name for name in FEATURE_NAMES[64:]])
+    pq.write_table(table.replace_schema_metadata({"kibubu_feature_schema": str(schema_of(64))}), path)
+    assert np.array_equal(read_history(path).features, expected)
 
 
 def test_a_file_that_is_no_history_is_refused(tmp_path: Path) -> None:

@@ -172,6 +172,7 @@ def test_reference_amount_sizes_the_defaults_of_any_currency(as_operator, caplog
 async def test_model_judges_equal_values_equally_unless_an_earlier_release_trained_it_on_a_ledger():
     model = load_model(SHIPPED)
     shillings = np.array(model.card["golden"]["rows"], np.float32)
+    shillings = np.pad(shillings, ((0, 0), (0, len(FEATURE_NAMES) - model.feature_count)))
     naira = shillings * np.array([10 if name.endswith("_minor") else 1 for name in FEATURE_NAMES], np.float32)
     rows = np.stack([shillings, naira], axis=1).reshape(-1, len(FEATURE_NAMES))
     request = fraud_pb2.ScoreRequest(feature_schema=FEATURE_SCHEMA, rows=len(rows), features=rows.tobytes())
