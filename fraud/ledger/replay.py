@@ -24,8 +24,7 @@ from node.ledger.columns import COLUMN_COUNT, AccountKind
 from node.ledger.entry import Entry, decode_entry
 from node.ledger.generation import may_follow
 from node.ledger.records import OUTCOME, OutcomeFlag, Records, TransferFlag, answered_id, reference_of, split_id
-from node.ledger.rules import COURT_HOLD
-from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, TransferCode
+from node.ledger.statuses import IMPOSED_CODES, FraudDecision, PaymentKind, PaymentStatus, TransferCode
 
 _K = PaymentKind
 # The kind as which the model scores each payment kind. Kinds that are not listed are not scored. A test compares this
@@ -292,7 +291,7 @@ def _replay(
         amount, code, flags, timeout_s = transfers[i]
         _balance(columns[debit], balances[i, 0], balances[i, 1])
         _balance(columns[credit], balances[i, 2], balances[i, 3])
-        if has_court_holds and code == COURT_HOLD:
+        if has_court_holds and code in IMPOSED_CODES:
             continue
         if not flags & _ENDS:
             f.note_transfer(

@@ -85,7 +85,7 @@ from node.ledger.rules import (
     check_accounts,
     check_form,
     check_pending,
-    is_court_hold,
+    is_imposed,
 )
 from node.ledger.ruleset import RELATIONS
 from node.ledger.tables import find_id, find_pending, insert_pending
@@ -238,7 +238,7 @@ def _finish_one(
     dirty[debit] = CHANGED
     dirty[credit] = CHANGED
     code, has_relations = words[i, W_CODE_FLAGS] & 0xFFFF, has_rules(tiers, RELATIONS)
-    if is_court_hold(code, tiers):
+    if is_imposed(code, tiers):
         return
     if not ends:
         note_transfer(

@@ -27,7 +27,7 @@ from node.ledger.history import AppliedBatch, BrokenHistoryError, Erasure, Int64
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
 from node.ledger.records import OFFSET_BITS
 from node.ledger.rows import Rows
-from node.ledger.rules import is_court_hold
+from node.ledger.rules import is_imposed
 from node.ledger.ruleset import RELATIONS
 from node.ledger.state import ApplyVerdicts, verdicts_of, words_of
 from node.ledger.statuses import CommandStatus
@@ -107,7 +107,7 @@ def _transfers_again(
         )  # fmt: skip
         debit, credit, payer, payee = sides[i, 0], sides[i, 1], words[i, _DEBIT], words[i, _CREDIT]
         is_end, may_expire = flags & (_POST | _VOID) != 0, layout.may_expire(words, i)
-        is_activity = not is_bookkeeping(code) and not is_court_hold(code, tiers)
+        is_activity = not is_bookkeeping(code) and not is_imposed(code, tiers)
         if is_end:
             posted = np.int64(0)
             if flags & _POST:

@@ -51,7 +51,7 @@ from node.ledger.layout import (
 )
 from node.ledger.records import OFFSET_BITS
 from node.ledger.ruleset import ATOMIC_GROUPS, RETURNS_AND_NUMBERS
-from node.ledger.statuses import Status, TransferCode
+from node.ledger.statuses import IMPOSED_CODES, Status, TransferCode
 from node.ledger.usage import TIER, TIER_MASK, check_limits, has_rules, is_counted
 
 RESERVED, FLAGS_UNKNOWN, FLAGS_EXCLUDE = (
@@ -88,7 +88,6 @@ OVER_D_POSTED, OVER_C_POSTED = int(Status.DEBITS_POSTED_OVERFLOW), int(Status.CR
 OVER_D, OVER_C, OVER_EXPIRY = int(Status.DEBITS_OVERFLOW), int(Status.CREDITS_OVERFLOW), int(Status.EXPIRY_OVERFLOW)
 NO_FUNDS = int(Status.DEBITS_EXCEED_CREDITS)
 FRAUD_REFUSED = int(Status.REFUSED_BY_FRAUD_CHECK)
-COURT_HOLD = int(TransferCode.COURT_HOLD)
 GIVEN_BACK = (
     int(TransferCode.REVERSAL), int(TransferCode.FEE_RETURNED), int(TransferCode.EXCISE_RETURNED),
     int(TransferCode.COMMISSION),
@@ -137,8 +136,8 @@ def check_form(words: Any, i: int, scored: int) -> int:
 
 
 @inlined
-def is_court_hold(code: int, tiers: Any) -> bool:
-    return code == COURT_HOLD and has_rules(tiers, ATOMIC_GROUPS)
+def is_imposed(code: int, tiers: Any) -> bool:
+    return code in IMPOSED_CODES and has_rules(tiers, ATOMIC_GROUPS)
 
 
 @inlined
@@ -147,7 +146,7 @@ def _passes_frozen(code: int, tiers: Any) -> bool:
 
     Reversals may, because a freeze keeps money from the account's holder, not from the person who lost it.
     """
-    return (code in GIVEN_BACK and has_rules(tiers, RETURNS_AND_NUMBERS)) or is_court_hold(code, tiers)
+    return (code in GIVEN_BACK and has_rules(tiers, RETURNS_AND_NUMBERS)) or is_imposed(code, tiers)
 
 
 @inlined

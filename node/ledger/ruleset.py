@@ -32,7 +32,7 @@ ATOMIC_GROUPS = 5
 
 An account for savings or debt cannot have a KYC tier, and a sub-account cannot lose its owner. An overdraft draw has
 its due time in its first leg, and needs no record. A wallet's freeze covers its savings (frozen_owners.py). A court
-hold passes a freeze, and is no activity of the account's owner.
+hold, like all `statuses.IMPOSED_CODES`, passes a freeze and is no activity of the account's owner.
 """
 NEWEST = ATOMIC_GROUPS
 

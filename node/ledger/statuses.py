@@ -216,6 +216,13 @@ class PaymentStatus(IntEnum):
     PRICE_HAS_CHANGED = 106  # the fee is higher than the quoted one; request a new quote
     SAME_PAYMENT_WAS_JUST_MADE = 107  # same payer, payee and amount within minutes; set `again` and use a new ID
     PAYEE_IS_ABROAD = 108  # only domestic agents redeem vouchers; send a remittance instead
+    # customer protection (109)
+    COOLING_OFF_LIMIT_EXCEEDED = 109  # the allowance after a SIM swap, a new number or a PIN reset
+    OWN_LIMIT_EXCEEDED = 110  # the limit that the customer has chosen
+    ID_CHECK_NEEDED = 111  # the agent must first check the customer's identity document
+    ID_CHECK_NOT_ASKED = 112  # no withdrawal at this agent needs a check
+    ID_NUMBER_DIFFERS = 113
+    ID_CHECK_LOCKED = 114  # too many wrong ID numbers
 
 
 class PaymentKind(IntEnum):
@@ -275,8 +282,14 @@ class TransferCode(IntEnum):
     OVERDRAFT_WRITE_OFF = 47  # clears a debt that was not repaid
     COURT_HOLD = 48  # reserves an amount for a court order, or ends that reservation
     STOP_END = 50  # posts a send whose cancellation period has ended, or voids a cancelled one
+    FRAUD_HOLD = 51  # reserves money that a customer has reported as stolen, or ends that reservation
+    PROTECTION_WAIT = 52  # reserves unusual money at its recipient for a time, or ends that reservation
+    REIMBURSEMENT = 53  # from the operator to a victim of fraud
 
 
+_T = TransferCode
+IMPOSED_CODES = tuple(map(int, (_T.COURT_HOLD, _T.FRAUD_HOLD, _T.PROTECTION_WAIT, _T.REIMBURSEMENT)))
+"""The codes that only the platform uses, that pass a freeze, and that are no activity of the account's owner."""
 COUNTED_CODES = frozenset({TransferCode.PRINCIPAL, TransferCode.AIRTIME, TransferCode.VOUCHER, TransferCode.CONVERTED})
 """The codes that count against the payer's limits and the payee's maximum balance (see usage.py).
 

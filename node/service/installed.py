@@ -43,7 +43,6 @@ def _install(product: Product) -> Product:
     lines.TRANSFER_WORDS.update(product.transfer_texts)
     roles.grant(product.permissions)
     extensions.PRODUCT_RULES.extend(product.payment_rules)
-    extensions.PROTECTION_CONTROLS.extend(product.protection_controls)
     extensions.MERCHANT_NOTES.extend(product.merchant_notes)
     REFERENCE_FINDERS.extend(product.reference_finders)
     extensions.REVERSAL_FINDERS.extend(product.reversal_finders)

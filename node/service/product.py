@@ -18,13 +18,7 @@ from node.service.config import NodeConfig
 from node.service.operations.account_lookup import Delegation
 from node.service.operations.kinds import OrderKind
 from node.service.operations.operations import Operations
-from node.service.payments.extensions import (
-    MerchantNotes,
-    OrderMaker,
-    OriginalFinder,
-    ProtectionControl,
-    ReversalFinder,
-)
+from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder, ReversalFinder
 from node.service.payments.holdings import Holdings
 from node.service.payments.outside import PartyFinder
 from node.service.payments.pipeline import PaymentPipeline
@@ -114,7 +108,6 @@ class Product:
     payment_types: Sequence[PaymentType] = ()
     order_makers: Callable[[NodeParts, NodeConfig], Mapping[int, OrderMaker]] = lambda parts, config: {}  # by kind
     payment_rules: Sequence[PaymentRule] = ()
-    protection_controls: Sequence[ProtectionControl] = ()
     settings: Sequence[Setting] = ()
     notifications: Sequence[Notification] = ()
     transfer_notifications: Mapping[int, TransferNotification] = field(default_factory=dict)  # by transfer code

@@ -41,6 +41,9 @@ class Rule(IntEnum):
     SIM_COOL_DOWN = 5
     UNPROVEN = 6  # an earlier step-up challenge is unanswered or was answered wrongly
     KNOWN_DESTINATION = 7  # the model was overruled, because it cannot see who is paid behind a partner
+    COOLING_OFF = 8
+    SCAM_WARNING = 9
+    REPORTED_PAYEE = 10
 
 
 _VERDICTS = {"allow": Rule.ALLOW_LIST, "hold": Rule.HOLD_LIST, "refuse": Rule.REFUSE_LIST}

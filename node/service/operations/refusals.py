@@ -41,7 +41,8 @@ _STATUSES: dict[tuple[Reason.ValueType, str], tuple[P, ...]] = {
         P.INSUFFICIENT_FUNDS, P.AGENT_HAS_NOT_ENOUGH_FLOAT, P.RECEIVER_HAS_NOT_THE_MONEY,
     ),
     (common.REASON_PAYER_LIMIT_EXCEEDED, "amount_minor"): (
-        P.DAY_LIMIT_EXCEEDED, P.WEEK_LIMIT_EXCEEDED, P.MONTH_LIMIT_EXCEEDED,
+        P.DAY_LIMIT_EXCEEDED, P.WEEK_LIMIT_EXCEEDED, P.MONTH_LIMIT_EXCEEDED, P.COOLING_OFF_LIMIT_EXCEEDED,
+        P.OWN_LIMIT_EXCEEDED,
     ),
     (common.REASON_PAYEE_LIMIT_EXCEEDED, "amount_minor"): (P.PAYEE_BALANCE_LIMIT_EXCEEDED,),
     (common.REASON_PAYER_NOT_ACTIVE, "payer"): (
@@ -59,7 +60,7 @@ _STATUSES: dict[tuple[Reason.ValueType, str], tuple[P, ...]] = {
     (common.REASON_DECLINED, ""): (P.REQUEST_WAS_DECLINED,),
     (common.REASON_WRONG_PIN, ""): (P.PIN_WRONG, P.PIN_WRONG_AND_NOW_LOCKED),
     (common.REASON_EXPIRED, ""): (P.REQUEST_EXPIRED,),
-    (common.REASON_REFUSED, ""): (P.REFUSED_BY_FRAUD_CHECK, P.PROVIDER_REFUSED),
+    (common.REASON_REFUSED, ""): (P.REFUSED_BY_FRAUD_CHECK, P.PROVIDER_REFUSED, P.ID_CHECK_NEEDED, P.ID_CHECK_LOCKED),
 }  # fmt: skip
 _SENTENCES: dict[int, str] = {  # for statuses whose name would be unclear to a business
     P.AMOUNT_OUTSIDE_TARIFF: "the tariff has no price for this amount",

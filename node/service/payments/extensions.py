@@ -11,14 +11,13 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.statuses import PaymentStatus
 from node.service.payments.order import Order, Posting, Request
-from node.service.payments.rules import PaymentRule, StagedPayment
+from node.service.payments.rules import PaymentRule
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 OrderMaker = Callable[[LedgerView, Request], Order | PaymentStatus]
 OriginalFinder = Callable[[LedgerView, StoredPayment], bytes]
 ReversalFinder = Callable[[LedgerView, StoredPayment], bool]
-ProtectionControl = Callable[[LedgerView, StagedPayment, int], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +54,6 @@ REVERSAL_FINDERS: list[ReversalFinder] = []
 """Each returns whether a partner has taken back a payment that it had reported as delivered."""
 PRODUCT_RULES: list[PaymentRule] = []
 """These run together with the rules in stages/validation.py."""
-PROTECTION_CONTROLS: list[ProtectionControl] = []
-"""Each gets the time, and may change or refuse a payment that has obstacles and is about to be posted or held."""
 MERCHANT_NOTES: list[Callable[[LedgerStore], MerchantNotes]] = []
 
 

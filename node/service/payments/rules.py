@@ -85,6 +85,7 @@ class StagedPayment(Struct, gc=False):
     has_challenge_history: bool = False
     reporters: int = 0  # The customers who have reported the recipient.
     obstacles: Obstacles = NO_OBSTACLES
+    wait_s: int = 0  # For how long the money must wait before the payee can use it.
     # Posting
     status: PaymentStatus = OK  # The leader's decision. The ledger may still refuse a leg.
     transfers: bytes | None = None  # The packed legs, or None until they are built.

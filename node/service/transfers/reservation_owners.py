@@ -19,7 +19,7 @@ import numpy.typing as npt
 from node.ledger.history import Int64s
 from node.ledger.records import SCORING_DECISION_MASK, TRANSFER, Records, TransferFlag
 from node.ledger.rules import GIVEN_BACK
-from node.ledger.statuses import FraudDecision, PaymentStatus, Status, TransferCode
+from node.ledger.statuses import IMPOSED_CODES, FraudDecision, PaymentStatus, Status, TransferCode
 from node.service.accounts.freezes import legally_frozen
 from node.service.rpc.admission import Admission
 from node.storage.books.ledger_store import LedgerStore
@@ -29,7 +29,7 @@ READ_AT_ONCE_MAX = 64  # more reservations are read in a thread, because each ma
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _CODES = frozenset(
     map(int, (TransferCode.VERDICT, TransferCode.VOUCHER_END, TransferCode.REVERSAL_END, TransferCode.PROVIDER_END,
-              TransferCode.STOP_END, TransferCode.COURT_HOLD))
+              TransferCode.STOP_END, *IMPOSED_CODES))
 )  # fmt: skip
 _IS_THE_PLATFORMS = np.isin(np.arange(1 << 16), list(_CODES))  # by code
 _CHECKED = _CODES.union(GIVEN_BACK)

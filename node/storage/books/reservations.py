@@ -6,7 +6,7 @@ import numpy as np
 
 from node.ledger.history import Int64s
 from node.ledger.records import OutcomeFlag, TransferFlag
-from node.ledger.statuses import PaymentStatus, TransferCode
+from node.ledger.statuses import IMPOSED_CODES, PaymentStatus
 from node.storage.batch_codec import OpenBatch
 
 NOBODY = -1  # not reserved by the platform: a client's own reservation, or none
@@ -17,10 +17,10 @@ _HELD_FOR_REVIEW = int(PaymentStatus.HELD_FOR_REVIEW)
 def reserved_for_in(opened: OpenBatch, offsets: Int64s) -> Int64s:
     """Return a row for each transfer: the `PaymentStatus` of the payment for which it reserves, and its two accounts.
 
-    A raw transfer that the fraud check holds gives HELD_FOR_REVIEW, a court hold COURT, and any other NOBODY.
+    A raw transfer that the fraud check holds gives HELD_FOR_REVIEW, an imposed one COURT, and any other NOBODY.
     """
     entry, found = opened.entry, np.full(len(offsets), NOBODY, dtype=np.int64)
-    found[entry.transfers["code"][offsets] == int(TransferCode.COURT_HOLD)] = COURT
+    found[np.isin(entry.transfers["code"][offsets], IMPOSED_CODES)] = COURT
     if entry.scored:
         found[opened.outcome_records()["flags"][offsets] & OutcomeFlag.HELD != 0] = _HELD_FOR_REVIEW
     payments = entry.payments[entry.payments["legs"] > 0]
