@@ -41,6 +41,7 @@ class FraudReport(JsonRecord, frozen=True, kw_only=True):
     hold_end_ns: int = 0
     returned: tuple[tuple[str, int], ...] = ()  # the amounts, by `ReportHold.through`
     reimbursed_minor: int = 0
+    spared: tuple[int, ...] = ()  # the recipients whom the analyst found innocent
     analyst: str = ""
     comment: str = ""
     decide_time_ns: int = 0
