@@ -1,12 +1,13 @@
-"""This module answers the menu's queries for registration, PIN changes and blocking an account."""
+"""This module answers the menu's queries for registration, PIN changes, blocking and fraud reports."""
 
 from __future__ import annotations
 
 from kibubu.customers.v1 import customers_pb2
+from kibubu.fraud_reports.v1 import fraud_reports_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.ledger.phone_reader import PhoneReader
-from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.answers import Answer, ReportResult
 from ussd_edge.menu.asks import (
     AskBlock,
     AskCancel,
@@ -15,6 +16,7 @@ from ussd_edge.menu.asks import (
     AskCheckPin,
     AskOfCustomer,
     AskRegister,
+    AskReportFraud,
     AskSetPin,
 )
 from ussd_edge.step_ids import StepIds
@@ -27,6 +29,8 @@ async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfCustomer) -> Answe
             return await _change_pin(holder, ids, ask)
         case AskBlock():
             return await _block(holder, ids, ask)
+        case AskReportFraud():
+            return await _report_fraud(holder, ids, ask)
         case AskRegister():
             response = await client.register(_registration(holder, ids, ask))
         case AskCheckPin(pin, step):
@@ -79,6 +83,24 @@ async def _change_pin(holder: PhoneReader, ids: StepIds, ask: AskChangePin) -> A
     )  # fmt: skip
     response = await holder.client.change_pin(request)
     return Answer(response.status_name, tries_left=response.pin_tries_left)
+
+
+async def _report_fraud(holder: PhoneReader, ids: StepIds, ask: AskReportFraud) -> Answer:
+    request = fraud_reports_pb2.ReportFraudRequest(
+        request_id=ids.of(ask.step, f"report {ask.number} {ask.since_s} {ask.receipt} {ask.payee}"),
+        kind=fraud_reports_pb2.FRAUD_KIND_TAKEOVER if ask.since_s else fraud_reports_pb2.FRAUD_KIND_SCAM,
+        msisdn=ask.number, currency=holder.currency, from_msisdn=holder.msisdn, pin=ask.proof if ask.is_pin else "",
+        id_number="" if ask.is_pin else ask.proof,
+    )  # fmt: skip
+    if ask.since_s:
+        request.since_s = ask.since_s
+    elif ask.receipt:
+        request.receipt = ask.receipt
+    elif ask.payee:
+        request.payee = ask.payee
+    done = await holder.client.report_fraud(request)
+    result = ReportResult(done.number, done.is_blocked, done.disputed_minor, done.cancelled_minor, done.held_minor)
+    return Answer(done.status_name, tries_left=done.tries_left, report=result)
 
 
 async def _block(holder: PhoneReader, ids: StepIds, ask: AskBlock) -> Answer:

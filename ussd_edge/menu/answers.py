@@ -121,6 +121,16 @@ class Loan(Struct, frozen=True, gc=False):
     terms_number: int
 
 
+class ReportResult(Struct, frozen=True, gc=False):
+    """What a fraud report did."""
+
+    number: int = 0
+    is_blocked: bool = False
+    disputed_minor: int = 0
+    cancelled_minor: int = 0
+    held_minor: int = 0
+
+
 class PastPayment(Struct, frozen=True, gc=False):
     """An earlier payment that the menu offers as a shortcut."""
 
@@ -306,6 +316,7 @@ class Answer(Struct, gc=False):
     hides_balance: bool = False  # a retry came without the right PIN
     institution_name: str = ""
     rails: Rails = Rails()
+    report: ReportResult = ReportResult()
     purchases: tuple[PrepaidTokens, ...] = ()
     taxes: Taxes = ()  # within `fee_minor`
 

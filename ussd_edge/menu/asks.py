@@ -151,6 +151,22 @@ class AskBlock:
     step: int
 
 
+@dataclass(slots=True)
+class AskReportFraud:
+    """Report fraud on the account of this number. `proof` is that account's PIN, or its owner's ID number.
+
+    A takeover has `since_s`. A scam has a `receipt`, a `payee`, or neither for the last payment.
+    """
+
+    number: str
+    proof: str
+    is_pin: bool
+    step: int
+    since_s: int = 0
+    receipt: str = ""
+    payee: str = ""
+
+
 class AskSavingsTerms(Struct, frozen=True, gc=False):
     """Read the terms of savings."""
 
@@ -346,7 +362,9 @@ AskOfRequest = AskPaymentRequests | AskDeclineRequest | AskForPayment
 AskOfAccount = (
     AskBalance | AskReturnable | AskDispute | AskPastPayees | AskIdentity | AskForgetBiller | AskTokens | AskOfRequest
 )
-AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
+AskOfCustomer = (
+    AskChangePin | AskBlock | AskReportFraud | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
+)
 AskOfSavings = AskSavingsTerms | AskManageSavings
 AskOfStandingOrder = AskStandingOrders | AskQuoteStandingOrder | AskCreateStandingOrder | AskChangeStandingOrder
 AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent

@@ -52,6 +52,7 @@ def _unavailable(partners: tuple[bool, ...], products: frozenset[str], closed: f
     return frozenset[Item]().union(
         *(items for items, has_partner in zip(_OF_PARTNERS, partners, strict=True) if not has_partner),
         *(with_all_below(_PRODUCTS[name]) for name in absent),
+        with_all_below(j.REPORT_FRAUD) * ("fraud_reports" not in products),
         *(_NEW_BUSINESS.get(name, ()) for name in closed | absent),
     )
 

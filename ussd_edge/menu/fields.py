@@ -94,6 +94,15 @@ RETURN = Field(RECEIPT.prompt, _matches("[1-9][0-9]{2}|[0-9A-Za-z]{10}"), N_("In
 STOP = Field(N_("Enter a number from the list"), _matches("[1-9][0-9]{2}"), N_("That number is not in the list."))
 CONSENT = replace(STOP, accepts=_matches("[1-9][0-9]{2,7}"))
 
+USUAL = "1"  # in a fraud report, the key for the calling phone and for the last payment
+VICTIM = Field(
+    N_("Enter YOUR phone number"), lambda text, home: text == USUAL or _is_phone(text, home), texts.NOT_A_NUMBER
+)
+FRAUD_PAYMENT = Field(
+    N_("Enter the number you paid or the receipt"), _or_phone(f"{USUAL}|{_ACCOUNT.pattern}"), RETURN.complaint
+)
+FRAUD_PERIOD = Field(N_("When did it start?"), _matches("[1-4]"), texts.NOT_A_CHOICE)
+
 PIN = Field(texts.PIN, _matches("[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
 LOST_PIN = replace(PIN, prompt=N_("Enter the PIN of {number}"))
 # The old PIN, the new PIN and its repetition may also arrive as one input of twelve digits.
@@ -103,4 +112,5 @@ OLD_PIN = replace(PIN, prompt=N_("Enter old PIN"), accepts=_matches(r"[0-9]{4}(?
 NAMES = Field(N_("Enter full name as on the ID"), _matches("[^0-9?]{3,}"), N_("Enter at least two names, in letters."))
 ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z ./-]{4,30}"), N_("Invalid ID number."))
 OWN_ID_NUMBER = replace(ID_NUMBER, prompt=N_("Enter your ID number"), is_secret=True)
+PIN_OR_ID = replace(OWN_ID_NUMBER, prompt=N_("Enter PIN (or ID number, if PIN fails)"), complaint=texts.NOT_A_PIN)
 BIRTH_DATE = Field(N_("Enter date of birth, e.g. 31121990"), _matches("[0-9 ./-]{6,10}"), N_("Invalid date of birth."))

@@ -97,6 +97,12 @@ PAY_A_REQUEST = Journey(N_("Pay a request"), (fields.REQUEST,), _request)
 REFUSE_A_REQUEST = Journey(N_("Decline a request"), (fields.REQUEST,), last=fields.YES)
 CHANGE_PIN = Journey(N_("Change PIN"), last=fields.OLD_PIN)
 LOCK = Journey(N_("Report lost phone"), (fields.LOST_NUMBER,), last=fields.LOST_PIN, needs_account=False)
+REPORT_SCAM = Journey(
+    N_("I was tricked into paying"), (fields.VICTIM, fields.FRAUD_PAYMENT), last=fields.PIN_OR_ID, needs_account=False
+)
+REPORT_TAKEOVER = Journey(
+    N_("Someone used my account"), (fields.VICTIM, fields.FRAUD_PERIOD), last=fields.PIN_OR_ID, needs_account=False
+)
 STOP_A_PAYMENT = Journey(N_("Stop a payment"), last=fields.STOP)
 PIN_FORGOTTEN = Journey(N_("Forgot PIN"), last=fields.OWN_ID_NUMBER)
 VOUCHER_SECRET = Journey(N_("Withdrawal code"))
@@ -118,6 +124,7 @@ ASK_FOR_PAYMENT = Journey(N_("Request payment"), (NUMBER, AMOUNT))
 SETTLE = Journey(SETTLE_FLOAT.item, (AMOUNT,), _settlement)
 
 AIRTIME = Menu(N_("Buy airtime"), N_("Airtime for"), (Journey(N_("My number"), (AMOUNT,), _own_airtime), OTHER_AIRTIME))
+REPORT_FRAUD = Menu(N_("Report fraud"), N_("What happened?"), (REPORT_SCAM, REPORT_TAKEOVER))
 CONSENTS = Menu(N_("Permissions"), N_("Permissions"), (ALLOW_A_BUSINESS, END_A_CONSENT))
 AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER, SETTLE_FLOAT))
 BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT, SETTLE))

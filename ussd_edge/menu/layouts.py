@@ -21,7 +21,9 @@ Item = Menu | Journey
 Items = tuple[Item, ...]
 _KEYS = tuple(str(number) for number in range(1, 91))  # ASCII digits only, without leading zeros
 # The first screens of phones without an account or a PIN offer these journeys, wherever the layout has put them.
-SHORTCUTS: Mapping[str, Journey] = {"91": j.LANGUAGE, "92": j.LOCK, "93": j.HELP, "94": j.OPEN_ACCOUNT, "95": j.NOT_ME}
+SHORTCUTS: Mapping[str, Item] = {
+    "91": j.LANGUAGE, "92": j.LOCK, "93": j.HELP, "94": j.OPEN_ACCOUNT, "95": j.NOT_ME, "96": j.REPORT_FRAUD,
+}  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -114,6 +116,7 @@ ITEMS: Mapping[str, Item] = {
     "withdrawal_code": j.VOUCHER_SECRET, "collect_voucher": j.COLLECT_VOUCHER, "send_to_wallet": j.SEND_TO_WALLET,
     "send_to_bank": j.SEND_TO_BANK, "send_abroad": j.SEND_ABROAD, "savings": savings_menu.MENU, "overdraft": OVERDRAFT,
     "standing_orders": standing_order_journeys.STANDARD_MENU, "agent": j.AGENT, "business": j.BUSINESS,
+    "report_fraud": j.REPORT_FRAUD,
 }  # fmt: skip
 PRODUCT_ITEMS: Mapping[str, Items] = {  # by the product's name in a profile
     "airtime": (j.AIRTIME,), "vouchers": (j.SEND_VOUCHER, j.VOUCHER_SECRET, j.COLLECT_VOUCHER),
@@ -132,7 +135,10 @@ STANDARD_GROUPS: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "pay": (N_("Payments"), ("pay_bill", "pay_till", "requests", "pay_again", "remove_saved_bill", "utilities")),
     "requests": (N_("Payment requests"), ("pay_request", "decline_request")),
     "utilities": (N_("Utilities"), ("pay_utility", "prepaid_tokens")),
-    "my_account": (_ACCOUNT, ("balance", "statement", "reversal", "security", "stop_payment", "help", "language")),
+    "my_account": (
+        _ACCOUNT,
+        ("balance", "statement", "reversal", "security", "stop_payment", "help", "language", "report_fraud"),
+    ),
     "security": (N_("Security"), ("change_pin", "forgot_pin", "lost_phone", "permissions")),
     "other_transfers": (N_("Other transfers"), ("vouchers", "send_to_wallet", "send_to_bank", "send_abroad")),
     "vouchers": (N_("Vouchers"), ("send_voucher", "withdrawal_code", "collect_voucher")),
@@ -148,8 +154,9 @@ CLASSIC = layout_of((
     j.AGENT, j.BUSINESS, j.SEND_ABROAD, j.PAY_AGAIN, j.LOCK, j.HELP, j.OPEN_ACCOUNT, j.NOT_ME, j.PAY_UTILITY,
     j.SEND_TO_WALLET, j.SEND_TO_BANK,
     Menu(_SAVE_AND_BORROW, _SAVE_AND_BORROW, (savings_menu.MENU, OVERDRAFT, standing_order_journeys.MENU)),
+    j.REPORT_FRAUD,
 ))  # fmt: skip
 RELEASED = {
     "classic": CLASSIC,
-    "withdraw_second": layout_of(CLASSIC.home.items, (*"17423596", *_KEYS[8:17], "8", *_KEYS[17:21])),
+    "withdraw_second": layout_of(CLASSIC.home.items, (*"17423596", *_KEYS[8:17], "8", *_KEYS[17:22])),
 }

@@ -40,7 +40,7 @@ _INSTITUTION_KEYS = tuple(str(number) for number in range(1, 98))  # 98 and 99 h
 _RETYPABLE = (fields.PAYEE, fields.RETURN)
 NO_LIST = N_("The list is not available now.")
 _TYPE_IT = N_("Go to Home and enter the full number.")
-_OR_CHOOSE = N_("{prompt}, or choose:")
+OR_CHOOSE = N_("{prompt}, or choose:")
 Choices = Iterator[tuple[str, tuple[str, ...]]]  # each line, with the accepted inputs that it stands for
 
 
@@ -182,7 +182,7 @@ def view(at: MenuState) -> Asking[View]:
         return last_view(words(texts.BUSY_READING), answer.status)
     text = (yield from _kept(at, listing.choices(at, answer))) if listing.choices else _numbered(at, answer)
     if text and not listing.title:
-        return at.view(words.say(_OR_CHOOSE, prompt=words.say(field.prompt)), text)
+        return at.view(words.say(OR_CHOOSE, prompt=words.say(field.prompt)), text)
     if text:
         return at.view(words.say(listing.title), text, prompt=words.say(listing.prompt or field.prompt))
     if answer.status == "ok" and (barred := (yield from menus.barred(at))) is not None:

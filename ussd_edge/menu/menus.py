@@ -17,7 +17,7 @@ from ussd_edge.menu.tree import Journey, Menu
 from ussd_edge.menu.words import Words
 
 BLOCKED = "pin_locked"  # the outcome of a session on a phone that was reported lost
-_PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN)
+_PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN, fields.PIN_OR_ID)
 _RAILS = AskRails()
 _WELCOME = N_("Welcome to {brand}. To register, take your ID to any agent.")
 
@@ -41,7 +41,8 @@ def home(at: MenuState) -> Asking[View]:
         welcome = words(N_("Welcome to {brand}. To choose your PIN:"))
         lines = (welcome, words(fields.OWN_ID_NUMBER.prompt), *_lines(words, (j.LANGUAGE, j.NOT_ME)))
     elif not profile.has_account:
-        own = _lines(words, (j.OPEN_ACCOUNT,) * profile.may_register)
+        may_report = j.REPORT_FRAUD not in availability.unavailable((yield _RAILS).rails)
+        own = _lines(words, (j.OPEN_ACCOUNT,) * profile.may_register + (j.REPORT_FRAUD,) * may_report)
         agent = " ".join((words.layout.keyed(words.layout.home)[j.HELP], words(N_("Find an agent"))))
         lines = (words(_WELCOME), *_lines(words, (j.LANGUAGE, j.LOCK)), agent, *own)
     else:

@@ -8,6 +8,7 @@ from kibubu_client.amounts import typed_minor
 from ussd_edge.menu import (
     account_texts,
     consents,
+    fraud_reports,
     listings,
     outgoing_texts,
     overdraft,
@@ -50,6 +51,7 @@ _QUESTIONS: Mapping[Journey | Menu, str] = {
     j.ASK_FOR_PAYMENT: N_("Request {amount} from {number}?"),
     j.FORGET_BILLER: N_("Remove {bill}?"),
 }
+_FOR_ANY_ACCOUNT = (j.LOCK, *fraud_reports.JOURNEYS)  # their PIN need not be the calling phone's
 _HELP = N_("Sent to a wrong number or forgot your PIN? See {help_menu}. We never call for your PIN. {only_care}")
 _HELP_TO_JOIN = N_("Look for a shop with the {brand} sign, and take your ID.")
 
@@ -93,7 +95,7 @@ def _tokens(at: MenuState, receipt: str) -> Asking[View]:
 
 def do(at: MenuState, typed: str) -> Asking[Mark]:
     mark = yield from _SERVICES[at.place.node](at, typed)
-    if isinstance(mark, InputResult) and mark.outcome in pins.MUST_CHANGE and at.place.node is not j.LOCK:
+    if isinstance(mark, InputResult) and mark.outcome in pins.MUST_CHANGE and at.place.node not in _FOR_ANY_ACCOUNT:
         return (yield from pins.change_here(at, typed)) or mark
     return mark
 
@@ -167,6 +169,7 @@ _SERVICES: Mapping[Journey | Menu, Service] = {
     **dict.fromkeys(standing_orders.JOURNEYS, standing_orders.do),
     **dict.fromkeys(overdraft.JOURNEYS, overdraft.manage),
     j.LOCK: _lock,
+    **dict.fromkeys(fraud_reports.JOURNEYS, fraud_reports.report),
     j.CHANGE_PIN: pins.change,
     j.PIN_FORGOTTEN: pins.by_id,
     j.NOT_ME: pins.cancel,

@@ -25,6 +25,7 @@ from ussd_edge.menu import (
     choosing,
     consents,
     fields,
+    fraud_reports,
     journeys,
     listings,
     menus,
@@ -298,6 +299,8 @@ def _view(at: MenuState) -> Asking[View]:
         return (yield from savings.view(at))
     if place.field in listings.LISTED:
         return (yield from listings.view(at))
+    if place.node in fraud_reports.JOURNEYS:
+        return (yield from fraud_reports.view(at))
     barred = yield from menus.barred(at)
     return barred or ((yield from services.view(at)) if place.is_last else at.asking(place.field, at.notice))
 

@@ -15,7 +15,7 @@ from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET
 from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING
 from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.septets import abridged, length, shortened, to_gsm
-from ussd_edge.sms import mpesa, notices, overdrafts, savings, sentences, standing_orders
+from ussd_edge.sms import fraud_reports, mpesa, notices, overdrafts, savings, sentences, standing_orders
 from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, is_within, joined, money, readable
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
@@ -110,6 +110,9 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
     elif what == "overdraft" and owes("owner", event.overdraft.account_number):
         writer = writers[event.overdraft.language, event.overdraft.currency]
         yield "owner", event.overdraft.msisdn, overdrafts.text_of(event.overdraft, writer)
+    elif what == "fraud_report" and owes("owner", event.fraud_report.account_number):
+        writer = writers[event.fraud_report.language, event.fraud_report.currency]
+        yield "owner", event.fraud_report.msisdn, fraud_reports.text_of(event.fraud_report, writer)
     elif what == "consent" and owes("owner", event.consent.account_number or None):
         writer = writers[event.consent.language, event.consent.consent.currency]
         yield "owner", event.consent.msisdn, notices.of_consent(event.consent.consent, writer)

@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 from kibubu.consents.v1 import consents_pb2
 from kibubu.feed.v1 import feed_pb2
+from kibubu.fraud_reports.v1 import fraud_reports_pb2
 from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_OUT, PAYMENT_KIND_SEND_MONEY
 from kibubu.savings.v1 import savings_pb2
@@ -104,6 +105,11 @@ def every_event() -> Iterator[feed_pb2.Event]:
     yield from map(change, feed_pb2.AccountChange.keys())
     yield from of_standing_orders()
     yield from of_overdrafts()
+    for occasion in fraud_reports_pb2.ReportOccasion.values():
+        yield feed_pb2.Event(fraud_report={
+            "occasion": occasion, "number": 123_456, "msisdn": "254712000001", "currency": "KES",
+            "amount_minor": 250_000_00, "hold_end_ns": WIDEST_NS,
+        })  # fmt: skip
     for action in savings_pb2.SavingsAction.values():
         yield feed_pb2.Event(savings={
             "action": action, "msisdn": "254712000001", "currency": "KES", "amount_minor": 250_000_00,

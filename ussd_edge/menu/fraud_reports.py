@@ -1,0 +1,112 @@
+"""This module implements reporting fraud, from the victim's phone or from any other.
+
+No screen before the PIN depends on the victim's account, so a stranger learns nothing by entering its number.
+"""
+
+from __future__ import annotations
+
+from kibubu_client import phones
+from ussd_edge.menu import availability, fields, journeys, texts
+from ussd_edge.menu.answers import UNKNOWN, Answer, ReportResult
+from ussd_edge.menu.asks import Asking, AskProfile, AskRails, AskReportFraud
+from ussd_edge.menu.listings import OR_CHOOSE
+from ussd_edge.menu.marks import InputResult, Mark
+from ussd_edge.menu.paging import View
+from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.state import MenuState, last_view
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.words import Words
+
+JOURNEYS = journeys.REPORT_FRAUD.items
+_PERIODS_H = {"1": 1, "2": 24, "3": 3 * 24, "4": 7 * 24}
+_PERIODS = {"1": N_("Last hour"), "2": N_("Last 24 hours"), "3": N_("Last 3 days"), "4": N_("Last 7 days")}
+_LAST_PAYMENT, _BLOCKED = N_("My last payment"), N_("The account is blocked.")
+_PIN_UNUSABLE = N_("That PIN cannot be used.")
+# After these refusals the session continues, this many fields further back.
+_CORRECTABLE = {
+    "id_number_wrong": (N_("ID number not accepted."), 0),
+    "id_number_malformed": (fields.ID_NUMBER.complaint, 0),
+    "pin_locked": (_PIN_UNUSABLE, 0),
+    "pin_wrong_and_now_locked": (_PIN_UNUSABLE, 0),
+    "nothing_to_report": (N_("No such payment can be reported."), 1),
+    "payer_not_found": (N_("This number has no {brand} account."), 2),
+}
+_REASONS = {"too_many_reports": N_("You have made too many reports."), "not_applied": texts.BUSY_READING}
+
+
+def view(at: MenuState) -> Asking[View]:
+    words, field = at.words, at.place.field
+    if at.place.node in availability.unavailable((yield AskRails()).rails):
+        return last_view(refused(words, Answer("tariff_missing")), "tariff_missing")
+    if at.place.is_last:
+        return (yield from _confirmation(at))
+    if field is fields.FRAUD_PERIOD:
+        return at.view(words(field.prompt), *(f"{key} {words(period)}" for key, period in _PERIODS.items()))
+    if field is fields.VICTIM and not (yield AskProfile()).profile.has_account:
+        return at.asking(field, at.notice)
+    usual = words.number(at.phone.number) if field is fields.VICTIM else words(_LAST_PAYMENT)
+    return at.view(words.say(OR_CHOOSE, prompt=words(field.prompt)), f"{fields.USUAL} {usual}")
+
+
+def _confirmation(at: MenuState) -> Asking[View]:
+    words, which = at.words, at.place.given[1]
+    names = _PERIODS if at.place.node is journeys.REPORT_TAKEOVER else {fields.USUAL: _LAST_PAYMENT}
+    what = words(names[which]) if which in names else which
+    question = "" if at.notice else words.say(N_("Report: {what}?"), what=what)
+    if at.tries_left is not None:
+        question = words.wrong_pin(at.tries_left)
+    if not (yield from _blocks(at)):
+        return at.view(question, words(texts.PIN))
+    warning = N_("This blocks {number} until customer care unblocks it.")
+    return at.view(question, words.say(warning, number=words.number(_victim(at))), words(at.place.field.prompt))
+
+
+def _victim(at: MenuState) -> str:
+    typed = at.place.given[0]
+    return at.phone.number if typed == fields.USUAL else phones.normalised(typed, at.words.currency.letters)
+
+
+def _blocks(at: MenuState) -> Asking[bool]:
+    """Return whether the report will block the account. Only a scam report with the own phone and PIN does not."""
+    if at.place.node is journeys.REPORT_TAKEOVER or _victim(at) != at.phone.number:
+        return True
+    return (yield AskProfile()).profile.is_pin_locked
+
+
+def report(at: MenuState, proof: str) -> Asking[Mark]:
+    words, which = at.words, at.place.given[1]
+    is_pin = fields.PIN.accepts(proof, words.currency)
+    if not is_pin and not (yield from _blocks(at)):  # an ID number would block without the screen's warning
+        return InputResult(words(texts.NOT_A_PIN), at.accepted)
+    ask = AskReportFraud(_victim(at), proof, is_pin, at.step)
+    if at.place.node is journeys.REPORT_TAKEOVER:
+        ask.since_s = _PERIODS_H[which] * 3_600
+    elif phones.normalised(which, words.currency.letters):
+        ask.payee = fields.payee_of(which, words.currency)
+    elif fields.RECEIPT.accepts(which, words.currency) and not which.isdigit():
+        ask.receipt = which.upper()
+    elif which != fields.USUAL:
+        ask.payee = which.replace(" ", "")
+    answer = yield ask
+    if answer.status in ("pin_wrong", UNKNOWN):
+        return at.failed(answer)
+    if answer.status in _CORRECTABLE:
+        notice, back = _CORRECTABLE[answer.status]
+        return InputResult(words(notice), at.accepted[: len(at.accepted) - back])
+    if answer.status == "ok":
+        number = words.say(N_("Report {number} received."), number=answer.report.number)
+        return InputResult(f"{number} {_effects(words, answer.report)}", outcome="ok", recap=number)
+    sentences = N_("The report was NOT made."), _REASONS.get(answer.status), _BLOCKED * answer.report.is_blocked
+    return InputResult(" ".join(words.say(one) for one in (*sentences, "{care}") if one), outcome=answer.status)
+
+
+def _effects(words: Words, result: ReportResult) -> str:
+    """Say what the report did. The ledger gives amounts only to the account's own phone."""
+    said, money = [words(_BLOCKED)] * result.is_blocked, words.currency.text
+    if result.cancelled_minor:
+        said.append(words.say(N_("We stopped {amount}."), amount=money(result.cancelled_minor)))
+    if result.held_minor:
+        said.append(words.say(N_("{amount} is on hold while we check."), amount=money(result.held_minor)))
+    elif result.disputed_minor > result.cancelled_minor:
+        said.append(words(N_("No money could be put on hold.")))
+    return " ".join((*said, words.say("{care}")))
