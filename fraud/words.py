@@ -86,6 +86,7 @@ WORDS = {
     "rule_sim_cool_down": "the SIM was swapped within the cool-down, and the amount is not small",
     "rule_unproven": "an earlier question to the payer is open, or was answered wrongly",
     "rule_known_destination": "the payer has paid this outside number as much before, so it passes",
+    "rule_cooling_off": "the amount exceeds the allowance after a PIN reset",
     "rule_cap": "the amount is above the cap",
 }
 

@@ -17,11 +17,19 @@ from kibubu_client.currencies import Currency
 from kibubu_client.default_amounts import minor_like
 from node.ledger import features as f
 from node.ledger.features import HOUR_NS
+from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT, TIER
 
 DAY_NS = 24 * HOUR_NS
 ONWARD_HOLDS_MAX = 5
+UNFADED_MAX = 2.4  # times a row's decaying sum, this bounds what was paid within one half-life
+REPORTS_COUNT_NS = 30 * DAY_NS  # for how long a report counts against its recipients
+REPORTERS_MAX = 3  # as a feature of the model, this stands for any higher number too
+# A payment's third reason is this plus the number of reporters that the leader saw. Training reads the feature from
+# there, so a later report cannot leak into an earlier payment.
+REPORTERS_REASON = 255 - REPORTERS_MAX
+_OF_PAYEE, _OF_DESTINATION = map(f.FEATURE_NAMES.index, ("payee_reporters", "destination_reporters"))
 Amount = Annotated[int, Meta(ge=0, le=10**15)]
 Hours = Annotated[int, Meta(ge=0, le=7 * 24)]
 Count = Annotated[int, Meta(ge=0, le=366)]
@@ -178,8 +186,7 @@ def may_concern(settings: Protection, payers: Any, amounts_minor: Any, probabili
     mask = payers[:, TIER] >= since_ns // NS << SIM_SHIFT
     mask |= (payers[:, f.PIN_SET] > since_ns) & (payers[:, f.PIN_SET] > payers[:, f.CREATED] + f.FIRST_PIN_NS)
     if probabilities is None:
-        # The row's sum halves in a day, and omits the payee's share of a fee.
-        most_minor = amounts_minor + 2.4 * payers[:, f.OUT + f.SUM_1D]
+        most_minor = amounts_minor + UNFADED_MAX * payers[:, f.OUT + f.SUM_1D]
         return mask | (most_minor >= _lowest(settings.wait_from_minor, settings.id_check_from_minor))
     lowest = _lowest(settings.wait_inside_risk_minor, settings.wait_outside_risk_minor, settings.id_check_risk_minor)
     return mask | (risk_of(probabilities, amounts_minor) >= lowest)
@@ -187,6 +194,12 @@ def may_concern(settings: Protection, payers: Any, amounts_minor: Any, probabili
 
 def _lowest(*thresholds: float) -> float:
     return min(filter(None, thresholds), default=float("inf"))
+
+
+def add_reporters(row: Any, kind: int, reporters: int) -> None:
+    """Complete a payment's extracted features with the number of customers who have reported its recipient."""
+    is_outside = kind == PaymentKind.BUY_AIRTIME or kind in f.OUTSIDE_KINDS
+    row[_OF_DESTINATION if is_outside else _OF_PAYEE] = min(reporters, REPORTERS_MAX)
 
 
 class Reach(NamedTuple):

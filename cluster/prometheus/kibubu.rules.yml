@@ -475,6 +475,13 @@ groups:
         annotations:
           summary: "Prometheus no longer finds any process of the job {{ $labels.job }}."
           runbook: "Start the service, or correct Prometheus' service discovery. If you removed the service, silence this alert for six hours."
+      - alert: KibubuNoSimSwaps
+        expr: sum(increase(kibubu_sim_swaps_total[1h])) == 0 and max(kibubu_protection_swap_allowance_minor) > 0
+        for: 23h
+        labels: {severity: warning}
+        annotations:
+          summary: "No SIM swap has been recorded for a day, so cooling-off after a swap protects nobody."
+          runbook: "Check the system that reports the mobile network's SIM swaps. See docs/staff/protection.md"
       - alert: KibubuPaymentsFall
         expr: |
           (sum(rate(kibubu_payments_total{outcome="ok"}[15m])) or vector(0))

@@ -48,6 +48,7 @@ WITHOUT_A_RULE = {
     "kibubu_review_sanctions_timestamp_seconds", "kibubu_review_users_info", "kibubu_ussd_store_down_info",
     # for who compares models, counts work or asks why
     "kibubu_rules_version", "kibubu_connector_call_seconds", "kibubu_connector_callbacks",
+    "kibubu_protection_obstacles",
     "kibubu_fraud_answers", "kibubu_fraud_decisions", "kibubu_fraud_missing_share", "kibubu_fraud_watched",
     "kibubu_fraud_model_info", "kibubu_fraud_shadow", "kibubu_review_answers", "kibubu_review_verdicts",
     "kibubu_smpp_steps", "kibubu_sms_delivery_reports", "kibubu_ussd_sessions_ended", "kibubu_ledger_unused_bytes",

@@ -126,7 +126,8 @@ def needs_a_connector(rule: dict) -> bool:
     """This cluster has none, nor the demo's products that come with it, so test_rails.py checks these rules."""
     return bool(
         re.search(
-            r'job="connectors"|kibubu_(connector|partner|outgoing|incoming|suspense|overdraft|job_due)_', rule["expr"]
+            r'job="connectors"|kibubu_(connector|partner|outgoing|incoming|suspense|overdraft|protection|job_due)_',
+            rule["expr"],
         )
     )
 

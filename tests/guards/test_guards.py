@@ -5,6 +5,8 @@ what the test changed, and not by a mistake in how the entry point is called."""
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 import pytest
 
 from tests.cluster.phone import avoid_midnight
@@ -96,6 +98,17 @@ def test_fraud_check(scene: Scene, route: Route) -> None:
     rules = scene.folder / "rules.toml"
     rules.write_text(f'[[lists]]\nmsisdn = "{scene.phone}"\nverdict = "refuse"\nuntil = 2200-01-01\n', encoding="utf-8")
     scene.kibubu("document", "put", "fraud_rules", rules, "--yes")
+    route.moves_nothing(Attempt(300))
+
+
+def test_swap_allowance(scene: Scene, route: Route) -> None:
+    terms = scene.folder / "protection.toml"
+    terms.write_text(
+        f'currency = "KES"\neffective = {datetime.now(UTC):%FT%TZ}\nswap_allowance_minor = 45_000', "utf-8"
+    )
+    scene.kibubu("document", "put", "protection", terms, "--yes")
+    scene.kibubu("account", "sim-swap", route.payer)
+    route.pays(Attempt(200))
     route.moves_nothing(Attempt(300))
 
 

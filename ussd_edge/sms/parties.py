@@ -47,6 +47,7 @@ AGENT_IS_PAYER, AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
 NOTIFIED_REFUSALS = {
     "insufficient_funds": sentences.INSUFFICIENT,
     "refused_by_fraud_check": sentences.FAILED,
+    "cooling_off_limit_exceeded": sentences.FAILED,
     "provider_refused": sentences.FAILED,
     "refused_by_ledger": sentences.FAILED,
     "operator_has_not_the_money": sentences.FAILED,

@@ -257,10 +257,17 @@ class ChallengePolicy:
         is_vouched = is_scored and not self._thresholds.is_watching
         if is_vouched and self._is_to_old_acquaintance():
             return decision
-        if not (self.proof.lifts_hold or (is_vouched and self.proof.question is Question.ID_DIGITS)):
+        if not self.can_prove_after_reset(is_vouched=is_vouched):
             return _HOLD
         is_right = self._order.signing.answer is Answer.RIGHT
-        return decision if is_right or self._is_proven(self._thresholds.challenge_spares_h) else _CHALLENGE
+        return decision if is_right or self.is_spared else _CHALLENGE
+
+    def can_prove_after_reset(self, *, is_vouched: bool) -> bool:
+        return self.proof.lifts_hold or (is_vouched and self.proof.question is Question.ID_DIGITS)
+
+    @property
+    def is_spared(self) -> bool:
+        return self._is_proven(self._thresholds.challenge_spares_h)
 
     def _is_proven(self, within_h: int) -> bool:
         """Return whether the owner gave a right proof within these hours, and after the last PIN change and SIM

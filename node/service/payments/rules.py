@@ -20,7 +20,7 @@ from msgspec import Struct
 from node.ledger.history import Int64s
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, PinVerdict, Question
 from node.payments.tariffs import Fee
-from node.protection import NO_OBSTACLES, Obstacles
+from node.protection import NO_OBSTACLES, Obstacles, Protection
 from node.service.payments.order import OK, Order
 from node.service.payments.view import LedgerView
 
@@ -124,7 +124,7 @@ class RiskRules(Protocol):
 
     def step_up(self, payment: StagedPayment) -> None: ...
 
-    def apply_operator_rules(self, payment: StagedPayment) -> None: ...
+    def apply_operator_rules(self, payment: StagedPayment, settings: Protection | None) -> None: ...
 
 
 class Context(Struct):
@@ -134,6 +134,7 @@ class Context(Struct):
     payee_check: PayeeCheck = NO_PAYEE_CHECK
     blocked_accounts: Set[int] = frozenset()
     risk_rules: RiskRules | None = None  # Set after scoring, unless the fraud check is switched off.
+    protections: dict[int, Protection] = {}  # The settings in force, by ledger. They are set after scoring.
     # A copy of the account rows of each payer and payee, alternating. Validation sets these four fields.
     accounts: Int64s = NO_ROWS
     at: int = 0  # The index of the current payer in `accounts`.

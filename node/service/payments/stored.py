@@ -16,6 +16,7 @@ from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.plan import funding_id
 from node.payments.receipts import ParsedReceipt
 from node.service.accounts.sub_accounts import SubAccounts
+from node.service.payments import protection
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import id_of, original_of, reference_text
 from node.service.payments.long_references import whole_reference
@@ -89,13 +90,15 @@ class StoredPayments:
         return outcome
 
     def explain_refusal(self, outcome: payments_pb2.Outcome, order: Order) -> None:
-        """Add the earlier duplicate or the payer's current balance.
+        """Add the earlier duplicate, the allowance during cooling-off, or the payer's current balance.
 
         An answer to a challenge has no PIN, so gets no balance.
         """
         has_shown_pin = order.terms.signer is Signer.PAYER and not order.signing.answer
         if outcome.status == REPEATED:
             self._repeats.add_earlier(outcome, order)
+        elif outcome.status == protection.EXCEEDED:
+            protection.add_allowance(self._view, outcome, order)
         elif outcome.status == PaymentStatus.INSUFFICIENT_FUNDS and has_shown_pin:
             source = order.payee_account if order.terms.moves_to_payer else order.payer_account
             outcome.payer_has_minor = max(self._past.available_minor(source), 0)

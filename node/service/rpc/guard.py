@@ -30,6 +30,7 @@ class Guard:
     def __init__(self, consensus: Consensus, metrics: NodeMetrics, leader_address: Callable[[], str]) -> None:
         self._consensus = consensus
         self._metrics = metrics
+        self.sim_swaps = metrics.sim_swaps
         self.registry = metrics.registry  # for services with metrics of their own
         self._leader_address = leader_address
         self._answered: dict[str, Counter] = {}  # by method; looking up a label costs more than counting

@@ -72,6 +72,15 @@ class NodeMetrics:
         self.fraud_decisions = Counter(
             "kibubu_fraud_decisions", "Fraud decisions made by this node", ["decision"], registry=registry
         )
+        self.protection_obstacles = Counter(
+            "kibubu_protection_obstacles",
+            "Payment attempts to which a control of customer protection applied",
+            ["obstacle"],
+            registry=registry,
+        )
+        self.sim_swaps = Counter(
+            "kibubu_sim_swaps", "SIM swaps that this node has recorded as leader", registry=registry
+        )
         self.fraud_watched = Counter(
             "kibubu_fraud_watched",
             "Payments that the model would have stopped in watch mode",

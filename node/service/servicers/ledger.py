@@ -235,6 +235,8 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             beside += staff_rules.author_records(self._store, new, person, self._time_ns())
         applied = await self._admission.submit(commands=[*commands, *beside])
         results = _command_results(applied)[: len(request.updates)]
+        answered = zip(request.updates, results, strict=True)
+        self._guard.sim_swaps.inc(sum(one.set_sim_swap_time_ns > 0 and not result.status for one, result in answered))
         for i, proposal_id in proposals.items():
             results[i].account_number = request.updates[i].account_number
             self._proposals.fill_result(proposal_id, results[i])

@@ -48,6 +48,21 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations: {summary: "The ledger has no backup from the last two days."}
 
+  - name: SIM swaps stop arriving, and cooling-off is then turned off
+    interval: 5m
+    input_series:
+      - {series: 'kibubu_sim_swaps_total{node="n1"}', values: '0+1x120 120x400'}
+      - {series: 'kibubu_protection_swap_allowance_minor{node="n1",currency="KES"}', values: '200000x450 0x70'}
+    alert_rule_test:
+      - {eval_time: 33h, alertname: KibubuNoSimSwaps}
+      - eval_time: 35h
+        alertname: KibubuNoSimSwaps
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "No SIM swap has been recorded for a day, so cooling-off after a swap protects nobody."
+      - {eval_time: 40h, alertname: KibubuNoSimSwaps}
+
   - name: hourly copies, then an idle night, then payments whose copies fail
     interval: 5m
     input_series:

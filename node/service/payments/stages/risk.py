@@ -1,14 +1,14 @@
 """Risk: allows, holds, refuses or challenges each payment that the fraud model scores.
 
-The model's decision comes first. The step-up policy and the payer's answer adjust it, and the operator's rules have the
-last word. `allow_fast` is the fast path's version: it allows only the payments that none of these would touch.
+The model's decision comes first. The step-up policy and the payer's answer adjust it, then the operator's rules, and
+last customer protection. `allow_fast` is the fast path's version: it allows only what none of these would touch.
 """
 
 from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass
 
 import numpy as np
@@ -17,20 +17,21 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.ledger import fraud_stops, scoring_context
-from node.ledger.columns import Column
+from node.ledger.columns import AccountKind, Column
 from node.ledger.history import Int64s
 from node.ledger.overlay import AMOUNT, FIELDS, PAYER, Payments
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
+from node.protection import Protection, may_concern
 from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.policy import decision_without_score
 from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Rule
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments import challenges, destinations
+from node.service.payments import challenges, destinations, protection
 from node.service.payments.challenges import ChallengePolicy
 from node.service.payments.order import Order
-from node.service.payments.rules import NO_ROWS, NOT_SCORED, Risk, StagedPayment
+from node.service.payments.rules import NO_ROWS, NOT_SCORED, Context, Risk, StagedPayment
 from node.service.payments.view import LedgerView
 from node.service.rpc.metrics import NodeMetrics
 
@@ -40,6 +41,9 @@ _LEDGER = int(Column.LEDGER)
 _OF_RULES = [_LEDGER, int(Column.CREATED_NS), int(Column.PIN_SET_NS), int(Column.TIER)]
 _HOLDS = (FraudDecision.HOLD, FraudDecision.HOLD_UNSCORED, FraudDecision.HOLD_ANSWERED)
 _REFUSALS = (FraudDecision.REFUSE, FraudDecision.REFUSE_ANSWERED)
+_OBSTACLES = {
+    "refuses": "refusal", "challenges": "challenge", "waits_ns": "wait", "checks_id": "id_check", "warns": "warning",
+}  # fmt: skip
 _DECISIONS = {int(decision): decision for decision in FraudDecision}
 # In watch-only mode the model stops nothing. The record notes what it would have done, and the payment is allowed.
 _WOULD = {
@@ -127,19 +131,49 @@ class RiskCheck:
                 blocked.add(account)
         return blocked
 
+    def protected_payers(self, scored: Scored | None, rows: Payments, context: Context) -> set[int]:
+        """Return the payers of a micro-batch whom customer protection may concern, apart from reported payees."""
+        found = set[int]()
+        if not context.protections or not len(rows):
+            return found
+        payers, scores = self.view.store.columns[rows[:, PAYER]], scored and scored.scores
+        probabilities = None if scores is None or self.thresholds().is_watching else _ppm(scores) / 1e6
+        for ledger, settings in context.protections.items():
+            if (mask := may_concern(settings, payers, rows[:, AMOUNT], probabilities, context.now_ns)).any():
+                mask &= (payers[:, _LEDGER] == ledger) & (payers[:, Column.KIND] == AccountKind.CUSTOMER)
+                found.update(rows[mask, PAYER].tolist())
+        return found
+
+    def protect(self, payments: Sequence[StagedPayment], protected: Set[int], context: Context) -> None:
+        """Apply customer protection. Unlike the other risk rules, it also runs while scoring is off."""
+        for one in payments:
+            may_apply = (one.order.payer_account in protected or one.reporters) and not one.refusal
+            if may_apply and (settings := context.protections.get(one.order.ledger)) is not None:
+                one.refusal = protection.apply(self.view, one, settings, self.thresholds(), context.now_ns)
+                for field, label in _OBSTACLES.items():
+                    self.metrics.protection_obstacles.labels(label).inc(bool(getattr(one.obstacles, field)))
+
     def allow_fast(
-        self, scored: Scored | None, rows: Payments, payee_names: Sequence[str], now_ns: int
+        self,
+        scored: Scored | None,
+        rows: Payments,
+        payee_names: Sequence[str],
+        now_ns: int,
+        protected: Set[int] = frozenset(),
     ) -> tuple[FastRisks, Mask]:
         """Return the risks and the mask of the fast-path payments that neither the model nor a risk rule concerns.
 
         The payee's name of an airtime purchase is the phone number that gets the airtime.
         """
+        passes = np.full(len(rows), scored is None or scored.scores is not None)
+        if protected:
+            passes &= [payer not in protected for payer in rows[:, PAYER].tolist()]
         if scored is None or scored.scores is None:
-            return FastRisks.unscored(len(rows) if scored is None else 0), np.full(len(rows), scored is None)
+            return FastRisks.unscored(int(np.count_nonzero(passes))), passes
         scores, rules, payers = scored.scores, self.rules(), rows[:, PAYER].copy()
         standings = np.empty(len(rows), np.uint8)
         fraud_stops.standings(self.view.store.columns, payers, now_ns, standings)
-        passes = (scores.decisions == int(_ALLOW)) & ((standings | scores.challenges | scores.reasons[:, 0]) == 0)
+        passes &= (scores.decisions == int(_ALLOW)) & ((standings | scores.challenges | scores.reasons[:, 0]) == 0)
         if listed := self.view.parties.listed(rules.lists):
             passes &= [payer not in listed and payee not in listed for payer, payee in rows[:, :AMOUNT].tolist()]
         if rules.lists and (restricted := rules.restricted_numbers()):
@@ -255,19 +289,25 @@ class BatchRiskRules:
         """
         order = payment.order
         is_stopped = payment.risk.decision in _WOULD and order.terms.kind is not PaymentKind.BUY_AIRTIME
-        return (payment.model_asks or is_stopped) and destinations.is_known(self._view, order, self._now_ns)
+        return (payment.model_asks or is_stopped) and (
+            destinations.is_known(self._view, order, self._now_ns)
+            or protection.is_to_own_bank(self._view, order, self._now_ns, payment.reporters)
+        )
 
-    def apply_operator_rules(self, payment: StagedPayment) -> None:
+    def apply_operator_rules(self, payment: StagedPayment, settings: Protection | None) -> None:
         order, listed = payment.order, self._listed
         is_to_number = self._restricted and order.terms.reference_is_payee
         of_destination = self._restricted.get(order.reference.decode(), ()) if is_to_number else ()
         if not listed and not of_destination and order.amount_minor < self._least_minor:
             return
         risk, rules, row = payment.risk, self._rules.of(order.ledger), self._view.store.columns[order.payer_account]
+        pin_set_ns, swapped_ns = int(row[Column.PIN_SET_NS]), (int(row[Column.TIER]) >> SIM_SHIFT) * NS
+        if settings is not None and settings.cooling_days and row[Column.KIND] == AccountKind.CUSTOMER:
+            pin_set_ns = 0 if settings.reset_allowance_minor else pin_set_ns  # Cooling-off replaces the cool-downs.
+            swapped_ns = 0 if settings.swap_allowance_minor else swapped_ns
         decision, rule = rules.decide(
             risk.decision, amount_minor=order.amount_minor, created_ns=int(row[Column.CREATED_NS]),
-            pin_set_ns=int(row[Column.PIN_SET_NS]), now_ns=self._now_ns,
-            sim_swapped_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * NS,
+            pin_set_ns=pin_set_ns, sim_swapped_ns=swapped_ns, now_ns=self._now_ns,
             listed=(*listed.get(order.payer_account, ()), *listed.get(order.payee_account, ()), *of_destination),
         )  # fmt: skip
         if rule is None:

@@ -162,7 +162,7 @@ def _step_up(view: LedgerView, payment: StagedPayment, context: Context) -> Paym
 
 def _operator_rules(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
     if context.risk_rules is not None:
-        context.risk_rules.apply_operator_rules(payment)
+        context.risk_rules.apply_operator_rules(payment, context.protections.get(payment.order.ledger))
     return OK
 
 
