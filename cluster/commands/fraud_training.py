@@ -111,9 +111,16 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
     type=click.Choice(["seed", "tuning", "reporting"]),
     help="Measure losses after recovery instead: with --seed and --customers, or in five fixed populations.",
 )
+@click.option(
+    "--protection", metavar="default|FILE",
+    help="With --recovery: add the protection controls, with their defaults or as a `protection` document sets them.",
+)  # fmt: skip
+@click.option("--no-model", is_flag=True, help="With --recovery: let only the rules decide, as in watch mode.")
+@click.option("--ablate", is_flag=True, help="With --protection: also turn off each control in turn.")
 def try_model(
-    *, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool, recovery: str | None
-) -> None:
+    *, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool, recovery: str | None,
+    protection: str | None, no_model: bool, ablate: bool,
+) -> None:  # fmt: skip
     """Test the fraud check against simulated thieves.
 
     In one simulated population, this measures how much thieves who know the rules can steal, and how many honest
@@ -122,13 +129,21 @@ def try_model(
     from fraud.commands import try_models
     from fraud.model import SECOND, SHIPPED
 
+    if (protection is not None or no_model) and not recovery:
+        raise click.UsageError("--protection and --no-model need --recovery")
+    if ablate and protection is None:
+        raise click.UsageError("--ablate needs --protection")
+    if model and no_model:
+        raise click.UsageError("give only one of --model and --no-model")
     if recovery:
-        from fraud.recovery.command import try_recovery
+        from fraud.recovery.command import settings_in, try_recovery
 
         if beside or curve:
             raise click.UsageError("--recovery cannot be combined with --beside or --curve")
         with expected(ValueError, OSError):
-            tables, measured = try_recovery(model or SHIPPED, recovery, customers, seed)
+            settings = None if protection is None else settings_in(protection)
+            folder = None if no_model else model or SHIPPED
+            tables, measured = try_recovery(folder, recovery, customers, seed, settings, ablates=ablate)
         print_tables(tables, 160)
         output.result(recovery=measured)
         return

@@ -113,10 +113,14 @@ class HonestMonth(TrialMonth):
                 amount_minor -= held_minor
                 holds.append((account, held_minor))
                 self._interrupt("false_holds", account, held_minor)
-        yield min(reach.hold_ns, delay_ns(rng, self.behaviour.analyst_h))
+        decision_ns = delay_ns(rng, self.behaviour.analyst_h)
+        yield min(reach.hold_ns, decision_ns)
         for account, held_minor in holds:
             self.release(account, held_minor)
             self._money_minor["cheated"] += int(held_minor * self.behaviour.false_upheld_share)
+        yield max(0, decision_ns - reach.hold_ns)
+        if rng.random() >= self.behaviour.false_upheld_share:
+            self.defences.reject(payer, ((payee, 0),), self.now_ns)
 
     def _lock_out(self, account: int, knows_id: bool) -> Script:
         """Have somebody report another person's wallet as stolen."""

@@ -3,13 +3,23 @@
 from __future__ import annotations
 
 import json
+import math
+import tomllib
+from fractions import Fraction
 from pathlib import Path
 
-from fraud.model import load_model
+from msgspec.structs import asdict, replace
+
+from fraud.model import SHIPPED, Model, load_model
 from fraud.recovery.behaviour import SCAM, TAKEOVER
+from fraud.recovery.controls import protected
+from fraud.recovery.defences import Defend
 from fraud.recovery.measure import BASELINE, CUSTOMERS, SEEDS, RecoveryTrial, released, summarise
 from fraud.trial import Figures
 from fraud.trial_tables import Table, in_words
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.default_amounts import KES_REFERENCE_MINOR, reference_minor
+from node.protection import Protection, protection_from
 
 _COSTS = {
     "id_checks": "identity checks",
@@ -22,22 +32,111 @@ _COSTS = {
     "cheated_money_share": "money lost to false reports",
     "daily_cases_per_analyst": "cases a day for each analyst",
 }
+_OFF: dict[str, dict[str, int]] = {
+    "reports": {"report_hold_h": 0},
+    "waits": {"wait_h": 0},
+    "cooling-off": {"cooling_days": 0},
+    "own limits": {"own_limit_raise_h": 0},
+    "identity checks": {name: 0 for name in Protection.__struct_fields__ if name.startswith("id_check_")},
+    "the own-bank exemption": {"exempts_own_bank": False},
+}
+_TARGETS = {
+    TAKEOVER: (0.25, 0.1),
+    SCAM: (0.5, 0.25),
+    "interrupted_share": (0.02, 0.01),
+    "delayed_money_share": (0.01, 0.003),
+}
 
 
-def try_recovery(folder: Path, seeds: str, customers: int, seed: int) -> tuple[list[Table], Figures]:
-    """Run the named seeds, or else one population, and return tables and raw figures. Raises ModelError."""
-    model, customers = load_model(folder), CUSTOMERS if seeds in SEEDS else customers
-    results = [RecoveryTrial(customers, one).run(released(model)) for one in SEEDS.get(seeds, (seed,))]
-    figures = {"model": model.sha256[:8], "customers": customers, **summarise(results)}
+def settings_in(source: str) -> Protection:
+    """Return the default settings, or a document's with its amounts scaled to KES. Raises ValueError or OSError."""
+    if source == "default":
+        return Protection()
+    try:
+        table = tomllib.loads(Path(source).read_text(encoding="utf-8-sig"))
+        if (currency := CURRENCIES.get(str(table.get("currency")))) is None:
+            raise ValueError("currency: must be a known currency code")
+        settings = protection_from(table, currency)
+    except ValueError as error:
+        raise ValueError(f"{source}: {error}") from error
+    scale = Fraction(KES_REFERENCE_MINOR, reference_minor(currency))
+    amounts = {name: math.ceil(value * scale) for name, value in asdict(settings).items() if name.endswith("_minor")}
+    return replace(settings, **amounts)
+
+
+def ablations(model: Model | None, settings: Protection) -> dict[str, Defend]:
+    """Return the defences without each control that is on. The rules of 0.3.0 then take its place."""
+    changed = {name: replace(settings, **fields) for name, fields in _OFF.items()}
+    found = {name: protected(model, one) for name, one in changed.items() if one != settings}
+    return found | {"learning from reports": protected(model, settings, learns=False), "any control": released(model)}
+
+
+def try_recovery(
+    folder: Path | None, seeds: str, customers: int, seed: int, settings: Protection | None = None, *,
+    ablates: bool = False,
+) -> tuple[list[Table], Figures]:  # fmt: skip
+    """Run the named seeds, or else one population, and return tables and raw figures. Raises ModelError.
+
+    Without `folder` no model decides, and without `settings` the rules are those of 0.3.0.
+    """
+    model, customers = load_model(folder) if folder else None, CUSTOMERS if seeds in SEEDS else customers
+    without = ablations(model, settings) if settings and ablates else {}
+    defences = {"chosen": protected(model, settings) if settings else released(model), **without}
+    if seeds != "reporting" and (settings or folder != SHIPPED):
+        defences["baseline"] = released(load_model(SHIPPED))
+    trials = (RecoveryTrial(customers, one) for one in SEEDS.get(seeds, (seed,)))
+    results = [{name: trial.run(defend) for name, defend in defences.items()} for trial in trials]
+    played = {name: summarise([one[name] for one in results]) for name in defences}
+    figures = {"model": model.sha256[:8] if model else "", "customers": customers, **played["chosen"]}
     tables = tables_of(figures)
-    if seeds == "reporting":
-        earlier = json.loads(BASELINE.read_text(encoding="utf-8"))["losses"]
-        rows = [
-            [name, f"{figures['losses'][name]['lost_share'] / earlier[name]['lost_share']:.0%}"]
-            for name in (TAKEOVER, SCAM)
-        ]
-        tables.append([["money lost to", "as a share of the loss under 0.3.0"], *rows])
+    if baseline := json.loads(BASELINE.read_bytes()) if seeds == "reporting" else played.get("baseline"):
+        tables.append(target_table(figures, baseline))
+    if settings:
+        figures |= {"protection": asdict(settings), "baseline": headline(baseline)}
+    if without:
+        figures["without"] = {name: headline(played[name]) for name in without}
+        tables.append(ablation_table(figures))
     return tables, figures
+
+
+def headline(figures: Figures) -> dict[str, float]:
+    """Return the four shares that have targets."""
+    shares = {name: loss["lost_share"] for name, loss in figures["losses"].items()}
+    shares |= {name: cost["mean"] for name, cost in figures["costs"].items()}
+    return {name: shares.get(name, 0.0) for name in _TARGETS}
+
+
+def target_table(figures: Figures, baseline: Figures) -> Table:
+    """The targets for losses are fractions of the loss under 0.3.0, and those for costs are absolute."""
+    rows, earlier = [["", "0.3.0", "measured", "ratio", "required", "goal", "result"]], headline(baseline)
+    for name, share in headline(figures).items():
+        required, goal = (one * (1 if name in _COSTS else earlier[name]) for one in _TARGETS[name])
+        result = "goal met" if share <= goal else "met" if share <= required else "missed"
+        ratio = f"{share / earlier[name]:.2f}" if earlier[name] else "-"
+        rows.append(
+            [_title(name), f"{earlier[name]:.2%}", f"{share:.2%}", ratio, f"{required:.2%}", f"{goal:.2%}", result]
+        )
+    return rows
+
+
+def ablation_table(figures: Figures) -> Table:
+    whole = headline(figures)
+    rows = [
+        ["controls, and the change in points", *map(_title, whole)],
+        ["all", *(f"{one:.2%}" for one in whole.values())],
+    ]
+    for control, shares in figures["without"].items():
+        rows.append(
+            [
+                f"without {control}",
+                *(f"{shares[name]:.2%} ({100 * (shares[name] - one):+.2f})" for name, one in whole.items()),
+            ]
+        )
+    return rows
+
+
+def _title(name: str) -> str:
+    return _COSTS.get(name, f"lost to {name}")
 
 
 def tables_of(figures: Figures) -> list[Table]:

@@ -6,31 +6,19 @@ a new control needs no change to anybody's behaviour.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from fraud.simulate.check import FraudCheck, Row, cools_down, swapped_ns
 from fraud.simulate.population import AMOUNT, COOL_DOWN_NS, DAY_NS, PAYER, TIME, Ints
+from fraud.simulate.proofs import Proof
+from fraud.trial import Stage
 from node.ledger import features as f
+from node.protection import NO_OBSTACLES, Obstacles, Reach
 
 SIM_COOL_DOWN_FROM_MINOR = 1_000_00
-RESERVATION_NS = 3 * DAY_NS
 
 Recipient = tuple[int, int]  # an account, and the destination behind it if it is a partner's
-
-
-class Obstacles(NamedTuple):
-    """What the rules do to one payment."""
-
-    refuses: bool = False
-    challenges: bool = False
-    until_ns: int = 0  # when the refusal or the challenge ends, or the allowance grows
-    waits_ns: int = 0  # for this long, the recipient cannot spend the money, or the partner does not get it
-    checks_id: bool = False
-    warns: bool = False
-    cites_reports: bool = False  # in the warning
-
-
-NO_OBSTACLES = Obstacles()
 
 
 class Complaint(NamedTuple):
@@ -44,15 +32,6 @@ class Complaint(NamedTuple):
     has_line: bool = True
     knows_pin: bool = True
     knows_id: bool = True
-
-
-class Reach(NamedTuple):
-    """What a report achieves before an analyst sees it."""
-
-    secures: bool = False
-    steps: int = 0  # 1 holds money at the recipient, and 2 also one step further
-    includes_savings: bool = False
-    hold_ns: int = RESERVATION_NS
 
 
 class Defences(FraudCheck):
@@ -69,13 +48,13 @@ class Defences(FraudCheck):
         Without `row`, a thief is working out what would happen. That answer must include every rule, and leave out only
         what depends on the model's score or on other customers' reports.
         """
-        payer = columns[payment[PAYER]]
-        until_ns = swapped_ns(payer) + COOL_DOWN_NS
-        if payment[TIME] < until_ns and payment[AMOUNT] >= SIM_COOL_DOWN_FROM_MINOR:
-            return Obstacles(refuses=True, until_ns=until_ns)
-        if cools_down(columns, payment):
-            return Obstacles(challenges=True, until_ns=int(payer[f.PIN_SET]) + COOL_DOWN_NS)
-        return NO_OBSTACLES
+        return self._provable(columns, payment, cool_down(columns, payment))
+
+    def _provable(self, columns: Ints, payment: Ints, found: Obstacles) -> Obstacles:
+        """Without a score, refuse instead of asking for an ID number that has just been used to reset the PIN."""
+        if self._model or not found.challenges or self._proofs.of(columns[payment[PAYER]], payment) is Proof.SECRET:
+            return found
+        return Obstacles(refuses=True, until_ns=found.until_ns)
 
     def note_payment(self, columns: Ints, payment: Ints, obstacles: Obstacles) -> None:
         """Record a payment that is about to be posted. The rules of 0.3.0 need only the ledger's rows."""
@@ -86,3 +65,19 @@ class Defences(FraudCheck):
             return Reach(secures=True, steps=1, includes_savings=True) if complaint.knows_id else Reach()
         may_reverse = complaint.has_line and complaint.knows_pin and complaint.at_ns < complaint.paid_ns + DAY_NS
         return Reach(secures=complaint.knows_pin, steps=int(may_reverse))
+
+    def reject(self, account: int, recipients: tuple[Recipient, ...], at_ns: int) -> None:
+        """Record that an analyst has rejected a report. Release 0.3.0 keeps no reports."""
+
+
+Defend = Callable[[Stage], Defences]
+
+
+def cool_down(columns: Ints, payment: Ints, *, after_swap: bool = True, after_reset: bool = True) -> Obstacles:
+    payer = columns[payment[PAYER]]
+    until_ns = swapped_ns(payer) + COOL_DOWN_NS
+    if after_swap and payment[TIME] < until_ns and payment[AMOUNT] >= SIM_COOL_DOWN_FROM_MINOR:
+        return Obstacles(refuses=True, until_ns=until_ns)
+    if after_reset and cools_down(columns, payment):
+        return Obstacles(challenges=True, until_ns=int(payer[f.PIN_SET]) + COOL_DOWN_NS)
+    return NO_OBSTACLES

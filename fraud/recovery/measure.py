@@ -7,7 +7,7 @@ all the populations, so thieves learn what works, but cannot foresee one victim'
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -17,7 +17,7 @@ from fraud.friction import MONTH_DAYS
 from fraud.model import Model
 from fraud.recovery.behaviour import CRIMES, SCAM, TACTICS, TAKEOVER, Behaviour
 from fraud.recovery.burden import HonestMonth
-from fraud.recovery.defences import Defences
+from fraud.recovery.defences import Defences, Defend
 from fraud.recovery.thieves import EXITS, OVERDRAFT, SAVINGS, ThievesMonth
 from fraud.recovery.victims import KEPT, RETURNED, VictimCase
 from fraud.simulate.check import ASSUMED
@@ -32,11 +32,10 @@ LARGE_LOSS_MINOR = 10_000_00
 BEHAVIOUR = Behaviour()
 
 Totals = dict[str, Counter[str]]  # by kind of fraud
-Defend = Callable[[Stage], Defences]
 
 
-def released(model: Model) -> Defend:
-    return lambda stage: Defences(stage.proofs, model, model.costs, ASSUMED, stage.from_ns)
+def released(model: Model | None) -> Defend:
+    return lambda stage: Defences(stage.proofs, model, None, ASSUMED, stage.from_ns)
 
 
 @dataclass(frozen=True, slots=True)

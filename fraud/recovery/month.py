@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from fraud.recovery.behaviour import Behaviour
-from fraud.recovery.defences import NO_OBSTACLES, Defences, Obstacles
+from fraud.recovery.defences import Defences
 from fraud.simulate import ledger
 from fraud.simulate.check import ASSUMED, Row
 from fraud.simulate.incident import Actor, Result, Script
@@ -16,6 +16,7 @@ from node.ledger import features as f
 from node.ledger import fraud_stops
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT, TIER
+from node.protection import NO_OBSTACLES, Obstacles
 
 MONTH_NS = 30 * DAY_NS
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import numpy as np
 
 from fraud.recovery.behaviour import AGENTS, CRIMES, TAKEOVER, Behaviour, Tactic
-from fraud.recovery.defences import NO_OBSTACLES, Defences, Obstacles, Recipient
+from fraud.recovery.defences import Defences, Recipient
 from fraud.recovery.month import TrialMonth
 from fraud.recovery.victims import Loot, VictimCase
 from fraud.simulate import incident as base
@@ -20,6 +20,7 @@ from fraud.simulate.incident_plans import FRAUD_KINDS, IncidentPlan
 from fraud.trial import Stage
 from node.ledger import features as f
 from node.ledger import fraud_stops
+from node.protection import NO_OBSTACLES, Obstacles
 
 EXITS = {p.SEND: "agents", p.AIRTIME: "airtime", p.BANK: "banks", p.WALLET: "wallets", p.UTILITY: "billers"}
 SAVINGS, OVERDRAFT = "savings", "overdraft"

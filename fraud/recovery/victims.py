@@ -93,6 +93,8 @@ class VictimCase:
             month.burnt_mules.update(to - month.population.customers for _, to in self.recipients if to)
             for loot in self.loot:
                 self.give_back(loot)
+        else:
+            defences.reject(victim, tuple(self.recipients), month.now_ns)
 
     def _disputes(self) -> bool:
         shares = self._month.behaviour.report_shares

@@ -80,8 +80,12 @@ def pre_filter_of(model: Model, costs: Costs, from_ns: int) -> PreFilter:
 
 
 class FraudCheck:
-    def __init__(self, proofs: Proofs, model: Model, costs: Costs, answers: Answers, from_ns: int) -> None:
-        self.pre_filter = pre_filter_of(model, costs, from_ns)
+    def __init__(
+        self, proofs: Proofs, model: Model | None, costs: Costs | None, answers: Answers, from_ns: int
+    ) -> None:
+        """Without a model, only the rules decide, as in watch mode. The default costs are the model's own."""
+        self.pre_filter = pre_filter_of(model, costs or model.costs, from_ns) if model else PreFilter(from_ns, np.inf)
+        self._has_pin_cool_down = True
         self._proofs, self._model, self._costs, self._answers = proofs, model, costs, answers
         self._held: list[int] = []  # each payment is identified by time + payer
         self.challenged: list[int] = []
@@ -128,14 +132,18 @@ class FraudCheck:
         return Result.PAID
 
     def _decide(self, columns: Ints, payment: Ints, row: Row, proof: Proof) -> FraudDecision:
-        scored = self._model.score(row[None, :], self._costs)
-        decision = FraudDecision(scored.decisions[0])
+        decision, asks = _ALLOW, False
+        if self._model:
+            scored = self._model.score(row[None, :], self._costs)
+            decision, asks = FraudDecision(scored.decisions[0]), bool(scored.challenges[0])
         if columns[payment[PAYER], f.KIND] != AccountKind.CUSTOMER:
             return decision
-        return as_a_node(columns, payment, decision, proof, would_ask=bool(scored.challenges[0]))
+        return as_a_node(columns, payment, decision, proof, would_ask=asks, has_cool_down=self._has_pin_cool_down)
 
 
-def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proof, *, would_ask: bool) -> FraudDecision:
+def as_a_node(
+    columns: Ints, payment: Ints, decision: FraudDecision, proof: Proof, *, would_ask: bool, has_cool_down: bool = True
+) -> FraudDecision:
     """Return the decision that a node with default settings makes from the model's result for a customer's payment.
 
     A test compares this function with the node.
@@ -151,7 +159,7 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
         decision = _ALLOW if _is_proven(payer, now_ns, spares_h) else _CHALLENGE
     if decision not in (_ALLOW, _CHALLENGE):
         return decision
-    standing, is_cooling = fraud_stops.standing(payer, now_ns), cools_down(columns, payment)
+    standing, is_cooling = fraud_stops.standing(payer, now_ns), has_cool_down and cools_down(columns, payment)
     is_open = standing == ChallengeState.OPEN or (standing == ChallengeState.OVERDUE and proof is Proof.SECRET)
     is_harmless = payment[KIND] == AIRTIME and payment[DESTINATION] == OWN
     if standing == ChallengeState.FAILED and not is_harmless:

@@ -16,12 +16,13 @@ from fraud.model import SHIPPED, load_model
 from fraud.recovery.behaviour import CRIMES, TACTICS, TAKEOVER
 from fraud.recovery.burden import HonestMonth
 from fraud.recovery.command import tables_of
-from fraud.recovery.defences import Defences, Obstacles, Reach
+from fraud.recovery.defences import Defences
 from fraud.recovery.measure import BASELINE, BEHAVIOUR, SEEDS, RecoveryTrial, SeedResult, released, summarise
 from fraud.recovery.thieves import ThievesMonth, Way
 from fraud.simulate.check import ASSUMED
 from fraud.simulate.population import AMOUNT, BANK, DAY_NS, HOUR_NS, KIND, WALLET
 from node.ledger.statuses import FraudDecision
+from node.protection import Obstacles, Reach
 from node.service.fraud.rules import FraudRules
 
 EXITS = ("agents", "airtime", "banks", "wallets", "savings", "overdraft")

@@ -1,0 +1,124 @@
+"""Applies the `protection` setting in the recovery trial. It gathers facts, and node/protection.py decides."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from fraud.model import Model
+from fraud.recovery.defences import Complaint, Defences, Defend, Recipient, cool_down
+from fraud.simulate import ledger
+from fraud.simulate import population as p
+from fraud.simulate.check import ASSUMED, Row, swapped_ns
+from fraud.simulate.population import Ints
+from fraud.simulate.proofs import Proof
+from fraud.trial import Stage
+from node import protection
+from node.ledger import features as f
+from node.ledger import relations
+from node.ledger.columns import AccountKind
+from node.ledger.fraud_costs import Costs
+from node.ledger.statuses import FraudDecision
+from node.protection import NO_OBSTACLES, Exit, Facts, Obstacles, Protection, Reach
+
+_EXITS: dict[int, Exit] = {
+    AccountKind.CUSTOMER: Exit.PERSON, AccountKind.AGENT: Exit.CASH, AccountKind.AIRTIME: Exit.AIRTIME,
+    AccountKind.LIQUIDITY: Exit.PARTNER,
+}  # fmt: skip
+_ODDS_MIN = 0.001
+
+
+def protected(model: Model | None, settings: Protection, costs: Costs | None = None, *, learns: bool = True) -> Defend:
+    """Return the defences of a node with these settings. Unless it `learns`, reports affect no later payment."""
+    return lambda stage: Controls(stage, model, settings, costs, learns=learns)
+
+
+class Controls(Defences):
+    def __init__(
+        self, stage: Stage, model: Model | None, settings: Protection, costs: Costs | None = None, *,
+        learns: bool = True,
+    ) -> None:  # fmt: skip
+        super().__init__(stage.proofs, model, costs, ASSUMED, stage.from_ns)
+        self._settings, self._learns = settings, learns
+        self._has_sim_cool_down = not (settings.cooling_days and settings.swap_allowance_minor)
+        self._has_pin_cool_down = not (settings.cooling_days and settings.reset_allowance_minor)
+        self._paid: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)  # times and amounts, unless exempt
+        self._reports: defaultdict[int, dict[int, Complaint]] = defaultdict(dict)  # by reporter and `paid_ns`
+        self._reported: defaultdict[Recipient, dict[int, int]] = defaultdict(dict)  # times, by reporter
+        self._rejected_ns: dict[int, int] = {}
+        if model:
+            odds_min = min(_ODDS_MIN, self.pre_filter.odds_min)
+            self.pre_filter = self.pre_filter._replace(odds_min=odds_min, stake_min_minor=0.0)
+
+    def begin(self, columns: Ints, own_limits_minor: Ints) -> None:
+        self._columns = columns
+        if not self._model:  # Any payment counts towards the day's total.
+            columns[columns[:, f.KIND] == ledger.CUSTOMER, ledger.WATCH] = 1
+
+    def facts(self, columns: Ints, payment: Ints, reporters: int = 0, probability: float | None = None) -> Facts:
+        now_ns, account, payee, kind, _, amount_minor, _, _, destination, is_known = payment.tolist()
+        payer, way = columns[account], _EXITS.get(columns.item(payee, f.KIND), Exit.BUSINESS)
+        if way in (Exit.PERSON, Exit.BUSINESS):
+            is_known = not relations.is_new(relations.find(payer, payee), amount_minor, now_ns)
+        sim_ns, reset_ns = swapped_ns(payer), payer.item(f.PIN_SET)
+        reset_ns *= reset_ns > payer.item(f.CREATED) + f.FIRST_PIN_NS
+        today_minor = swap_minor = reset_minor = 0
+        for paid_ns, paid_minor in self._paid.get(account, ()):
+            today_minor += paid_minor * (paid_ns > now_ns - p.DAY_NS)
+            swap_minor += paid_minor * (0 < sim_ns <= paid_ns)
+            reset_minor += paid_minor * (0 < reset_ns <= paid_ns)
+        return Facts(
+            now_ns, amount_minor, way, bool(is_known), sim_ns, reset_ns, today_minor, swap_minor, reset_minor,
+            reporters, probability, is_own_bank=kind == p.BANK and destination == p.OWN,
+        )  # fmt: skip
+
+    def reporters(self, payment: Ints) -> int:
+        times_ns = self._reported.get((payment.item(p.PAYEE), payment.item(p.DESTINATION)))
+        since_ns = payment.item(p.TIME) - 30 * p.DAY_NS
+        return sum(one > since_ns for one in times_ns.values()) if times_ns else 0
+
+    def obstacles(self, columns: Ints, payment: Ints, row: Row | None) -> Obstacles:
+        """Also add the reports to `row`, as a node does before it asks for the score."""
+        reporters, probability = 0, 0.0 if self._model else None
+        if row is not None:
+            reporters = self.reporters(payment)
+            row[f.SECOND_FEATURE_COUNT + (payment.item(p.KIND) in p.RAILS)] = min(reporters, 3)
+            if self._model:
+                probability = self._model.probabilities(row[None, :], self._costs).item()
+        if columns.item(payment.item(p.PAYER), f.KIND) != ledger.CUSTOMER:
+            return super().obstacles(columns, payment, row)
+        found = protection.obstacles(self._settings, self.facts(columns, payment, reporters, probability))
+        earlier = cool_down(columns, payment, after_swap=self._has_sim_cool_down, after_reset=self._has_pin_cool_down)
+        if earlier != NO_OBSTACLES and not found.refuses:
+            found = earlier if earlier.refuses else found._replace(challenges=True, until_ns=earlier.until_ns)
+        return self._provable(columns, payment, found)
+
+    def _decide(self, columns: Ints, payment: Ints, row: Row, proof: Proof) -> FraudDecision:
+        if payment[p.KIND] == p.BANK:
+            payment = payment.copy()
+            payment[p.IS_KNOWN] = protection.is_exempt(self._settings, self.facts(columns, payment))
+        return super()._decide(columns, payment, row, proof)
+
+    def note_payment(self, columns: Ints, payment: Ints, obstacles: Obstacles) -> None:
+        if not protection.is_exempt(self._settings, facts := self.facts(columns, payment)):
+            self._paid[payment.item(p.PAYER)].append((facts.now_ns, facts.amount_minor))
+
+    def report(self, complaint: Complaint) -> Reach:
+        """Take a report. The block and the reversals of 0.3.0 remain for whatever a report does not achieve."""
+        own = self._reports[complaint.account]
+        reach = protection.reach(
+            self._settings, knows_pin=complaint.knows_pin, knows_id=complaint.knows_id,
+            age_ns=complaint.at_ns - complaint.paid_ns,
+            earlier_reports=len(own.keys() - {complaint.paid_ns}) * complaint.is_by_menu,
+        )  # fmt: skip
+        if reach.steps:
+            own[complaint.paid_ns] = complaint
+            for account, destination in complaint.recipients if self._learns else ():
+                if self._columns[account, f.KIND] != ledger.AGENT:
+                    self._reported[account, destination][complaint.account] = complaint.at_ns
+                    self._columns[account, ledger.WATCH] = ledger.BOTH_WAYS
+        return max(reach, super().report(complaint))
+
+    def reject(self, account: int, recipients: tuple[Recipient, ...], at_ns: int) -> None:
+        self._rejected_ns[account] = at_ns
+        for recipient in recipients:
+            self._reported[recipient].pop(account, None)
