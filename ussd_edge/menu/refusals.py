@@ -60,6 +60,7 @@ REFUSED = {
     "day_limit_exceeded": N_("This exceeds your daily limit."),
     "week_limit_exceeded": N_("This exceeds your weekly limit."),
     "month_limit_exceeded": N_("This exceeds your monthly limit."),
+    "cooling_off_limit_exceeded": N_("New SIM or PIN: your payments are limited for a few days."),
     "payee_balance_limit_exceeded": N_("This would exceed the recipient's balance limit."),
     "payer_dormant": N_("Your account is dormant. Change your PIN to use it again."),
     "pin_is_temporary": N_("Your PIN is temporary. Change it first."),
@@ -144,6 +145,7 @@ LIMITS = {  # used if the ledger reports the limit's value
     "month_limit_exceeded": N_("Your limit is {limit} a month. Today you can still pay {left}."),
 }
 _REFUSED_OTHERWISE = N_("The request failed. Nothing was paid.")
+_ALLOWANCE = N_("New SIM or PIN: until {until}, only {left} is left for cash and new payees.")
 _TOO_LITTLE = N_("Insufficient balance. You need {cost} with the fee and have {has}.")
 _SAY_IF_MONEY_MOVED = frozenset({
     SESSION_LOST, "held_for_review", "reversal_is_reserved", "refused_by_fraud_check", "request_already_paid",
@@ -189,6 +191,8 @@ def _sentence(answer: Answer, order: Order | None) -> str:
         if status == "amount_outside_tariff":
             is_too_little = order.amount_minor < answer.limit_minor
             status = "amount_under_tier_minimum" if is_too_little else "amount_over_tier_maximum"
+    if answer.until_ns and status == "cooling_off_limit_exceeded":
+        return _ALLOWANCE
     if answer.limit_minor and status in LIMITS:
         return LIMITS[status]
     return REFUSED.get(answer.status, _REFUSED_OTHERWISE)
