@@ -1,4 +1,4 @@
-"""Asks the ledger whether a customer can register and pay now. It only reads."""
+"""Asks the ledger whether a customer can register and pay now, and is protected. It only reads."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from typing import Any
 from kibubu.config.v1 import config_pb2
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
+from cluster.host.findings import OK, PROBLEM, WARNING, Finding, or_ok
 from cluster.profile.products import TARIFF_TABLES
 from cluster.profile.reading import Profile
 from cluster.setup.first_accounts import look_up
+from cluster.setup.system_accounts import REIMBURSEMENTS
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import CURRENCIES
@@ -44,7 +45,18 @@ class ServiceChecks:
         return [
             *or_ok(list(self._registration()), "registration", "a customer can register, and deposit at an agent"),
             *payments,
+            self._protection(),
         ]
+
+    def _protection(self) -> Finding:
+        if not self._in_force("protection"):
+            text = "is off: customers cannot report fraud, and unusual payments do not wait"
+            if self._profile and "protection" in self._profile.documents:
+                return Finding(WARNING, "protection", text, f"check `protection.effective` in the profile, {_APPLY}")
+            return Finding(WARNING, "protection", text, "turn the controls on: docs/staff/protection.md")
+        (fund,) = look_up(self._caller, [("system", f"{self._currency}/{REIMBURSEMENTS}")], self._ledger)
+        amount = CURRENCIES[self._currency].text(fund.credits_posted_minor - fund.debits_posted_minor)
+        return Finding(OK, "protection", f"its document is in force, and {amount} is set aside for reimbursements")
 
     def _registration(self) -> Iterator[Finding]:
         rules = self._content("customers", self._currency)

@@ -223,7 +223,13 @@ def _tax_accounts(profile: Profile) -> list[FirstAccount]:
 def _open_accounts(profile: Profile, caller: Caller) -> None:
     if not system_accounts.are_there(caller, profile.operator.currency):
         system_accounts.seed_currency(caller, profile.operator.currency)
-    for one in _tax_accounts(profile):
+    accounts, currency = _tax_accounts(profile), CURRENCIES[profile.operator.currency]
+    if "protection" in profile.documents:
+        handle = f"{currency.letters}/{system_accounts.REIMBURSEMENTS}"
+        accounts.append(
+            FirstAccount("Fraud reimbursements", "system", handle, AccountKind.SUSPENSE, ledger=currency.number)
+        )
+    for one in accounts:
         if not look_up(caller, [(one.key, one.value)], one.ledger)[0].account_number:
             create_accounts(caller, [one])
 

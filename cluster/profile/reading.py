@@ -26,7 +26,7 @@ from kibubu_process.settings import CustomerCare, Text, between, one_of
 
 Content = dict[str, Any]
 DATE_FIELDS = {"tariff": "effective_date"} | dict.fromkeys(
-    ("savings", "overdraft", "standing_orders", "qr"), "effective"
+    ("savings", "overdraft", "standing_orders", "qr", "protection"), "effective"
 )
 _FRAUD = ("fraud_rules", "fraud_thresholds")
 _KINDS = ("customers", "statements", *_FRAUD, *DATE_FIELDS)  # The limits are stored before the prices.

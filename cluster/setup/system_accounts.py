@@ -22,6 +22,8 @@ SYSTEM_ACCOUNTS = (
     FirstAccount("Commissions paid", "system", "KES/commissions", AccountKind.OTHER, flags=0),
     FirstAccount("Vouchers", "system", "KES/vouchers", AccountKind.SUSPENSE),
 )
+# A node opens the accounts of customer protection at their first use, but the operator funds this one beforehand.
+REIMBURSEMENTS = "fraud-reimbursements"
 # For remittances to Uganda.
 LIQUIDITY = (
     FirstAccount("Liquidity", "system", "KES/liquidity", AccountKind.LIQUIDITY),

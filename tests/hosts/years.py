@@ -23,7 +23,7 @@ def install(site: Site) -> None:
         page.follow("Back up the console")
         with _first_backups(site):
             judged = page.follow("Check the service")
-        assert not re.search(r"warning +(registration|payments|jobs|backups|console)", judged), judged
+        assert not re.search(r"warning +(registration|payments|protection|jobs|backups|console)", judged), judged
         shown = page.follow()
     assert "CON Acme Cash" in shown
     assert "GHS 50.00" in site.workstation.run("kibubu balance 0244000002")

@@ -64,7 +64,11 @@ def service(tmp_path):
 
 def test_each_missing_step_is_named_until_it_is_taken(service, monkeypatch):
     no_agent, no_tariff = "problem no agent has float", "problem no tariff in GHS is in force"
-    service.expect("problem nobody can register", no_agent, no_tariff, "problem system accounts are missing")
+    at_first = "problem nobody can register", no_agent, no_tariff, "problem system accounts are missing"
+    for year in 2099, 2020:
+        service.expect(*at_first, "warning is off")
+        service.put("protection", PROFILE.documents["protection"] | {"effective": datetime(year, 1, 1, tzinfo=UTC)})
+    service.expect(*at_first)
     service.put("tiers", PROFILE.documents["tiers"])
     system_accounts.seed_currency(service.caller, "GHS")
     service.put("customers", {"currency": "GHS", "tier_by_id": {"passport": 1}})

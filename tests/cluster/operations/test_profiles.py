@@ -43,6 +43,7 @@ def in_thread(test):
 
 def apply(caller, *edits, country="SN", day="2024-01-01", **options):
     text = re.sub(r"(?<=effective_date = )\S+", day, new_profile(operator_of("Acme", country), "*123#"))
+    text = re.sub(r"(?<=effective = )\S+", "2024-01-01T00:00:00Z", text)
     for old, new in edits:
         text = text.replace(old, new)
     steps = profiles.apply_profile(profile_of(text, Path("p.toml")), caller, print, **options)
@@ -71,7 +72,7 @@ def test_run_that_is_killed_after_every_write_still_finishes(caller, monkeypatch
         return answer
 
     monkeypatch.setattr(caller, "leader", dying)
-    for _ in range(8):
+    for _ in range(10):
         with pytest.raises(InterruptedError):
             apply(caller)
     assert apply(caller) == {}
@@ -79,13 +80,15 @@ def test_run_that_is_killed_after_every_write_still_finishes(caller, monkeypatch
         "tiers",
         "accounts",
         "accounts",
+        "accounts",
         "customers",
         "statements",
         "fraud_rules",
         "fraud_thresholds",
         "tariff",
+        "protection",
     ]
-    assert ("Taxe", 0) in everybody(caller)
+    assert {("Taxe", 0), ("Fraud reimbursements", 0)} <= set(everybody(caller))
 
 
 @in_thread

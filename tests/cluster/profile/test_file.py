@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -38,6 +39,8 @@ def init(layout, country, *more, fails=False):
 @pytest.mark.parametrize("country", ["KE", "TZ", "UG", "GH", "NG", "SN", "CM", "ZM"])
 def test_new_profile_is_valid_and_marked_and_pays_nobody_for_moving_money_in_a_circle(layout, country):
     init(layout, country)
+    FILE.write_text(re.sub(r"(?m)^# (?=\w+_minor = )", "", FILE.read_text()))  # The examples are valid too.
+    assert read_profile(FILE).documents["protection"]["wait_from_minor"]
     assert "no mistake found" in kibubu(layout, "profile", "check")
     assert f"# {'PLACEHOLDER' if country in ('CM', 'ZM') else 'SAMPLE'} prices" in FILE.read_text()
     tariff = tariff_of(tomli_w.dumps(read_profile(FILE).documents["tariff"]).encode(), country)
@@ -77,7 +80,8 @@ def test_init_writes_nothing_for_a_wrong_option_and_never_overwrites(layout):
         ("[5_001,", "\n[6_000,", "tariff.send_money.bands[1]"),
         ('"7.5"', '"700"', "tariff.taxes[0].percent: must be"),
         ("rules.currencies.NGN]", "rules]\ncap_minor = 1", "fraud_rules.cap_minor: needs a currency"),
-        ("from_minor = ", "from_minor = -", "fraud_rules.currencies.NGN.sim_cool_down_from_minor: must be"),
+        ("# wait_from_minor = ", "wait_from_minor = -", "protection.wait_from_minor: "),
+        ("down_from_minor = ", "down_from_minor = -", "fraud_rules.currencies.NGN.sim_cool_down_from_minor: must be"),
         ("numbers = true", "numbers = 1", "statements.shorten_numbers: Expected `bool`"),
         ("above_minor = ", "above_minor = -", "fraud_thresholds.currencies.NGN.two_person_above_minor: must be"),
     ],

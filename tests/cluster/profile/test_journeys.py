@@ -111,6 +111,7 @@ def test_from_init_to_a_statement(layout, monkeypatch, country, language, id_num
     assert re.findall(r"(\w+): stored", again) == ["savings", "overdraft", "qr"]
     assert ("which you edited" in again, layout.config_file(EDGE).read_text()) == (True, edited)
     assert re.search(r"ok +registration .*\nok +payments ", judged := result_of(layout, "doctor").output), judged
+    assert re.search("ok +protection ", judged), judged
     assert "has the profile's documents" in kibubu(layout, "profile", "apply", profile.path)
     if country == "ET":
         refused_profile_changes_nothing(layout, profile_of_home(layout))
