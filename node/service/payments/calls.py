@@ -121,6 +121,7 @@ class Retry:
             original.payer_balance_minor = original.payer_available_minor = 0
             original.voucher_secret, original.balance_is_withheld = "", True
             original.ClearField("payer_has_minor")
+            original.ClearField("waiting")
             if pin_check is not None and pin_check.position:  # A malformed PIN is not logged and uses no attempt.
                 original.pin_tries_left = pin_check.pin_tries_left
             self.listener.put(index, original)

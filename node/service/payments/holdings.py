@@ -11,11 +11,14 @@ from kibubu.holdings.v1 import holdings_pb2 as pb
 
 from node.ledger.columns import AccountKind, Column
 from node.ledger.commands import OWNER
+from node.ledger.records import asked_id
 from node.ledger.statuses import TransferCode
 from node.service.accounts.closings import is_closed
-from node.service.payments.history import receipt_text
+from node.service.payments import waits
+from node.service.payments.history import receipt_text, reference_text
+from node.service.payments.outside import outside_party
 from node.service.payments.view import LedgerView
-from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 RESERVATIONS_READ_MAX = 200  # for each account; the others are listed as one sum
 
@@ -81,6 +84,21 @@ def sources_of(view: LedgerView, holder: int, amount_minor: int) -> dict[int, in
     return sources
 
 
+def recovery_of(
+    view: LedgerView, chain_id: int, holder: int, amount_minor: int, payment_id: int = 0
+) -> tuple[dict[int, int], bytes]:
+    """Return each account's part of an amount, with waiting money, and the transfers that must precede the chain.
+
+    The given payment's own waiting money is taken first. Other payers' waiting money is taken last.
+    """
+    own_minor = sum(one.amount_minor for one in waits.of_account(view.store, holder) if one.payment_id == payment_id)
+    parts = sources_of(view, holder, amount_minor - own_minor)
+    freed = waits.freeing(view, chain_id, holder, amount_minor - sum(parts.values()), payment_id)
+    if freed.amount_minor:
+        parts = {holder: parts.pop(holder, 0) + freed.amount_minor} | parts
+    return parts, freed.transfers
+
+
 def holdings_of(view: LedgerView, holder: int) -> list[pb.Holding]:
     """List everything, sorted by kind. A closed account has nothing, because it is empty and can never pay."""
     store, funds = view.store, fund_accounts(view.store, holder)
@@ -94,6 +112,7 @@ def holdings_of(view: LedgerView, holder: int) -> list[pb.Holding]:
     ]
     reserved_minor = sum(store.columns.item(account, Column.DEBITS_PENDING) for account in funds)
     found += _reserved_payments(view, funds)
+    found += _waiting_money(view, holder)
     found += (item for one in DECLARED if one.items is not None for item in one.items(view, holder))
     reserved_minor -= sum(one.amount_minor for one in found if one.kind == pb.HOLDING_KIND_RESERVED)
     if reserved_minor > 0:
@@ -117,12 +136,33 @@ def _sub_accounts(store: LedgerStore, holder: int, names: Mapping[AccountKind, s
 
 
 def _reserved_payments(view: LedgerView, accounts: Iterable[int]) -> Iterator[pb.Holding]:
-    store, sums_minor = view.store, Counter[tuple[str, int]]()
+    store, sums_minor, payments = view.store, Counter[str](), {}
     for account in accounts:
         for reference in store.waiting_references([*TransferCode], debit_account=account)[:RESERVATIONS_READ_MAX]:
             if (payment := view.past.payment_of(leg := store.transfer_at(reference))) is not None:
-                sums_minor[receipt_text(store, payment), int(payment.record["kind"])] += int(leg.record["amount_minor"])
-    for (receipt, kind), minor in sums_minor.items():
-        yield pb.Holding(
-            kind=pb.HOLDING_KIND_RESERVED, name="payment", amount_minor=minor, reference=receipt, payment_kind=kind
-        )
+                payments[receipt := receipt_text(store, payment)] = payment
+                sums_minor[receipt] += int(leg.record["amount_minor"])
+    for receipt, payment in payments.items():
+        if view.time_ns() < (due_ns := waits.due_ns(store, payment)):
+            party = outside_party(store, payment)
+            payee = f"{party.institution_name} {party.number}" if party is not None else reference_text(payment)
+            yield _reserved(store, "waiting_payment", payment, sums_minor[receipt], payee, due_ns)
+        else:
+            yield _reserved(store, "payment", payment, sums_minor[receipt])
+
+
+def _waiting_money(view: LedgerView, holder: int) -> Iterator[pb.Holding]:
+    for one in waits.of_account(view.store, holder)[:RESERVATIONS_READ_MAX]:
+        if (payment := view.past.payment(one.payment_id)) is not None:
+            payer = view.parties.name_of(int(payment.record["payer_account"]))
+            yield _reserved(view.store, "waiting_money", payment, one.amount_minor, payer, one.until_ns)
+
+
+def _reserved(
+    store: LedgerStore, name: str, payment: StoredPayment, amount_minor: int, other_name: str = "", until_ns: int = 0
+) -> pb.Holding:
+    return pb.Holding(
+        kind=pb.HOLDING_KIND_RESERVED, name=name, amount_minor=amount_minor, reference=receipt_text(store, payment),
+        payment_kind=int(payment.record["kind"]), other_name=other_name, until_time_ns=until_ns,
+        payment_id=asked_id(payment.record).to_bytes(16) if until_ns else b"",
+    )  # fmt: skip

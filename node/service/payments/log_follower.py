@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from node.ledger.records import OFFSET_BITS, Records
+from node.service.payments import waits
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
 
@@ -25,6 +26,7 @@ class Reserved(NamedTuple):
     timestamp_ns: int
     record: Any
     payment_reference: int
+    has_wait: bool
 
     @property
     def payment_id(self) -> int:
@@ -94,7 +96,10 @@ class LogFollower:
         if not len(payments):
             return
         offsets, base = self._wanted(payments).nonzero()[0], batch.position << OFFSET_BITS
+        marks = opened.entry.transfers["reference"]
         for offset, record in zip(offsets.tolist(), payments[offsets], strict=True):
             leg = int(record["first_transfer"])
             if int(record["legs"]) and not int(batch.outcomes[leg, 0]) & 0xFFFFFFFF:  # Neither refused nor a retry.
-                yield Reserved(base | leg, batch.timestamp_ns, record, base | offset)
+                yield Reserved(
+                    base | leg, batch.timestamp_ns, record, base | offset, marks.item(leg) >> 32 == waits.MARK
+                )

@@ -19,6 +19,7 @@ from node.service.payments.history import payment_id_of, reference_text
 from node.service.payments.holdings import fund_accounts
 from node.service.payments.outside import outside_party
 from node.service.payments.view import LedgerView
+from node.service.payments.waits import is_of_wait
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
 _PENDING, _POST, _VOID = int(TransferFlag.PENDING), int(TransferFlag.POST), int(TransferFlag.VOID)
@@ -61,7 +62,7 @@ def _moves(view: LedgerView, account: int, since_ns: int, *, with_reserved: bool
             yield _Move(transfer, view.store.transfer_at(int(transfer.outcome["original"])))
         elif flags & _PENDING:
             waits = with_reserved and not view.store.pending_end(reference_of(transfer.position, transfer.offset))
-            if waits and int(transfer.record["debit_account"]) == account:
+            if waits and int(transfer.record["debit_account"]) == account and not is_of_wait(view.store, transfer):
                 yield _Move(transfer, transfer)
         elif not flags & _VOID:
             yield _Move(transfer, transfer)

@@ -72,6 +72,13 @@ class Signing(Struct, frozen=True, gc=False):
     on_validation: Callable[[], None] | None = None  # Called when the order releases its lock to ask the payee.
 
 
+class Freed(Struct, frozen=True, gc=False):
+    """Waiting money that a chain may take, and the linked transfers that must precede the chain (waits.py)."""
+
+    transfers: bytes = b""
+    amount_minor: int = 0
+
+
 class Posting(Struct, frozen=True, gc=False):
     """How an order's legs differ from the default, which posts principal, fee and excise duty at once."""
 
@@ -82,6 +89,7 @@ class Posting(Struct, frozen=True, gc=False):
     waits_as: PaymentStatus = OK  # The payment's status while the money is reserved. Alone, it sets no time-out.
     is_covered: bool = False  # The money is already reserved, so the funds check is skipped.
     command: raft_pb2.Command | None = None  # It is logged if the payment has legs.
+    freed: Freed = Freed()
 
 
 class Order(Struct, frozen=True, gc=False):

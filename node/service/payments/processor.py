@@ -24,6 +24,7 @@ from node.service import sources
 from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
+from node.service.payments import waits
 from node.service.payments.extensions import AllMerchantNotes
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.order import OK
@@ -92,15 +93,20 @@ class PaymentProcessor:
         try:
             # The legs are built while the sidecar works, on the assumption that it allows every payment.
             scores = await self.risk.score(rows, answers, before, batches, now_ns, lambda: self._build_legs(decided))
+            context.protections = view.protection.by_ledger(now_ns)
+            protected = self.risk.protected_payers(scores, rows, context)
             if fast and fast_scored:
                 own = _part(scores, rows, places, fast_scored.places)
-                passed, doubtful = fast.split(*self.risk.allow_fast(*own, fast_scored.payee_names, now_ns))
+                passed, doubtful = fast.split(*self.risk.allow_fast(*own, fast_scored.payee_names, now_ns, protected))
                 decided, scored = _merged(decided, doubtful), _merged(scored, doubtful)
             else:
                 passed = fast and fast.unscored()
             if scored:
-                self._assess(scored, *_part(scores, rows, places, [one.place for one in scored]), context)
+                self._assess(scored, *_part(scores, rows, places, [one.place for one in scored]), protected, context)
             self._build_legs(decided)
+            for one in scored:
+                if one.wait_s:
+                    await waits.mark(view.store, self._admission, one)
             if watch.accounts and _involves(staged, fast, watch.accounts):
                 raise RevokedError
             return await self._post(decided, passed, term, outcomes)
@@ -114,10 +120,18 @@ class PaymentProcessor:
             if one.transfers is None:
                 build_legs(self._view.parties, one)
 
-    def _assess(self, payments: list[StagedPayment], scores: Scored | None, rows: Payments, context: Context) -> None:
+    def _assess(
+        self,
+        payments: list[StagedPayment],
+        scores: Scored | None,
+        rows: Payments,
+        protected: Set[int],
+        context: Context,
+    ) -> None:
         """Turn each score into a fraud decision, and discard the legs of the payments that are not simply allowed."""
         context.risk_rules = self.risk.apply_scores(payments, scores, rows, context.now_ns)
         apply_risk_rules(self._view, payments, context)
+        self.risk.protect(payments, protected, context)
         self.risk.conclude(payments)
         for one in payments:
             if one.risk.status or one.refusal:

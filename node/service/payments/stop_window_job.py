@@ -17,9 +17,11 @@ from typing import Any
 
 from node.consensus.contract import Consensus
 from node.ledger import layout
+from node.ledger.records import TRANSFER
 from node.ledger.statuses import Status, TransferCode
 from node.payments.plan import pack_stop_end
 from node.service import sources
+from node.service.payments import waits
 from node.service.payments.history import PaymentHistory
 from node.service.payments.log_follower import LogFollower
 from node.service.rpc.admission import Admission
@@ -29,7 +31,7 @@ from node.storage.books.ledger_store import LedgerStore
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.2
 POSTS_IN_ENTRY_MAX = 500  # Each payment has at most eight legs.
-_Due = tuple[int, int, int, int]  # Monotonic due time, payment ID, number of legs, and refused attempts.
+_Due = tuple[int, int, int, int, bool]  # Monotonic due time, payment ID, legs, refused attempts, and `has_wait`.
 _USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
 
 
@@ -44,7 +46,7 @@ class StopWindowJob:
     ) -> None:
         self._consensus = consensus
         self._log = LogFollower(store, (TransferCode.PRINCIPAL,), lambda payments: payments["stop_s"] > 0, timed=False)
-        self._past = PaymentHistory(store)
+        self._store, self._past = store, PaymentHistory(store)
         self._admission = admission
         self._time_ns = time_ns
         self._monotonic_ns = monotonic_ns
@@ -58,7 +60,7 @@ class StopWindowJob:
             return 0
         for sent in await self._log.look():
             due_ns = self._due_ns(sent.timestamp_ns, sent.record)
-            heapq.heappush(self._due, (due_ns, sent.payment_id, int(sent.record["legs"]), 0))
+            heapq.heappush(self._due, (due_ns, sent.payment_id, int(sent.record["legs"]), 0, sent.has_wait))
         posted = 0
         while due := self._take_due():
             try:
@@ -80,16 +82,22 @@ class StopWindowJob:
         return due
 
     async def _post(self, due: Sequence[_Due]) -> int:
-        packed = [pack_stop_end(number, legs, stopped=False, number=tries) for _, number, legs, tries in due]
+        packed = [self._chain(*one[1:]) for one in due]
         statuses = (await self._admission.submit(transfers=b"".join(packed))).replies["status"].tolist()
         posted = at = 0
-        for when, payment_id, legs, tries in due:
-            leg_statuses, at = statuses[at : at + legs], at + legs
+        for (when, payment_id, legs, tries, has_wait), chain in zip(due, packed, strict=True):
+            leg_statuses = statuses[at : at + len(chain) // TRANSFER.itemsize]
+            at += len(leg_statuses)
             posted += not leg_statuses[0]
             # Else it was stopped.
             if any(status in _USED for status in leg_statuses) and self._still_waits(payment_id):
-                heapq.heappush(self._due, (when, payment_id, legs, tries + 1))
+                heapq.heappush(self._due, (when, payment_id, legs, tries + 1, has_wait))
         return posted
+
+    def _chain(self, payment_id: int, legs: int, tries: int, has_wait: bool) -> bytes:
+        chain = pack_stop_end(payment_id, legs, stopped=False, number=tries)
+        stored = self._past.payment(payment_id) if has_wait else None
+        return chain if stored is None else waits.with_reservation(self._store, chain, stored.transfers, tries)
 
     def _still_waits(self, payment_id: int) -> bool:
         stored = self._past.payment(payment_id)

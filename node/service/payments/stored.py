@@ -16,7 +16,7 @@ from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.plan import funding_id
 from node.payments.receipts import ParsedReceipt
 from node.service.accounts.sub_accounts import SubAccounts
-from node.service.payments import protection
+from node.service.payments import protection, waits
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import id_of, original_of, reference_text
 from node.service.payments.long_references import whole_reference
@@ -30,6 +30,7 @@ from node.service.payments.stages.outcome import (
     add_question,
     add_receipt,
     add_stop_time,
+    add_wait,
     judge_by_legs,
     model_name,
     refusal,
@@ -102,6 +103,7 @@ class StoredPayments:
         elif outcome.status == PaymentStatus.INSUFFICIENT_FUNDS and has_shown_pin:
             source = order.payee_account if order.terms.moves_to_payer else order.payer_account
             outcome.payer_has_minor = max(self._past.available_minor(source), 0)
+            waits.add_waiting(self._store, source, outcome.waiting)
 
     def outcome_in(self, stored: StoredPayment) -> payments_pb2.Outcome:
         """Return the outcome that the payment's record and legs show."""
@@ -141,6 +143,7 @@ class StoredPayments:
         add_question(outcome, int(record["question"]))
         add_receipt(outcome, self._store.receipts, stored.offset, int(record["ledger"]))
         add_stop_time(outcome, int(record["stop_s"]))
+        add_wait(outcome, waits.wait_s_of(stored.transfers))
         if outcome.gsma_code:
             add_limit(outcome, self._store.columns[payer_account], self._store.tiers, stored.timestamp_ns)
         return outcome

@@ -19,7 +19,7 @@ from node.service.accounts import blocks
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.installed import PRODUCTS
 from node.service.limits import PAYMENTS_IN_CALL_MAX, RECENT_PAYMENTS_MAX
-from node.service.payments import manual_debits, pin_orders
+from node.service.payments import manual_debits, pin_orders, waits
 from node.service.payments.calls import Reply, response_of, unpacked
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.pipeline import PaymentPipeline
@@ -237,6 +237,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 row = self._view.store.applied_row(order.payer_account)
                 response.balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
                 response.available_minor = response.balance_minor - int(row[Column.DEBITS_PENDING])
+                waits.add_waiting(self._view.store, order.payer_account, response.waiting)
                 response.name = self._view.parties.name_of(order.payer_account)
                 if count := min(request.recent_max, RECENT_PAYMENTS_MAX):
                     recent = recent_payments(

@@ -14,6 +14,7 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KindTerms, terms_of
+from node.service.payments import waits
 from node.service.payments.history import PaymentHistory, receipt_text, reference_as_id
 from node.service.payments.long_references import whole_reference
 from node.service.payments.manual_debits import ManualReceipts
@@ -55,12 +56,13 @@ class Lines:
         """Return the line for one payment's moves, given newest first.
 
         Returns None for incoming money that has not arrived, because the payee must neither rely on it nor learn of a
-        fraud hold. `is_posted` means that the moves are a reservation that has since been posted.
+        fraud hold. `is_posted` means that the moves are a reservation that has since been posted. A recipient's wait
+        has no line either, because it is no payment.
         """
         first = moves[-1]
         pays = first.debits(self._account)
         is_unmoved = first.flags & _NOT_MOVED and not is_posted
-        if is_unmoved and not pays:
+        if is_unmoved and (not pays or waits.is_of_wait(self._store, first.leg)):
             return None
         line = StatementLine(
             timestamp_ns=first.transfer.timestamp_ns,

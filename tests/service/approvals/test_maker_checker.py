@@ -53,6 +53,7 @@ from tests.service.products.rails.exchange import (
 )
 from tests.service.staff.desk import DAY_S, Desk
 from tests.service.street import AbortedError
+from tests.service.waiting import release_request
 
 MAKER = "operator/amina"
 PENDING, APPROVED, REJECTED, EXPIRED = (
@@ -79,6 +80,7 @@ SUMMARIES = {
     "settlement": "Settle a difference with a partner",
     "number-change": "Change the phone number of ",
     "court-hold": "Pay out the court hold HC 1: KES 500.00 of ",
+    "wait-release": "End the wait of ",
     "legal-hold": "Release a legal hold on account #",
     "erasure": "Erase the personal data of account #",
     "overdraft-write-off": "Write off the overdraft of Customer",
@@ -125,6 +127,8 @@ class Bank(Desk):
             await self.call("RecordStatement", MAKER, **unknown_line(self)[0])
         if policy == "legal-hold":
             await self._request_legal_hold("PlaceLegalHold")
+        if policy == "wait-release":
+            self.release = await release_request(self)
         if policy == "erasure":
             self.former = await self._former_customer()
         if policy == "court-hold":
@@ -214,6 +218,9 @@ class Bank(Desk):
         await self.call(
             "ProposeNumberChange", MAKER, request_id=self.new_id(), account_number=self.me.account, msisdn="0799000077"
         )
+
+    async def _request_wait_release(self) -> None:
+        await self.call("ProposeWaitRelease", MAKER, **self.release)
 
     async def _request_court_hold(self) -> None:
         await self.call("ProposeCourtHoldEnd", MAKER, pays_out=True, **self.hold)
@@ -325,6 +332,8 @@ async def test_an_expired_request_cannot_be_approved(bank: Bank, policy: str) ->
     assert len(await bank.pending()) == 1
     bank.wait(3)
     assert ((await bank.approval()).state, await bank.pending()) == (EXPIRED, [])
+    if policy == "wait-release":  # The wait has ended by itself.
+        bank.before = bank.effects()
     await bank.answer("operator/baraka")
     assert ((await bank.approval()).state, bank.effects()) == (EXPIRED, bank.before)
 

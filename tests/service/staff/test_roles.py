@@ -28,6 +28,7 @@ OF_SECOND_PERSONS = (
     f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
     "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches "
     f"{OF_OUTGOING} ProposeResolution GetPartnerReport ListPartners ListInstitutions "
+    "ProposeWaitRelease "
     "PlaceCourtHold ProposeCourtHoldEnd ProposeAllocation ProposeIncomingResolution ProposeBankAccount ListRuns"
 )
 # Written out a second time, by role, so that a new right cannot come in unseen.
@@ -36,6 +37,7 @@ RIGHTS = {
     "ListAccountHolders ListAccountOwners GetOutsidePayment SetLegalFreeze SetPartyBlock",
     "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain "
     + "LookupIdNumber RecordId ProposeNumberChange PlaceCourtHold ProposeCourtHoldEnd StopStandingOrder "
+    + "ProposeWaitRelease "
     + OF_OUTGOING,
     "analyst": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment "
     "PutDocument GetFraudLists ChangeFraudList",

@@ -1,7 +1,7 @@
 """Builds the feed events of a page's ordinary payments, with vectorised code.
 
-An ordinary payment is in one currency, and was paid at once or reserved for a partner or a stop window. Its event must
-equal what single_events.py builds record by record, and a test compares the two for every payment kind.
+An ordinary payment is in one currency, has no wait, and was paid at once or reserved for a partner or a stop window.
+Its event must equal what single_events.py builds record by record, and a test compares the two for every payment kind.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.taxes import TAX_MARK
 from node.service.accounts.sub_accounts import OWN_MOVE
 from node.service.outputs.feed import transfer_events
+from node.service.payments import waits
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.long_references import CUT_BYTES_MIN
 from node.service.payments.named_taxes import TAX_FIELDS, packed_taxes
@@ -62,6 +63,7 @@ def are_ordinary(store: LedgerStore, payments: Payments) -> Records:
     mask &= (records["legs"] > 0) & (records["amount_minor"] > 0) & (records["answer"] == 0)
     mask &= np.char.str_len(records["reference"].view("S20")) < CUT_BYTES_MIN
     mask &= payments.references == store.payment_references([*map(int.from_bytes, ids_of(records))])
+    is_odd |= payments.legs["reference"] >> 32 == waits.MARK
     mask[payments.owners[is_odd]] = False
     return mask
 

@@ -15,13 +15,14 @@ from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.layout import O_ORIGINAL
 from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.ledger.tiers import NS
 from node.payments.kinds import BUSINESS_KEYS, KINDS
 from node.service.accounts.sub_accounts import owner_of
 from node.service.limits import EXPORT_PAGE_BYTES_MAX
 from node.service.outputs.feed.notices import notices_in
 from node.service.outputs.feed.remaining_limit import add_remaining_limit
 from node.service.outputs.feed.shards import WHOLE, Shard
-from node.service.payments import manual_debits
+from node.service.payments import manual_debits, waits
 from node.service.payments.history import id_of
 from node.service.payments.outside import outside_party
 from node.service.payments.stops import number_of
@@ -79,6 +80,8 @@ class SingleEvents:
         event.state = _state_of(event.outcome, stored)
         for transfer, leg in zip(stored.transfers, stored.legs, strict=True):
             _note_balances(event, transfer, leg)
+        if event.outcome.wait_until_ns and not event.outcome.status:  # The recipient's wait follows the legs.
+            self._add_balances(event, opened, int(stored.record["first_transfer"]))
         return _event(opened.batch, offset, payment=event)
 
     def transfers(self, opened: OpenBatch, offsets: Int64s) -> Iterator[feed_pb2.Event]:
@@ -110,11 +113,13 @@ class SingleEvents:
         if stored is None or not shard.may_concern(stored.record):
             return None
         event = self._payment(stored)
-        event.state = feed_pb2.PAYMENT_STATE_EXPIRED
+        event.state, event.outcome.wait_until_ns = feed_pb2.PAYMENT_STATE_EXPIRED, 0
         if end is not None:
             is_posted = int(opened.entry.transfers["flags"][end]) & TransferFlag.POST
             event.state = feed_pb2.PAYMENT_STATE_RELEASED if is_posted else feed_pb2.PAYMENT_STATE_CANCELLED
             self._add_balances(event, opened, end)
+            if is_posted and (wait_s := waits.wait_s_of(stored.transfers)) and not waits.waits_with_payer(stored):
+                event.outcome.wait_until_ns = opened.batch.timestamp_ns + wait_s * NS
             if is_posted and event.return_number:
                 legs = (one for one in stored.transfers if owner_of(self._store, int(one["debit_account"])))
                 event.from_savings_minor = sum(int(one["amount_minor"]) for one in legs)
@@ -150,7 +155,7 @@ class SingleEvents:
         return stored if int(stored.record["first_transfer"]) == pending.offset else None
 
     def _add_balances(self, event: feed_pb2.PaymentEvent, opened: OpenBatch, at: int) -> None:
-        """Add each party's balance after its last leg in the linked chain that ended the reservation."""
+        """Add each party's balance after its last leg in the linked chain that starts at this offset."""
         transfers = opened.entry.transfers
         while at < len(transfers):
             leg = self._store.filled(stored_transfer(opened, at))

@@ -100,6 +100,8 @@ def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: R
     add_question(outcome, risk.question)
     if payment.status is _STOPPABLE:
         add_stop_time(outcome, payment.stop_s)
+    if payment.wait_s:
+        add_wait(outcome, payment.wait_s)
     add_receipt(outcome, receipts, applied.first_payment + number, order.ledger)
     return outcome
 
@@ -144,6 +146,12 @@ def add_request_kind(answer: payments_pb2.Outcome | payments_pb2.QuotePaymentRes
 def add_stop_time(outcome: payments_pb2.Outcome, stop_s: int) -> None:
     if stop_s and not outcome.gsma_code:
         outcome.stop_until_ns = outcome.timestamp_ns + stop_s * 1_000_000_000
+
+
+def add_wait(outcome: payments_pb2.Outcome, wait_s: int) -> None:
+    """A recipient's wait starts when the money arrives, which is not known yet for a held payment."""
+    if wait_s and not outcome.gsma_code and outcome.status != PaymentStatus.HELD_FOR_REVIEW:
+        outcome.wait_until_ns = (outcome.stop_until_ns or outcome.timestamp_ns) + wait_s * 1_000_000_000
 
 
 def judge_by_legs(

@@ -19,7 +19,7 @@ from node.payments.plan import HOLD_TIMEOUT_S, Leg, Parties, derived_id, pack_ch
 from node.payments.tariffs import Fee
 from node.service.accounts.notices import notice_command
 from node.service.accounts.pin_origin import note_of_change
-from node.service.payments import challenges
+from node.service.payments import challenges, waits
 from node.service.payments.extensions import AllMerchantNotes
 from node.service.payments.order import OK, Order
 from node.service.payments.parties import PaymentParties
@@ -99,10 +99,14 @@ class Proposal:
         if payment.funding is not None and payment.transfers:
             self.transfers += payment.funding.transfers
             self.commands += filter(None, [payment.funding.command])
+        if packed := payment.transfers or b"":
+            self.transfers += payment.order.posting.freed.transfers
         first = len(self.transfers) // TRANSFER.itemsize
-        self.transfers += payment.transfers or b""
         payment.record_number = len(self.records) // PAYMENT.itemsize
-        payment.legs = slice(first, len(self.transfers) // TRANSFER.itemsize)
+        payment.legs = slice(first, first + len(packed) // TRANSFER.itemsize)
+        if payment.wait_s and payment.status is OK:
+            packed = waits.with_reservation(self._store, packed, np.frombuffer(packed, TRANSFER))
+        self.transfers += packed
         self.records += record_of(payment)
         self._add_commands(payment)
 

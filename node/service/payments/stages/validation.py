@@ -124,7 +124,8 @@ def _duplicate(view: LedgerView, payment: StagedPayment, context: Context) -> Pa
 
 def _funds(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
     order = payment.order
-    if order.posting.is_covered or available_minor(context.payer) >= order.amount_minor + payment.fee.fee_minor:
+    has_minor = available_minor(context.payer) + order.posting.freed.amount_minor
+    if order.posting.is_covered or has_minor >= order.amount_minor + payment.fee.fee_minor:
         return OK
     return order.terms.too_little if payment.funding is None else OK
 

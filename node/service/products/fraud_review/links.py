@@ -16,7 +16,7 @@ from node.service.approvals.reservations import letters_of
 from node.service.limits import REVIEW_HISTORY_MAX, REVIEW_NEIGHBOUR_HISTORY_MAX, REVIEW_NEIGHBOURS_MAX
 from node.storage.books.ledger_store import LedgerStore, StoredTransfer
 
-_NOT_PEOPLES = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION)
+_NOT_PEOPLES = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION, TransferCode.PROTECTION_WAIT)
 _THE_OPERATORS = (AccountKind.ISSUANCE, AccountKind.FEE_REVENUE, AccountKind.EXCISE_DUTY, AccountKind.AIRTIME)
 
 

@@ -159,7 +159,7 @@ class ReviewQueue:
             flags = int(record["flags"])
             if flags & TransferFlag.POST:
                 moved[int(record["pending_id_lo"]), int(record["pending_id_hi"])] = stored
-            elif not flags & TransferFlag.VOID:
+            elif not flags & TransferFlag.VOID and int(record["code"]) != TransferCode.PROTECTION_WAIT:
                 end = moved.get((int(record["id_lo"]), int(record["id_hi"])), stored)
                 if int(record["code"]) not in _BESIDE:
                     rows.append((stored, end))

@@ -21,6 +21,7 @@ from node.service.approvals.maker_checker import approvers_missing
 from node.service.approvals.reservations import end_reservation
 from node.service.fraud.thresholds import Thresholds
 from node.service.payments import named_parties
+from node.service.payments.waits import with_reservation
 from node.service.records.codecs import ID_KEY, plain_json
 from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
@@ -76,6 +77,8 @@ class Verdicts:
             if missing := approvers_missing(needed, agreeing):
                 return Decided(missing, None)
         transfers = verdict_of(stored, payment_id, opinion.analyst.encode(), release=opinion.verdict == RELEASE)
+        if opinion.verdict == RELEASE and not isinstance(stored, HeldChain):
+            transfers = with_reservation(self._store, transfers, stored.transfers)
         return Decided(0, await end_reservation(self._store, self._admission, transfers))
 
     def _is_for_the_counter(self, stored: StoredPayment | HeldChain) -> bool:

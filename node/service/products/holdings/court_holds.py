@@ -14,17 +14,17 @@ import numpy as np
 from kibubu.holdings.v1 import holdings_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.columns import Column
 from node.ledger.records import TRANSFER, TransferFlag, reference_of
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, derived_id, pack_chain
-from node.service import sources
 from node.service.accounts.sub_accounts import owner_of
+from node.service.accounts.suspense import suspense_account
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.reservations import letters_of
 from node.service.approvals.summaries import Summary, account_text, money_text
-from node.service.payments.holdings import fund_accounts, sources_of
+from node.service.payments.holdings import fund_accounts, recovery_of
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import InvalidRequestError
@@ -72,8 +72,10 @@ async def place(
     for attempt in range(ATTEMPTS_MAX):
         chain_id = derived_id(request_id, f"court hold {holder} {total_minor} {reference}", attempt)
         if store.lookup_transfer(chain_id) is None:
-            court, holds = await _court_account(store, admission, ledger), holds_of(view, holder)
-            if not (parts := sources_of(view, holder, total_minor - sum_minor(holds[reference]))):
+            court = await suspense_account(store, admission, ledger, ACCOUNT, "Court orders")
+            holds = holds_of(view, holder)
+            parts, freeing = recovery_of(view, chain_id, holder, total_minor - sum_minor(holds[reference]))
+            if not parts:
                 return
             if sum(map(len, holds.values())) + len(parts) > RESERVATIONS_MAX:
                 raise InvalidRequestError(
@@ -82,24 +84,12 @@ async def place(
             legs = [Leg(one, court, minor, _CODE, ledger, narrative=reference.encode()) for one, minor in parts.items()]
             chain = np.frombuffer(bytearray(pack_chain(chain_id, legs)), TRANSFER)
             chain["flags"] |= int(TransferFlag.PENDING)
-            await admission.submit(transfers=chain.tobytes())
+            await admission.submit(transfers=freeing + chain.tobytes())
         if (first := store.lookup_transfer(chain_id)) is not None and not int(first.outcome["status"]):
             return
     raise InvalidRequestError(
         f"request_id: the ledger refused the hold {ATTEMPTS_MAX} times; freeze the account, and send a new request"
     )
-
-
-async def _court_account(store: LedgerStore, admission: Admission, ledger: int) -> int:
-    handle = f"{letters_of(ledger)}/{ACCOUNT}"
-    if not store.account_by_handle(ledger, "system", handle):
-        new = raft_pb2.CreateAccount(
-            ledger=ledger, kind=AccountKind.SUSPENSE, name="Court orders",
-            flags=AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS,
-        )  # fmt: skip
-        new.handles.add(key="system", value=handle)
-        await admission.submit(commands=[raft_pb2.Command(request_id=sources.random_bytes(16), create_account=new)])
-    return store.account_by_handle(ledger, "system", handle)
 
 
 def ending(request_id: int, legs: Sequence[StoredTransfer], *, pays_out: bool) -> bytes:

@@ -1,4 +1,4 @@
-"""Declares the list of holdings, court holds and changes of a phone number."""
+"""Declares the list of holdings, court holds, early releases of waits and changes of a phone number."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from kibubu.holdings.v1 import holdings_pb2_grpc
 from node.ledger.statuses import TransferCode
 from node.service.payments.holdings import Holdings
 from node.service.product import Product, Service
-from node.service.products.holdings import court_holds, number_changes
+from node.service.products.holdings import court_holds, number_changes, wait_releases
 from node.service.products.holdings.servicer import HoldingsServicer
 from node.service.rpc.roles import ALL_METHODS, APPROVERS, AUDITOR, CARE, COMPLIANCE, STAFF
 
 PRODUCT = Product(
     holdings=Holdings(items=court_holds.listed),
     services=[Service(holdings_pb2_grpc.add_HoldingsServiceServicer_to_server, HoldingsServicer)],
-    approval_policies=[court_holds.END, number_changes.POLICY],
+    approval_policies=[court_holds.END, number_changes.POLICY, wait_releases.POLICY],
     permissions={
         "kibubu.holdings.v1.HoldingsService": {
             ALL_METHODS: {"operator"},
             "ListHoldings": STAFF | {AUDITOR, COMPLIANCE},
-            "PlaceCourtHold ProposeCourtHoldEnd": APPROVERS | {CARE},
+            "PlaceCourtHold ProposeCourtHoldEnd ProposeWaitRelease": APPROVERS | {CARE},
             "ProposeNumberChange": {CARE},
         }
     },

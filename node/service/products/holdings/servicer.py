@@ -13,7 +13,7 @@ from node.service.approvals.proposals import Proposals
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.payments.holdings import holdings_of
 from node.service.product import NodeParts
-from node.service.products.holdings import court_holds, number_changes
+from node.service.products.holdings import court_holds, number_changes, wait_releases
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
@@ -77,6 +77,16 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
             commands = number_changes.proposed_commands(self._view.store, request.request_id, wallet, request.msisdn)
             proposal = await self._proposals.propose(number_changes.POLICY, person_of(context.auth_context()), commands)
             return pb.ProposeNumberChangeResponse(proposal_id=proposal.request_id)
+
+    async def ProposeWaitRelease(
+        self, request: pb.ProposeWaitReleaseRequest, context: Any
+    ) -> pb.ProposeWaitReleaseResponse:
+        async with self._guard.call("ProposeWaitRelease", context, leader_only=True):
+            await self._barrier()
+            maker = person_of(context.auth_context())
+            command = wait_releases.proposed_command(self._view, request, maker)
+            proposal = await self._proposals.propose(wait_releases.POLICY, maker, [command])
+            return pb.ProposeWaitReleaseResponse(proposal_id=proposal.request_id)
 
     async def _holder(self, account: int) -> int:
         await self._barrier()

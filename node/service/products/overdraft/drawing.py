@@ -48,7 +48,7 @@ def _check(view: LedgerView, payment: StagedPayment, context: Context) -> Paymen
     if _comes_before_debt(order.terms, context.payer[Column.FLAGS]):
         return OK
     own_minor = available_minor(context.payer) - owed_minor(view.store, debt_account)
-    if own_minor >= order.amount_minor + payment.fee.fee_minor:
+    if own_minor + order.posting.freed.amount_minor >= order.amount_minor + payment.fee.fee_minor:
         return OK
     is_confirmed = order.promise.borrowing[0] > 0 and not order.signing.is_authorised
     if not is_confirmed or (funding := _offer(view, payment, context)) is None:

@@ -25,7 +25,7 @@ def claim_of(view: LedgerView, standing: Standing, action: pb.Action.ValueType) 
         send_time_ns=progress.send_time_ns,
         memo=progress.memo,
         payer_account=payment.payer_account,
-        create_time_ns=payment.create_time_ns,
+        create_time_ns=standing.due_ns,  # Some partners refuse a request whose ID has an earlier day.
     )
     if payment.destination is None:
         claim.airtime.msisdn = payment.recipient

@@ -22,12 +22,14 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.service import sources
+from node.service.accounts import blocks
 from node.service.approvals.proposals import PROPOSAL
-from node.service.payments import named_parties
+from node.service.payments import named_parties, waits
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.log_follower import LogFollower
+from node.service.payments.stops import PartnerStops
 from node.service.product import NodeParts
-from node.service.products.rails import booking, differences, references, settling, states, tokens
+from node.service.products.rails import booking, differences, references, settling, states, tokens, waiting
 from node.service.products.rails.routes import partner_account, routes_of
 from node.service.products.rails.schedule import OutgoingSchedule
 from node.service.products.rails.states import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
@@ -35,6 +37,7 @@ from node.service.records.transaction import Transaction, submit_each
 from node.service.rpc.actors import for_same_actor
 from node.service.rpc.errors import InvalidRequestError, ServiceError, UnknownOutcomeError
 from node.service.supervision import SET_ASIDE_S, Jobs
+from node.storage.books.ledger_store import StoredPayment
 
 _log = logging.getLogger("kibubu.service")
 BATCH_MAX = 200  # payments in one call or log entry
@@ -46,7 +49,7 @@ _CONNECTOR, _NODE = "connector", "kibubu"  # the authors of records
 _NOT_SENT = "not sent: no connector took it in time"
 _STOPPED = "not sent: one of its accounts is frozen"  # also for a blocked party, because other staff read it
 _FROZEN, _FLAGS = int(AccountFlag.FROZEN), int(Column.FLAGS)
-_PROPOSAL_MARK = PROPOSAL.wire_name
+_PROPOSAL_MARK, _REPORT_MARK = PROPOSAL.wire_name, waiting.REPORTED.encode()
 _Pending = tuple[int, int]  # a payment's ID, and its log reference or 0
 
 
@@ -74,6 +77,7 @@ class OutgoingEngine:
         self._decided: list[int] = []  # payments whose records an approval has written since the last look
         self._doubts: dict[int, int] = {}  # those of earlier leaders that are not in the schedule yet
         self._overdue_check_ns = 0
+        self._view.cached(PartnerStops).cancel = self._cancel_for_payer
 
     # --- following the log --------------------------------------------------------------------------------------------
 
@@ -125,6 +129,7 @@ class OutgoingEngine:
             if first:
                 await asyncio.sleep(0)
             self._add(news[first : first + BATCH_MAX])
+        self.schedule.end_waits(self._view.time_ns())
 
     def _add(self, news: Sequence[_Pending]) -> None:
         view, store, now_ns = self._view, self._store, self._view.time_ns()
@@ -143,13 +148,15 @@ class OutgoingEngine:
                 self._unread.append((number, reference))
 
     def _note_commands(self, commands: bytes) -> None:
-        """Note the payments that staff have resolved. The whole review queue can be too long to read again."""
-        if _PROPOSAL_MARK not in commands:
+        """Note the payments that staff or a fraud report have decided. The queue can be too long to read again."""
+        if _PROPOSAL_MARK not in commands and _REPORT_MARK not in commands:
             return
         for put in (one.put_document for one in raft_pb2.Commands.FromString(commands).commands):
             if put.kind in (PROGRESS.name, FOLLOW_UP.name):
                 record = PROGRESS.decode(put.body) if put.kind == PROGRESS.name else FOLLOW_UP.decode(put.body)
                 self._decided.append(int(record.payment_id, 16))
+            elif put.kind == waits.RELEASE.name:
+                self._decided.append(int(put.key, 16))
 
     def _open_follow_ups(self) -> list[int]:
         follow_ups = (one.value for page in FOLLOW_UP.pages(self._store) for one in page)
@@ -255,6 +262,8 @@ class OutgoingEngine:
     def _is_stopped(self, payment: Outgoing) -> bool:
         column = self._store.columns.item
         if (column(payment.payer_account, _FLAGS) | column(payment.partner_account, _FLAGS)) & _FROZEN:
+            return True
+        if payment.wait_s and blocks.is_blocked(self._store, payment.payer_account):
             return True
         if payment.destination is None:
             return self._blocked.has(payment.recipient)
@@ -378,7 +387,18 @@ class OutgoingEngine:
     # --- the leader's own work ----------------------------------------------------------------------------------------
 
     async def cancel(self, payment: Outgoing, person: str, reason: str) -> None:
-        """Refund a payment, unless a connector's claim comes first in the log. Raises a ServiceError."""
+        """Refund an unsent payment for staff. Raises a ServiceError."""
+        if self._awaits_statement(payment.partner):  # It may repeat a lost payment that was delivered.
+            raise InvalidRequestError("payment_id: cannot be cancelled until the restore's lost period is reconciled")
+        if not await self._refund(payment, person, reason):
+            raise InvalidRequestError("payment_id: cannot be cancelled, because the partner may have received it")
+
+    async def _cancel_for_payer(self, stored: StoredPayment) -> bool:
+        payment = states.outgoing_of(self._view, stored)
+        return payment is not None and await self._refund(payment, "payer", "not sent: stopped by its payer")
+
+    async def _refund(self, payment: Outgoing, author: str, reason: str) -> bool:
+        """Refund a payment, or return False if a connector's claim comes first in the log. Raises a ServiceError."""
 
         def end(transaction: Transaction, payment: Outgoing) -> None:
             standing = self._read(transaction, payment)
@@ -388,13 +408,11 @@ class OutgoingEngine:
                 )
 
         await self.catch_up()
-        if self._awaits_statement(payment.partner):  # It may repeat a lost payment that was delivered.
-            raise InvalidRequestError("payment_id: cannot be cancelled until the restore's lost period is reconciled")
-        await self._write(person, [payment], end)
-        if (after := states.standing_of(self._store, payment)).progress.state is not OutgoingState.FAILED:
-            raise InvalidRequestError("payment_id: cannot be cancelled, because the partner may have received it")
+        await self._write(author, [payment], end)
+        after = states.standing_of(self._store, payment)
         if after.needs_booking:  # In its own task, so that the audit log does not name this person for other payments.
             await asyncio.shield(self._book())
+        return after.progress.state is OutgoingState.FAILED
 
     async def _review_overdue(self) -> None:
         now_ns = self._view.time_ns()
@@ -413,7 +431,7 @@ class OutgoingEngine:
                 return False
             if not standing.may_have_left and awaits_statement(payment.partner):  # It may repeat a lost payment.
                 return False
-            return (progress.send_time_ns or payment.create_time_ns) <= sent_by_ns(payment.currency, payment.partner)
+            return (progress.send_time_ns or standing.due_ns) <= sent_by_ns(payment.currency, payment.partner)
 
         standings = (entry.standing for entry in self.schedule.entries.values())
         overdue = [*islice((one.payment for one in standings if is_overdue(one)), BATCH_MAX)]

@@ -80,9 +80,9 @@ class RailsMetrics(Collector):
         counts, since_ns = Counter[tuple[str, OutgoingState]](), dict.fromkeys(names, now_ns)
         for entry in [*self._engine.schedule.entries.values()]:  # a copy, because this runs in another thread
             standing, partner = entry.standing, entry.standing.payment.partner
-            if standing.is_pending:
+            if standing.is_pending and not standing.is_waiting(now_ns):
                 counts[partner, OutgoingState.NEEDS_REVIEW if standing.needs_review else standing.progress.state] += 1
-                since_ns[partner] = min(since_ns.get(partner, now_ns), standing.payment.create_time_ns)
+                since_ns[partner] = min(since_ns.get(partner, now_ns), standing.due_ns)
         for partner, time_ns in since_ns.items():
             oldest.add_metric([partner], (now_ns - time_ns) / 1e9)
             for state in _PENDING:

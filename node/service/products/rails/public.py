@@ -6,5 +6,16 @@ from node.service.products.rails.quoting import OutgoingQuotes
 from node.service.products.rails.routes import routes_of
 from node.service.products.rails.states import FOLLOW_UP, is_refunded
 from node.service.products.rails.tokens import tokens_of_payment
+from node.service.products.rails.waiting import cancel_in, waiting_payments
 
-__all__ = ["FOLLOW_UP", "OutgoingQuotes", "Plan", "is_refunded", "registered", "routes_of", "tokens_of_payment"]
+__all__ = [
+    "FOLLOW_UP",
+    "OutgoingQuotes",
+    "Plan",
+    "cancel_in",
+    "is_refunded",
+    "registered",
+    "routes_of",
+    "tokens_of_payment",
+    "waiting_payments",
+]

@@ -68,6 +68,7 @@ def described(view: LedgerView, standing: Standing) -> pb.OutgoingPayment:
         amount_minor=payment.amount_minor,
         currency=payment.currency,
         create_time_ns=payment.create_time_ns,
+        not_before_time_ns=standing.due_ns if payment.wait_s else 0,
         send_time_ns=progress.send_time_ns,
         provider_reference=progress.provider_reference,
         detail=standing.follow_up.detail or progress.detail,

@@ -34,12 +34,13 @@ class Entry:
 
 class OutgoingSchedule:
     def __init__(self) -> None:
-        self.backlogs = Counter[int]()  # the number of reserved payments, by partner account
+        self.backlogs = Counter[int]()  # the number of reserved payments that are due, by partner account
         self.entries: dict[int, Entry] = {}  # by payment ID, like the following tables
         self.in_review: dict[int, Entry] = {}
         self.to_book: dict[int, Entry] = {}
         self._sends: defaultdict[str, OrderedDict[int, Entry]] = defaultdict(OrderedDict)
         self._queries: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)  # heaps of time and payment ID
+        self._waits: list[tuple[int, int]] = []  # a heap of the same
         self._by_reference: dict[tuple[str, str], Entry] = {}
 
     def update(self, standing: Standing, now_ns: int) -> None:
@@ -47,15 +48,18 @@ class OutgoingSchedule:
         payment, progress = standing.payment, standing.progress
         number = payment.payment_id
         entry = self.entries.get(number) or Entry(standing)
-        if entry.is_in_backlog != standing.is_reserved:
-            self.backlogs[payment.partner_account] += 1 if standing.is_reserved else -1
-        entry.standing, entry.is_in_backlog = standing, standing.is_reserved
+        if is_waiting := standing.is_waiting(now_ns):
+            heapq.heappush(self._waits, (standing.due_ns, number))
+        is_in_backlog = standing.is_reserved and not is_waiting
+        if entry.is_in_backlog != is_in_backlog:
+            self.backlogs[payment.partner_account] += 1 if is_in_backlog else -1
+        entry.standing, entry.is_in_backlog = standing, is_in_backlog
         is_kept = standing.is_pending or entry.is_query_requested
         for table, belongs in (
             (self.entries, is_kept),
             (self.in_review, standing.needs_review),
             (self.to_book, standing.needs_booking),
-            (self._sends[payment.partner], standing.may_be_sent),
+            (self._sends[payment.partner], standing.may_be_sent and not is_waiting),
         ):
             if belongs:
                 table[number] = entry
@@ -68,6 +72,12 @@ class OutgoingSchedule:
         if entry.needs_query and not entry.query_time_ns:  # An unanswered send keeps its lease across a leader change.
             lease_end_ns = 0 if progress.state is OutgoingState.ACCEPTED else progress.send_time_ns + LEASE_NS
             self._plan_query(entry, max(now_ns, lease_end_ns), is_leased=now_ns < lease_end_ns)
+
+    def end_waits(self, now_ns: int) -> None:
+        while self._waits and self._waits[0][0] <= now_ns:
+            entry = self.entries.get(heapq.heappop(self._waits)[1])
+            if entry is not None and not entry.is_in_backlog:
+                self.update(entry.standing, now_ns)
 
     def take_sends(self, partner: str, count: int) -> list[Outgoing]:
         """Remove the oldest unsent payments from the queue. `update` returns those that stay unsent."""

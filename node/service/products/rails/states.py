@@ -23,6 +23,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import answered_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import DAY_S, NS
+from node.service.payments import waits
 from node.service.payments.history import id_of, leg_ids_of, receipt_text, reference_text
 from node.service.payments.view import LedgerView
 from node.service.products.rails.destinations import DESTINATION, Destination
@@ -99,6 +100,7 @@ class Outgoing(Struct, frozen=True, gc=False):
     kind: int
     receipt: str  # empty for airtime
     destination: Destination | None  # None for airtime
+    wait_s: int
 
 
 def day_prefix(partner_account: int, day: datetime) -> str:
@@ -143,6 +145,7 @@ def outgoing_of(view: LedgerView, stored: StoredPayment) -> Outgoing | None:
         kind=kind,
         receipt=receipt_text(view.store, stored) if destination is not None else "",
         destination=destination,
+        wait_s=waits.wait_s_of(stored.transfers) if destination is not None else 0,
     )
 
 
@@ -175,6 +178,10 @@ class Standing(Struct, frozen=True, gc=False):
     is_reserved: bool  # the ledger still holds the reservation
     may_have_left: bool  # the partner may have received the request
     is_refund_automatic: bool  # the partner has reversed it, and the node is to book the refund
+    due_ns: int  # the end of its wait, or else its creation; delays count from then
+
+    def is_waiting(self, now_ns: int) -> bool:
+        return self.payment.wait_s > 0 and now_ns < self.due_ns and self.may_be_sent
 
     @property
     def may_be_sent(self) -> bool:
@@ -211,10 +218,12 @@ def standing_with(store: LedgerStore, payment: Outgoing, progress: Progress | No
     # After a contradiction, staff may already have refunded the payer by hand.
     is_automatic = follow_up.is_open and not follow_up.is_contradicted
     accounts = payment.payer_account, payment.partner_account
+    due_ns = payment.create_time_ns + payment.wait_s * NS
     return Standing(
         payment=payment,
         progress=progress,
         follow_up=follow_up,
+        due_ns=waits.unless_released(store, payment.stored_id, due_ns) if payment.wait_s else due_ns,
         is_reserved=not store.pending_end(payment.reference),
         # A restored backup lacks whatever was sent after the backup was taken.
         may_have_left=progress.send_time_ns > 0 or payment.position < store.generation.position,

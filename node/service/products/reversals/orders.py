@@ -30,9 +30,10 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.payments.kinds import MERCHANT_KEYS, Agent, KindTerms, terms_of
 from node.payments.plan import Leg, content_hash, derived_id
 from node.payments.reversal_fees import FeeReturn
+from node.service.payments import waits
 from node.service.payments.history import REVERSALS_OF_A_PAYMENT_MAX, id_as_reference, id_of, reference_text
-from node.service.payments.holdings import sources_of
-from node.service.payments.order import OK, Order, Posting, Request
+from node.service.payments.holdings import recovery_of
+from node.service.payments.order import OK, Freed, Order, Posting, Request
 from node.service.payments.view import LedgerView
 from node.service.products.reversals import returned_fees
 from node.service.products.reversals.sent_back import sent_back
@@ -119,7 +120,20 @@ def _ask(view: LedgerView, payment_id: int, original: StoredPayment, amount_mino
     if order.refusal in (OK, PaymentStatus.REVERSALS_EXCEED_ORIGINAL):
         order = _without_sent_back(view, order, original, taken, is_open=not amount_minor)
     legs = _legs(view, order, original, taken, b"payer", RESERVED_S)
-    return _reserved(view, order, legs + returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S))
+    legs += returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S)
+    return _from_own_wait(view, _reserved(view, order, legs), original)
+
+
+def _from_own_wait(view: LedgerView, order: Order, original: StoredPayment) -> Order:
+    """Let a reversal take the original's waiting money.
+
+    It gets no other payment's, or a recipient could pass that on by returning an old payment to an accomplice.
+    """
+    if order.refusal or not waits.wait_s_of(original.transfers):
+        return order
+    minor = order.amount_minor
+    freed = waits.freeing(view, order.payment_id, order.payer_account, minor, id_of(original), only_own=True)
+    return replace(order, posting=replace(order.posting, freed=freed, is_covered=freed.amount_minor == minor))
 
 
 def _without_sent_back(
@@ -157,7 +171,8 @@ def _back(
     if _is_soon_final(original) and _is_over(view, original):
         order = order.refused(PaymentStatus.REVERSAL_WINDOW_IS_OVER)
     legs = _legs(view, order, original, taken, b"payee", 0)
-    return replace(order, posting=Posting(legs + returned_fees.legs_unasked(view, order, original, taken.number, 0)))
+    legs += returned_fees.legs_unasked(view, order, original, taken.number, 0)
+    return _from_own_wait(view, replace(order, posting=Posting(legs)), original)
 
 
 def propose_reversal(
@@ -187,21 +202,25 @@ def propose_reversal(
         legs += returned_fees.legs(view, order, original, taken.number, RESERVED_S)
     else:
         legs += returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S)
-    if order.refusal or not (parts := _with_savings(view, order.payer_account, order.amount_minor)):
-        return _reserved(view, order, legs)
+    parts, freeing = _beyond_available(view, payment_id, original, order.amount_minor)
+    if order.refusal or not parts:
+        return _from_own_wait(view, _reserved(view, order, legs), original)
     if sum(parts.values()) < order.amount_minor:
         order = order.refused(PaymentStatus.RECEIVER_HAS_NOT_THE_MONEY)
     first, *others = (replace(legs[0], debit=account, amount_minor=minor) for account, minor in parts.items())
     order = _reserved(view, order, [first, *(replace(one, transfer_id=0) for one in others), *legs[1:]])
-    return replace(order, posting=replace(order.posting, is_covered=True))
+    return replace(order, posting=replace(order.posting, is_covered=True, freed=Freed(freeing)))
 
 
-def _with_savings(view: LedgerView, wallet: int, amount_minor: int) -> dict[int, int]:
-    """Return each account's part of a staff reversal, or nothing if it takes no savings."""
+def _beyond_available(
+    view: LedgerView, payment_id: int, original: StoredPayment, amount_minor: int
+) -> tuple[dict[int, int], bytes]:
+    """Return the `recovery_of` a staff reversal, or nothing if it needs neither savings nor waiting money."""
+    wallet = view.past.received(original).account
     if view.store.rules < ATOMIC_GROUPS or view.past.available_minor(wallet) >= amount_minor:
-        return {}  # An older node would count only the first part.
-    parts = sources_of(view, wallet, amount_minor)
-    return parts if parts.keys() - {wallet} else {}
+        return {}, b""  # An older node would count only the first part.
+    parts, freeing = recovery_of(view, payment_id, wallet, amount_minor, id_of(original))
+    return parts if freeing or parts.keys() - {wallet} else {}, freeing
 
 
 def _legs(
@@ -274,8 +293,10 @@ def _order(
     payer, payee = received.account, _payer_of(view, original)
     if terms in (REVERSAL_BY_PAYER, REVERSAL_BY_OPERATOR):
         available_minor = view.past.available_minor(payer)
+        available_minor += sum(one.amount_minor for one in waits.of_payment(view.store, original))
         if terms is REVERSAL_BY_OPERATOR:
-            available_minor = max(available_minor, sum(_with_savings(view, payer, left_minor).values()))
+            parts, _ = _beyond_available(view, payment_id, original, left_minor)
+            available_minor = max(available_minor, sum(parts.values()))
         if _of_original(original).agent is Agent.PAYEE:  # the commission comes out of the same float
             available_minor -= int(_commissions(original)["amount_minor"].sum())
         possible_minor = min(left_minor, available_minor) if available_minor > 0 else left_minor

@@ -23,6 +23,7 @@ from node.service.approvals.reservations import (
     state_of,
 )
 from node.service.approvals.summaries import payment_text
+from node.service.payments import waits
 from node.service.payments.history import PaymentHistory, id_of, original_of, receipt_text, reference_as_id
 from node.service.payments.view import LedgerView
 from node.service.products.reversals import disputes
@@ -124,6 +125,8 @@ class ReversalDecisions:
             return await self.decide(stored, decision)  # another first approval was written at the same time
         verb, end = (b"approve:", TransferFlag.POST) if decision.approve else (b"refuse:", TransferFlag.VOID)
         packed = self._view.past.pack_end(stored, verb + decision.person.encode(), end, TransferCode.REVERSAL_END)
+        if not decision.approve:
+            packed = waits.with_waits_resumed(self._view, id_of(stored), packed)
         return await end_reservation(self._store, self._admission, packed)
 
 

@@ -30,10 +30,11 @@ from node.ledger.statuses import PaymentStatus, TransferCode
 from node.ledger.tiers import NS
 from node.payments.kinds import KindTerms
 from node.payments.plan import Leg, content_hash, derived_id
+from node.service.accounts.blocks import is_blocked
 from node.service.accounts.freezes import has_legal_freeze
 from node.service.accounts.notices import notice_command
 from node.service.limits import VOUCHERS_SHOWN_MAX
-from node.service.payments import plain_orders
+from node.service.payments import plain_orders, waits
 from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.history import id_as_reference, id_of, receipt_text, reference_text
 from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
@@ -177,6 +178,10 @@ def _order(
         order = order.refused(PaymentStatus.PAYER_FROZEN)  # The recipient has registered since, and may get no cash.
     if view.cached(BlockedParties).has(reference_text(voucher)):
         order = order.refused(PaymentStatus.PAYER_FROZEN)
+    if waits.waits_with_payer(voucher) and is_blocked(view.store, int(record["payer_account"])):
+        order = order.refused(PaymentStatus.PAYER_FROZEN)
+    if view.time_ns() < waits.due_ns(view.store, voucher) and view.past.end(voucher) == layout.ACTIVE:
+        order = order.refused(PaymentStatus.ORIGINAL_MAY_STILL_BE_STOPPED)
     return order.refused(_ENDED.get(view.past.end(voucher), OK))
 
 

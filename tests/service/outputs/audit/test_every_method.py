@@ -36,6 +36,7 @@ from tests.service.products.rails.exchange import (
 from tests.service.products.savings.bank import offer
 from tests.service.products.standing_orders import customer as standing
 from tests.service.products.treasury.test_interest import KEY, body_of, packed
+from tests.service.waiting import release_request
 
 READ_PREFIXES = ("Get", "List", "Lookup", "Quote")
 OTHER_READS = {"CheckCredential", "ExportLog", "Follow", "IdentifyNumbers", "PreviewDocument", "Read", "Verify"}
@@ -150,6 +151,7 @@ async def customers(bank: Watched) -> None:
     hold = {"request_id": bank.new_id(), "account_number": bank.me.account, "reference": "HC 1"}
     await bank.write("PlaceCourtHold", "care/neema", amount_minor=1, **hold)
     await bank.write("ProposeCourtHoldEnd", "care/neema", **hold)
+    await bank.write("ProposeWaitRelease", "care/neema", **await release_request(bank))
     await bank.write(
         "ProposeNumberChange", request_id=bank.new_id(), account_number=bank.me.account, msisdn="0799000077"
     )

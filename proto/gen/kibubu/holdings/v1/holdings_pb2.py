@@ -24,33 +24,37 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!kibubu/holdings/v1/holdings.proto\x12\x12kibubu.holdings.v1\"\xb1\x01\n\x07Holding\x12-\n\x04kind\x18\x01 \x01(\x0e\x32\x1f.kibubu.holdings.v1.HoldingKind\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x04 \x01(\x04\x12\x11\n\treference\x18\x05 \x01(\t\x12\x12\n\nother_name\x18\x06 \x01(\t\x12\x14\n\x0cpayment_kind\x18\x07 \x01(\r\"-\n\x13ListHoldingsRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"E\n\x14ListHoldingsResponse\x12-\n\x08holdings\x18\x01 \x03(\x0b\x32\x1b.kibubu.holdings.v1.Holding\"l\n\x15PlaceCourtHoldRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x11\n\treference\x18\x03 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\",\n\x16PlaceCourtHoldResponse\x12\x12\n\nheld_minor\x18\x01 \x01(\x03\"m\n\x1aProposeCourtHoldEndRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x11\n\treference\x18\x03 \x01(\t\x12\x10\n\x08pays_out\x18\x04 \x01(\x08\"2\n\x1bProposeCourtHoldEndResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\"X\n\x1aProposeNumberChangeRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\"2\n\x1bProposeNumberChangeResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t*\xb0\x01\n\x0bHoldingKind\x12\x1c\n\x18HOLDING_KIND_UNSPECIFIED\x10\x00\x12\x16\n\x12HOLDING_KIND_FUNDS\x10\x01\x12\x15\n\x11HOLDING_KIND_DEBT\x10\x02\x12\x19\n\x15HOLDING_KIND_RESERVED\x10\x03\x12\x1a\n\x16HOLDING_KIND_SCHEDULED\x10\x04\x12\x1d\n\x19HOLDING_KIND_OTHER_WALLET\x10\x05\x32\xcd\x03\n\x0fHoldingsService\x12\x61\n\x0cListHoldings\x12\'.kibubu.holdings.v1.ListHoldingsRequest\x1a(.kibubu.holdings.v1.ListHoldingsResponse\x12g\n\x0ePlaceCourtHold\x12).kibubu.holdings.v1.PlaceCourtHoldRequest\x1a*.kibubu.holdings.v1.PlaceCourtHoldResponse\x12v\n\x13ProposeCourtHoldEnd\x12..kibubu.holdings.v1.ProposeCourtHoldEndRequest\x1a/.kibubu.holdings.v1.ProposeCourtHoldEndResponse\x12v\n\x13ProposeNumberChange\x12..kibubu.holdings.v1.ProposeNumberChangeRequest\x1a/.kibubu.holdings.v1.ProposeNumberChangeResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!kibubu/holdings/v1/holdings.proto\x12\x12kibubu.holdings.v1\"\xdc\x01\n\x07Holding\x12-\n\x04kind\x18\x01 \x01(\x0e\x32\x1f.kibubu.holdings.v1.HoldingKind\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x04 \x01(\x04\x12\x11\n\treference\x18\x05 \x01(\t\x12\x12\n\nother_name\x18\x06 \x01(\t\x12\x14\n\x0cpayment_kind\x18\x07 \x01(\r\x12\x15\n\runtil_time_ns\x18\x08 \x01(\x03\x12\x12\n\npayment_id\x18\t \x01(\x0c\"-\n\x13ListHoldingsRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\"E\n\x14ListHoldingsResponse\x12-\n\x08holdings\x18\x01 \x03(\x0b\x32\x1b.kibubu.holdings.v1.Holding\"l\n\x15PlaceCourtHoldRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x11\n\treference\x18\x03 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\",\n\x16PlaceCourtHoldResponse\x12\x12\n\nheld_minor\x18\x01 \x01(\x03\"m\n\x1aProposeCourtHoldEndRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x11\n\treference\x18\x03 \x01(\t\x12\x10\n\x08pays_out\x18\x04 \x01(\x08\"2\n\x1bProposeCourtHoldEndResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\"S\n\x19ProposeWaitReleaseRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x12\n\npayment_id\x18\x02 \x01(\x0c\x12\x0e\n\x06reason\x18\x03 \x01(\t\"1\n\x1aProposeWaitReleaseResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t\"X\n\x1aProposeNumberChangeRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\"2\n\x1bProposeNumberChangeResponse\x12\x13\n\x0bproposal_id\x18\x01 \x01(\t*\xb0\x01\n\x0bHoldingKind\x12\x1c\n\x18HOLDING_KIND_UNSPECIFIED\x10\x00\x12\x16\n\x12HOLDING_KIND_FUNDS\x10\x01\x12\x15\n\x11HOLDING_KIND_DEBT\x10\x02\x12\x19\n\x15HOLDING_KIND_RESERVED\x10\x03\x12\x1a\n\x16HOLDING_KIND_SCHEDULED\x10\x04\x12\x1d\n\x19HOLDING_KIND_OTHER_WALLET\x10\x05\x32\xc2\x04\n\x0fHoldingsService\x12\x61\n\x0cListHoldings\x12\'.kibubu.holdings.v1.ListHoldingsRequest\x1a(.kibubu.holdings.v1.ListHoldingsResponse\x12g\n\x0ePlaceCourtHold\x12).kibubu.holdings.v1.PlaceCourtHoldRequest\x1a*.kibubu.holdings.v1.PlaceCourtHoldResponse\x12v\n\x13ProposeCourtHoldEnd\x12..kibubu.holdings.v1.ProposeCourtHoldEndRequest\x1a/.kibubu.holdings.v1.ProposeCourtHoldEndResponse\x12v\n\x13ProposeNumberChange\x12..kibubu.holdings.v1.ProposeNumberChangeRequest\x1a/.kibubu.holdings.v1.ProposeNumberChangeResponse\x12s\n\x12ProposeWaitRelease\x12-.kibubu.holdings.v1.ProposeWaitReleaseRequest\x1a..kibubu.holdings.v1.ProposeWaitReleaseResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.holdings.v1.holdings_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_HOLDINGKIND']._serialized_start=817
-  _globals['_HOLDINGKIND']._serialized_end=993
+  _globals['_HOLDINGKIND']._serialized_start=996
+  _globals['_HOLDINGKIND']._serialized_end=1172
   _globals['_HOLDING']._serialized_start=58
-  _globals['_HOLDING']._serialized_end=235
-  _globals['_LISTHOLDINGSREQUEST']._serialized_start=237
-  _globals['_LISTHOLDINGSREQUEST']._serialized_end=282
-  _globals['_LISTHOLDINGSRESPONSE']._serialized_start=284
-  _globals['_LISTHOLDINGSRESPONSE']._serialized_end=353
-  _globals['_PLACECOURTHOLDREQUEST']._serialized_start=355
-  _globals['_PLACECOURTHOLDREQUEST']._serialized_end=463
-  _globals['_PLACECOURTHOLDRESPONSE']._serialized_start=465
-  _globals['_PLACECOURTHOLDRESPONSE']._serialized_end=509
-  _globals['_PROPOSECOURTHOLDENDREQUEST']._serialized_start=511
-  _globals['_PROPOSECOURTHOLDENDREQUEST']._serialized_end=620
-  _globals['_PROPOSECOURTHOLDENDRESPONSE']._serialized_start=622
-  _globals['_PROPOSECOURTHOLDENDRESPONSE']._serialized_end=672
-  _globals['_PROPOSENUMBERCHANGEREQUEST']._serialized_start=674
-  _globals['_PROPOSENUMBERCHANGEREQUEST']._serialized_end=762
-  _globals['_PROPOSENUMBERCHANGERESPONSE']._serialized_start=764
-  _globals['_PROPOSENUMBERCHANGERESPONSE']._serialized_end=814
-  _globals['_HOLDINGSSERVICE']._serialized_start=996
-  _globals['_HOLDINGSSERVICE']._serialized_end=1457
+  _globals['_HOLDING']._serialized_end=278
+  _globals['_LISTHOLDINGSREQUEST']._serialized_start=280
+  _globals['_LISTHOLDINGSREQUEST']._serialized_end=325
+  _globals['_LISTHOLDINGSRESPONSE']._serialized_start=327
+  _globals['_LISTHOLDINGSRESPONSE']._serialized_end=396
+  _globals['_PLACECOURTHOLDREQUEST']._serialized_start=398
+  _globals['_PLACECOURTHOLDREQUEST']._serialized_end=506
+  _globals['_PLACECOURTHOLDRESPONSE']._serialized_start=508
+  _globals['_PLACECOURTHOLDRESPONSE']._serialized_end=552
+  _globals['_PROPOSECOURTHOLDENDREQUEST']._serialized_start=554
+  _globals['_PROPOSECOURTHOLDENDREQUEST']._serialized_end=663
+  _globals['_PROPOSECOURTHOLDENDRESPONSE']._serialized_start=665
+  _globals['_PROPOSECOURTHOLDENDRESPONSE']._serialized_end=715
+  _globals['_PROPOSEWAITRELEASEREQUEST']._serialized_start=717
+  _globals['_PROPOSEWAITRELEASEREQUEST']._serialized_end=800
+  _globals['_PROPOSEWAITRELEASERESPONSE']._serialized_start=802
+  _globals['_PROPOSEWAITRELEASERESPONSE']._serialized_end=851
+  _globals['_PROPOSENUMBERCHANGEREQUEST']._serialized_start=853
+  _globals['_PROPOSENUMBERCHANGEREQUEST']._serialized_end=941
+  _globals['_PROPOSENUMBERCHANGERESPONSE']._serialized_start=943
+  _globals['_PROPOSENUMBERCHANGERESPONSE']._serialized_end=993
+  _globals['_HOLDINGSSERVICE']._serialized_start=1175
+  _globals['_HOLDINGSSERVICE']._serialized_end=1753
 # @@protoc_insertion_point(module_scope)

@@ -64,6 +64,8 @@ class Holding(_message.Message):
     REFERENCE_FIELD_NUMBER: _builtins.int
     OTHER_NAME_FIELD_NUMBER: _builtins.int
     PAYMENT_KIND_FIELD_NUMBER: _builtins.int
+    UNTIL_TIME_NS_FIELD_NUMBER: _builtins.int
+    PAYMENT_ID_FIELD_NUMBER: _builtins.int
     kind: Global___HoldingKind.ValueType
     name: _builtins.str
     """such as wallet, savings, payment or court_hold"""
@@ -77,6 +79,10 @@ class Holding(_message.Message):
     """the payee"""
     payment_kind: _builtins.int
     """for a reserved payment: kibubu.payments.v1.PaymentKind"""
+    until_time_ns: _builtins.int
+    """for waiting_money, which was received, and waiting_payment: the end of the wait"""
+    payment_id: _builtins.bytes
+    """of the same two"""
     def __init__(
         self,
         *,
@@ -87,10 +93,12 @@ class Holding(_message.Message):
         reference: _builtins.str = ...,
         other_name: _builtins.str = ...,
         payment_kind: _builtins.int = ...,
+        until_time_ns: _builtins.int = ...,
+        payment_id: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "kind", b"kind", "name", b"name", "other_name", b"other_name", "payment_kind", b"payment_kind", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "amount_minor", b"amount_minor", "kind", b"kind", "name", b"name", "other_name", b"other_name", "payment_id", b"payment_id", "payment_kind", b"payment_kind", "reference", b"reference", "until_time_ns", b"until_time_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -237,6 +245,52 @@ class ProposeCourtHoldEndResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProposeCourtHoldEndResponse: _TypeAlias = ProposeCourtHoldEndResponse  # noqa: Y015
+
+@_typing.final
+class ProposeWaitReleaseRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    request_id: _builtins.bytes
+    """16 bytes"""
+    payment_id: _builtins.bytes
+    reason: _builtins.str
+    """how staff have made sure that the payment is genuine; 1 to 200 characters"""
+    def __init__(
+        self,
+        *,
+        request_id: _builtins.bytes = ...,
+        payment_id: _builtins.bytes = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["payment_id", b"payment_id", "reason", b"reason", "request_id", b"request_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeWaitReleaseRequest: _TypeAlias = ProposeWaitReleaseRequest  # noqa: Y015
+
+@_typing.final
+class ProposeWaitReleaseResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROPOSAL_ID_FIELD_NUMBER: _builtins.int
+    proposal_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        proposal_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProposeWaitReleaseResponse: _TypeAlias = ProposeWaitReleaseResponse  # noqa: Y015
 
 @_typing.final
 class ProposeNumberChangeRequest(_message.Message):

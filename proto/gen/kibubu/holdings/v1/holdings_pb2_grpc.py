@@ -56,6 +56,11 @@ class HoldingsServiceStub:
                 request_serializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeRequest.SerializeToString,
                 response_deserializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeResponse.FromString,
                 _registered_method=True)
+        self.ProposeWaitRelease = channel.unary_unary(
+                '/kibubu.holdings.v1.HoldingsService/ProposeWaitRelease',
+                request_serializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeWaitReleaseRequest.SerializeToString,
+                response_deserializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeWaitReleaseResponse.FromString,
+                _registered_method=True)
 
 
 class HoldingsServiceServicer:
@@ -91,6 +96,13 @@ class HoldingsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ProposeWaitRelease(self, request, context):
+        """Proposes to end a payment's wait early. Another person must approve.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_HoldingsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -113,6 +125,11 @@ def add_HoldingsServiceServicer_to_server(servicer, server):
                     servicer.ProposeNumberChange,
                     request_deserializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeRequest.FromString,
                     response_serializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeResponse.SerializeToString,
+            ),
+            'ProposeWaitRelease': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeWaitRelease,
+                    request_deserializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeWaitReleaseRequest.FromString,
+                    response_serializer=kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeWaitReleaseResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -225,6 +242,33 @@ class HoldingsService:
             '/kibubu.holdings.v1.HoldingsService/ProposeNumberChange',
             kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeRequest.SerializeToString,
             kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeNumberChangeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeWaitRelease(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.holdings.v1.HoldingsService/ProposeWaitRelease',
+            kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeWaitReleaseRequest.SerializeToString,
+            kibubu_dot_holdings_dot_v1_dot_holdings__pb2.ProposeWaitReleaseResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -43,6 +43,8 @@ class HoldingsServiceStub:
     """Proposes to release a hold or to pay it out. Another person must approve with ConfigService.DecideProposal."""
     ProposeNumberChange: _grpc.UnaryUnaryMultiCallable[_holdings_pb2.ProposeNumberChangeRequest, _holdings_pb2.ProposeNumberChangeResponse]
     """Proposes to move a customer's holdings to a new phone number. Another person must approve."""
+    ProposeWaitRelease: _grpc.UnaryUnaryMultiCallable[_holdings_pb2.ProposeWaitReleaseRequest, _holdings_pb2.ProposeWaitReleaseResponse]
+    """Proposes to end a payment's wait early. Another person must approve."""
 
 @_typing.type_check_only
 class HoldingsServiceAsyncStub(HoldingsServiceStub):
@@ -59,6 +61,8 @@ class HoldingsServiceAsyncStub(HoldingsServiceStub):
     """Proposes to release a hold or to pay it out. Another person must approve with ConfigService.DecideProposal."""
     ProposeNumberChange: _aio.UnaryUnaryMultiCallable[_holdings_pb2.ProposeNumberChangeRequest, _holdings_pb2.ProposeNumberChangeResponse]  # type: ignore[assignment]
     """Proposes to move a customer's holdings to a new phone number. Another person must approve."""
+    ProposeWaitRelease: _aio.UnaryUnaryMultiCallable[_holdings_pb2.ProposeWaitReleaseRequest, _holdings_pb2.ProposeWaitReleaseResponse]  # type: ignore[assignment]
+    """Proposes to end a payment's wait early. Another person must approve."""
 
 class HoldingsServiceServicer(metaclass=_abc_1.ABCMeta):
     """Shows staff what an account's holder has in all products, and holds money for court orders.
@@ -96,5 +100,13 @@ class HoldingsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_holdings_pb2.ProposeNumberChangeResponse, _abc.Awaitable[_holdings_pb2.ProposeNumberChangeResponse]]:
         """Proposes to move a customer's holdings to a new phone number. Another person must approve."""
+
+    @_abc_1.abstractmethod
+    def ProposeWaitRelease(
+        self,
+        request: _holdings_pb2.ProposeWaitReleaseRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_holdings_pb2.ProposeWaitReleaseResponse, _abc.Awaitable[_holdings_pb2.ProposeWaitReleaseResponse]]:
+        """Proposes to end a payment's wait early. Another person must approve."""
 
 def add_HoldingsServiceServicer_to_server(servicer: HoldingsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

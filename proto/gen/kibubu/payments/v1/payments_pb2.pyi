@@ -423,6 +423,7 @@ class Outcome(_message.Message):
     STOP_UNTIL_NS_FIELD_NUMBER: _builtins.int
     PAYER_LEFT_TODAY_MINOR_FIELD_NUMBER: _builtins.int
     PAYER_LIMIT_MINOR_FIELD_NUMBER: _builtins.int
+    ALLOWANCE_UNTIL_NS_FIELD_NUMBER: _builtins.int
     EARLIER_FIELD_NUMBER: _builtins.int
     PAYER_HAS_MINOR_FIELD_NUMBER: _builtins.int
     REQUEST_REFERENCE_FIELD_NUMBER: _builtins.int
@@ -431,6 +432,8 @@ class Outcome(_message.Message):
     INSTITUTION_NAME_FIELD_NUMBER: _builtins.int
     BORROWED_MINOR_FIELD_NUMBER: _builtins.int
     ENDED_RECEIPT_FIELD_NUMBER: _builtins.int
+    WAIT_UNTIL_NS_FIELD_NUMBER: _builtins.int
+    WAITING_FIELD_NUMBER: _builtins.int
     TAXES_FIELD_NUMBER: _builtins.int
     PAYEE_TAXES_FIELD_NUMBER: _builtins.int
     status: _builtins.int
@@ -483,6 +486,8 @@ class Outcome(_message.Message):
     itself.
     """
     payer_limit_minor: _builtins.int
+    allowance_until_ns: _builtins.int
+    """With status cooling_off_limit_exceeded: when the allowance grows or ends. payer_left_today_minor is what remains."""
     payer_has_minor: _builtins.int
     """The payer's available balance, set with status insufficient_funds if the PIN was correct. The payment needs
     amount_minor + fee_minor.
@@ -501,9 +506,17 @@ class Outcome(_message.Message):
     """what the payer's overdraft paid; set only in the answer to MakePayment"""
     ended_receipt: _builtins.str
     """If this accepts a reversal or cancels a voucher: that payment's receipt, which the SMS and the statement show."""
+    wait_until_ns: _builtins.int
+    """The money waits until this time: the recipient cannot use it, or it is not sent to the partner and StopPayment
+    cancels it. 0 = no wait, or a wait that starts only when an analyst releases the payment.
+    """
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment:
         """set with status same_payment_was_just_made"""
+
+    @_builtins.property
+    def waiting(self) -> Global___WaitingMoney:
+        """set with payer_has_minor, if money waits in the payer's own account"""
 
     @_builtins.property
     def taxes(self) -> _containers.RepeatedCompositeFieldContainer[_ledger_pb2.TaxAmount]:
@@ -547,6 +560,7 @@ class Outcome(_message.Message):
         stop_until_ns: _builtins.int = ...,
         payer_left_today_minor: _builtins.int | None = ...,
         payer_limit_minor: _builtins.int | None = ...,
+        allowance_until_ns: _builtins.int = ...,
         earlier: Global___EarlierPayment | None = ...,
         payer_has_minor: _builtins.int | None = ...,
         request_reference: _builtins.str = ...,
@@ -555,12 +569,14 @@ class Outcome(_message.Message):
         institution_name: _builtins.str = ...,
         borrowed_minor: _builtins.int = ...,
         ended_receipt: _builtins.str = ...,
+        wait_until_ns: _builtins.int = ...,
+        waiting: Global___WaitingMoney | None = ...,
         taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
         payee_taxes: _abc.Iterable[_ledger_pb2.TaxAmount] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "waiting", b"waiting"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "ended_receipt", b"ended_receipt", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_taxes", b"payee_taxes", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "taxes", b"taxes", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "allowance_until_ns", b"allowance_until_ns", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "ended_receipt", b"ended_receipt", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_taxes", b"payee_taxes", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "taxes", b"taxes", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret", "wait_until_ns", b"wait_until_ns", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
@@ -1443,6 +1459,7 @@ class CheckBalanceResponse(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     RECENT_FIELD_NUMBER: _builtins.int
     VOUCHERS_FIELD_NUMBER: _builtins.int
+    WAITING_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -1459,6 +1476,8 @@ class CheckBalanceResponse(_message.Message):
     def vouchers(self) -> _containers.RepeatedCompositeFieldContainer[Global___WaitingVoucher]:
         """newest first, at most 10"""
 
+    @_builtins.property
+    def waiting(self) -> Global___WaitingMoney: ...
     def __init__(
         self,
         *,
@@ -1471,14 +1490,40 @@ class CheckBalanceResponse(_message.Message):
         name: _builtins.str = ...,
         recent: _abc.Iterable[Global___RecentPayment] | None = ...,
         vouchers: _abc.Iterable[Global___WaitingVoucher] | None = ...,
+        waiting: Global___WaitingMoney | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["waiting", b"waiting"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_position", b"as_of_position", "available_minor", b"available_minor", "balance_minor", b"balance_minor", "name", b"name", "pin_tries_left", b"pin_tries_left", "recent", b"recent", "status", b"status", "status_name", b"status_name", "vouchers", b"vouchers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_position", b"as_of_position", "available_minor", b"available_minor", "balance_minor", b"balance_minor", "name", b"name", "pin_tries_left", b"pin_tries_left", "recent", b"recent", "status", b"status", "status_name", b"status_name", "vouchers", b"vouchers", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CheckBalanceResponse: _TypeAlias = CheckBalanceResponse  # noqa: Y015
+
+@_typing.final
+class WaitingMoney(_message.Message):
+    """Money that an account has received, but that its holder cannot use yet."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    UNTIL_TIME_NS_FIELD_NUMBER: _builtins.int
+    amount_minor: _builtins.int
+    until_time_ns: _builtins.int
+    """when the last part becomes available"""
+    def __init__(
+        self,
+        *,
+        amount_minor: _builtins.int = ...,
+        until_time_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "until_time_ns", b"until_time_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WaitingMoney: _TypeAlias = WaitingMoney  # noqa: Y015
 
 @_typing.final
 class SetLanguageRequest(_message.Message):

@@ -187,6 +187,7 @@ class PaymentsServiceServicer:
     def StopPayment(self, request, context):
         """Cancels a send during its cancellation window (Outcome.stop_until_ns) and releases the money to the payer. Needs no
         PIN. Idempotent. A cancellation that reaches the log after the payment was posted is refused and changes nothing.
+        It also cancels a payment that waits before it goes to a partner (Outcome.wait_until_ns).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -50,6 +50,7 @@ class PaymentsServiceStub:
     StopPayment: _grpc.UnaryUnaryMultiCallable[_payments_pb2.StopPaymentRequest, _payments_pb2.StopPaymentResponse]
     """Cancels a send during its cancellation window (Outcome.stop_until_ns) and releases the money to the payer. Needs no
     PIN. Idempotent. A cancellation that reaches the log after the payment was posted is refused and changes nothing.
+    It also cancels a payment that waits before it goes to a partner (Outcome.wait_until_ns).
     """
     ListStoppable: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ListStoppableRequest, _payments_pb2.ListStoppableResponse]
     """Lists the payments that a customer can still cancel, newest first."""
@@ -110,6 +111,7 @@ class PaymentsServiceAsyncStub(PaymentsServiceStub):
     StopPayment: _aio.UnaryUnaryMultiCallable[_payments_pb2.StopPaymentRequest, _payments_pb2.StopPaymentResponse]  # type: ignore[assignment]
     """Cancels a send during its cancellation window (Outcome.stop_until_ns) and releases the money to the payer. Needs no
     PIN. Idempotent. A cancellation that reaches the log after the payment was posted is refused and changes nothing.
+    It also cancels a payment that waits before it goes to a partner (Outcome.wait_until_ns).
     """
     ListStoppable: _aio.UnaryUnaryMultiCallable[_payments_pb2.ListStoppableRequest, _payments_pb2.ListStoppableResponse]  # type: ignore[assignment]
     """Lists the payments that a customer can still cancel, newest first."""
@@ -203,6 +205,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_payments_pb2.StopPaymentResponse, _abc.Awaitable[_payments_pb2.StopPaymentResponse]]:
         """Cancels a send during its cancellation window (Outcome.stop_until_ns) and releases the money to the payer. Needs no
         PIN. Idempotent. A cancellation that reaches the log after the payment was posted is refused and changes nothing.
+        It also cancels a payment that waits before it goes to a partner (Outcome.wait_until_ns).
         """
 
     @_abc_1.abstractmethod

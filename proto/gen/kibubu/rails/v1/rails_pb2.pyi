@@ -759,6 +759,7 @@ class OutgoingPayment(_message.Message):
     DISCOUNT_MINOR_FIELD_NUMBER: _builtins.int
     MAY_BE_CANCELLED_FIELD_NUMBER: _builtins.int
     TAKES_TOKENS_FIELD_NUMBER: _builtins.int
+    NOT_BEFORE_TIME_NS_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     receipt: _builtins.str
     partner: _builtins.str
@@ -785,6 +786,8 @@ class OutgoingPayment(_message.Message):
     """with CancelOutgoingPayment"""
     takes_tokens: _builtins.bool
     """staff may propose RESOLUTION_DELIVERED with tokens, even if it is not in `resolutions`"""
+    not_before_time_ns: _builtins.int
+    """the end of its wait; 0 if it was made without one"""
     @_builtins.property
     def resolutions(self) -> _containers.RepeatedScalarFieldContainer[Global___Resolution.ValueType]:
         """those that staff may propose now"""
@@ -812,10 +815,11 @@ class OutgoingPayment(_message.Message):
         discount_minor: _builtins.int = ...,
         may_be_cancelled: _builtins.bool = ...,
         takes_tokens: _builtins.bool = ...,
+        not_before_time_ns: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "create_time_ns", b"create_time_ns", "currency", b"currency", "detail", b"detail", "discount_minor", b"discount_minor", "institution_name", b"institution_name", "kind", b"kind", "may_be_cancelled", b"may_be_cancelled", "partner", b"partner", "payer_account", b"payer_account", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "recipient", b"recipient", "recipient_name", b"recipient_name", "resolutions", b"resolutions", "review_reason", b"review_reason", "send_time_ns", b"send_time_ns", "state", b"state", "takes_tokens", b"takes_tokens"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "create_time_ns", b"create_time_ns", "currency", b"currency", "detail", b"detail", "discount_minor", b"discount_minor", "institution_name", b"institution_name", "kind", b"kind", "may_be_cancelled", b"may_be_cancelled", "not_before_time_ns", b"not_before_time_ns", "partner", b"partner", "payer_account", b"payer_account", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "receipt", b"receipt", "recipient", b"recipient", "recipient_name", b"recipient_name", "resolutions", b"resolutions", "review_reason", b"review_reason", "send_time_ns", b"send_time_ns", "state", b"state", "takes_tokens", b"takes_tokens"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
