@@ -100,7 +100,7 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
         limit_minor=outcome.payer_limit_minor,
         left_minor=outcome.payer_left_today_minor,
         time_ns=outcome.timestamp_ns,
-        until_ns=outcome.expire_time_ns,
+        until_ns=outcome.allowance_until_ns or outcome.expire_time_ns,
         has_minor=outcome.payer_has_minor if outcome.HasField("payer_has_minor") else None,
         commission_minor=outcome.commission_minor,
         request_kind=outcome.request_kind,

@@ -37,6 +37,8 @@ class Move:
     state: str
     expiry_ns: int
     is_from_frozen: bool
+    time_ns: int
+    swapped_ns: int  # the payer's last SIM swap before this move
     is_explained: bool = False
     has_expired: bool = False
 
@@ -56,12 +58,13 @@ class Journal:
         self.payments = []  # ID, position and record of every decided payment
         self.documents = defaultdict(list)  # by kind and key: the day and the body of each version
         self.closed = {}  # by account: the position of its closing
-        self.position = self.today = 0
+        self.swaps = {}  # by account: the time of its last SIM swap
+        self.position = self.today = self.now_ns = 0
         self._reserved = {}
 
     def note(self, entry, result, store):
         decoded, now_ns = decode_entry(split_keys(bytes(entry.data))[0]), result.timestamp_ns
-        self.position, self.today = entry.position, day_of(now_ns)
+        self.position, self.today, self.now_ns = entry.position, day_of(now_ns), now_ns
         for number in [number for number, one in self._reserved.items() if 0 < one.expiry_ns <= now_ns]:
             expired = self._reserved.pop(number)
             expired.state, expired.has_expired = VOIDED, True
@@ -71,9 +74,11 @@ class Journal:
             for account in (flags & AccountFlag.CLOSED).nonzero()[0].tolist():
                 self.closed.setdefault(account, entry.position)
         commands = raft_pb2.Commands.FromString(decoded.commands).commands
-        for put, outcome in zip((one.put_document for one in commands), result.commands, strict=True):
-            if put.kind and not outcome.status:
+        for command, outcome in zip(commands, result.commands, strict=True):
+            if (put := command.put_document).kind and not outcome.status:
                 self.documents[put.kind, put.key].append((self.today, put.body))
+            if (swap := command.set_sim_swap_time).account_number and not outcome.status:
+                self.swaps[swap.account_number] = swap.swapped_s * 10**9
         self.payments += [
             (int(one["id_hi"]) << 64 | int(one["id_lo"]), entry.position, one) for one in decoded.payments
         ]
@@ -90,7 +95,7 @@ class Journal:
         move = Move(
             self.position, self.today, debit, credit, minor, code, group_high << 64 | group_low, reference,
             narrative.rstrip(b"\0"), RESERVED if flags & TransferFlag.PENDING else POSTED,
-            timeout_s and now_ns + timeout_s * 10**9, debit in self.frozen,
+            timeout_s and now_ns + timeout_s * 10**9, debit in self.frozen, now_ns, self.swaps.get(debit, 0),
         )  # fmt: skip
         self.moves.append(move)
         self.by_group[move.group].append(move)

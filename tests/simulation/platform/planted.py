@@ -18,6 +18,7 @@ FAULTS = {
         "payments.fast_path.validation:FastValidator.validate", "not batch.is_bulk", "False",
     ),
     "fees_and_duty_swapped": ("payments.stages.posting:_transfers", "fees, excise = p", "excise, fees = p"),
+    "allowance_is_for_each_payment": ("payments.protection:Payer._new_minor", "return total_minor", "return 0"),
     "levy_booked_as_duty": ("payments.stages.posting:_transfers", "tax.account", "'excise'"),
     "commission_to_customer": ("payments.stages.posting:_transfers", "is Agent.PAYER", "is Agent.PAYEE"),
     "held_payment_is_posted": ("payments.stages.posting:build_legs", "HOLD_TIMEOUT_S", "0"),

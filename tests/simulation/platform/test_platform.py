@@ -15,7 +15,7 @@ from tests.simulation.run import run_many, run_seed
 from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
 
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
-TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes.
+TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes, and customer protection is on.
 EVENTS = {
     "interest paid", "lock released", "overdraft drawn", "overdraft repaid", "daily fee charged", "instalment paid",
     "salary paid", "hold posted", "hold voided", "credit received", "credit in suspense", "job paused", "reversal ok",
@@ -24,7 +24,7 @@ EVENTS = {
     "customer erased", "legal freeze lifted", "mandate debited", "bill paid", "code paid", "remittance ok",
     "float moved", "trust interest shared", "airtime posted", "airtime voided",
     "recovered from savings", "backup restored", "backup restored in a daily run", "overdraft written off",
-    "credit taken back", "credit not committed",
+    "credit taken back", "credit not committed", "paid while cooling off",
     *(f"partner reported {fate.lower()}" for fate in FATES),
 }  # fmt: skip
 
@@ -63,7 +63,7 @@ def test_seeds_derived_from_the_source_keep_every_invariant():
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
 def test_planted_fault_is_found(name):
-    seeds = TAXED_SEEDS if name == "levy_booked_as_duty" else FIXED_SEEDS
+    seeds = TAXED_SEEDS if name in ("levy_booked_as_duty", "allowance_is_for_each_payment") else FIXED_SEEDS
     found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in seeds)), [])
     assert found
     assert not re.search("Error|logged|Traceback", found[0]), "an invariant must find the fault, not a crash"
