@@ -25,6 +25,9 @@ from node.ledger.entry import Entry, decode_entry
 from node.ledger.generation import may_follow
 from node.ledger.records import OUTCOME, OutcomeFlag, Records, TransferFlag, answered_id, reference_of, split_id
 from node.ledger.statuses import IMPOSED_CODES, FraudDecision, PaymentKind, PaymentStatus, TransferCode
+from node.ledger.tiers import NS
+from node.ledger.usage import SIM_SHIFT, TIER
+from node.protection import REPORTERS_REASON, add_reporters
 
 _K = PaymentKind
 # The kind as which the model scores each payment kind. Kinds that are not listed are not scored. A test compares this
@@ -149,6 +152,8 @@ class Replay:
         )  # fmt: skip
         self._note_pending(one.position, transfers, outcomes, sides, applied)
         paid["differs"] = self._as_the_leader_saw(opened, scored, payments, rows)
+        for at in np.flatnonzero(scored["reason_3"] > REPORTERS_REASON).tolist():
+            add_reporters(rows[at], int(scored["kind"][at]), int(scored["reason_3"][at]) - REPORTERS_REASON)
         return paid[is_wanted], rows[is_wanted]
 
     def _as_the_leader_saw(self, entry: Entry, scored: Records, payments: Ints, rows: Any) -> npt.NDArray[np.bool_]:
@@ -200,7 +205,7 @@ class Replay:
             self.columns[debit, f.D_PENDING] -= amount
 
     def _commands(self, packed: bytes, timestamp_ns: int) -> None:
-        """Apply the commands that affect features: those that set a PIN or change the ledger's rules version."""
+        """Apply the commands that affect features: a new PIN, a SIM swap and a new version of the ledger's rules."""
         for command in raft_pb2.Commands.FromString(packed).commands:
             if command.request_id in self._requests:
                 continue
@@ -213,11 +218,18 @@ class Replay:
             elif action == "put_document" and command.put_document.kind == ruleset.KIND:
                 self.rules = ruleset.parse_version(command.put_document.body)
             elif action == "set_pin_verifier":
-                number = command.set_pin_verifier.account_number
-                self._meet(np.array([number], dtype=np.uint64))
-                if number < len(self.columns) and self.columns[number, f.CREATED]:
-                    self._will_change(np.array([number]))
-                    self.columns[number, f.PIN_SET] = timestamp_ns
+                self._set(command.set_pin_verifier.account_number, f.PIN_SET, timestamp_ns)
+            elif (
+                action == "set_sim_swap_time"
+                and 0 <= (swap := command.set_sim_swap_time).swapped_s <= timestamp_ns // NS
+            ):
+                self._set(swap.account_number, TIER, swap.swapped_s << SIM_SHIFT)
+
+    def _set(self, number: int, column: int, value: int) -> None:
+        self._meet(np.array([number], dtype=np.uint64))
+        if number < len(self.columns) and self.columns[number, f.CREATED]:
+            self._will_change(np.array([number]))
+            self.columns[number, column] = value
 
     def _meet(self, numbers: npt.NDArray[Any]) -> None:
         """Load the facts of accounts that appear for the first time. Only accounts that exist get a row."""

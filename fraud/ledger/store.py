@@ -29,6 +29,7 @@ PART_ROWS = 200_000
 PAYMENTS_MAX = 4_000_000  # with more unlabelled payments than this, training uses a weighted sample
 STATE, ARRAYS = "state.json", "state-{}.npz"
 DAY_NS = 86_400_000_000_000
+_EARLIER_SCHEMAS = [schema for schema in f.COUNTS_BY_SCHEMA if schema != f.FEATURE_SCHEMA]
 _SCHEMA = pa.schema(
     [(name, pa.from_numpy_dtype(PAID[name])) for name in PAID.names or ()]
     + [("f_" + name, pa.float32()) for name in f.FEATURE_NAMES]
@@ -63,7 +64,7 @@ class HistoryFolder:
             raise DataError(
                 f"{self.path}: belongs to the cluster {state['cluster']}, but this cluster is {self._cluster}"
             )
-        if state["feature_schema"] == f.schema_of(f.FIRST_FEATURE_COUNT):  # from release 0.1.0: read the log again
+        if state["feature_schema"] in _EARLIER_SCHEMAS:  # The newer features need the log to be read again.
             for file in (self.path / STATE, *self.path.glob("payments-*.parquet")):
                 file.unlink()
             return

@@ -32,7 +32,7 @@ from node.service.outputs.audit.servicer import AuditServicer
 from node.service.outputs.feed.events import FeedReader
 from node.service.outputs.feed.outbox_lease import OutboxServicer
 from node.service.outputs.feed.servicer import FeedServicer
-from node.service.payments import stop_window_job
+from node.service.payments import reported, stop_window_job
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stop_window_job import StopWindowJob
 from node.service.payments.view import LedgerView
@@ -96,6 +96,7 @@ class Services:
             voucher_needs_number=config.voucher_needs_number,
         )  # fmt: skip
         view.cached(SubAccounts)  # It reads every sub-account, for which no request should wait.
+        self._reported = view.cached(reported.ReportedRecipients)
         in_flight, rules = InFlight(), rules_in_force(store, config.fraud_rules)
         self.pipeline = PaymentPipeline(
             view, admission, around.fraud, metrics, unscored_allow_max_minor=config.unscored_allow_max_minor,
@@ -105,7 +106,7 @@ class Services:
         policy = ScoringPolicy(config.scored_codes, config.unscored_allow_max_minor, rules, self._thresholds)
         self.transfers = TransferPipeline(
             store, admission, around.fraud, metrics, policy, in_flight=in_flight, listed=view.parties.listed,
-            thread=ThreadPoolExecutor(1, "kibubu-features"), time_ns=time_ns,
+            thread=ThreadPoolExecutor(1, "kibubu-features"), time_ns=time_ns, reported=self._reported,
         )  # fmt: skip
         self.business = BusinessApi(view, self.pipeline, admission, self._barrier, guard)
         self.edges, self.reports = EdgeLimiter(config.edge_limits, metrics), ReportThreads(metrics.queue_full)
@@ -147,6 +148,7 @@ class Services:
         usual = around.consensus, around.store, self.admission
         jobs: dict[str, Callable[[], Job | None]] = {
             "personal-data": lambda: Job(self._personal_data.look, personal_data.POLL_S),
+            "reported-recipients": lambda: Job(lambda: self._reported.catch_up(around.time_ns()), reported.POLL_S),
             "stop-windows": lambda: Job(StopWindowJob(*usual, around.time_ns).look, stop_window_job.POLL_S),
         }
         for product in PRODUCTS.values():

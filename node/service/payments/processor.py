@@ -28,11 +28,12 @@ from node.service.payments import waits
 from node.service.payments.extensions import AllMerchantNotes
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.order import OK
+from node.service.payments.reported import ReportedRecipients
 from node.service.payments.rules import NO_ROWS, Context, PayeeCheck, StagedPayment
 from node.service.payments.stages.outcome import Legs, outcome_of, refusal
 from node.service.payments.stages.posting import Proposal, build_legs
 from node.service.payments.stages.pricing import price_all
-from node.service.payments.stages.risk import RiskCheck, Scored, as_payments
+from node.service.payments.stages.risk import FastRisks, RiskCheck, Scored, as_payments
 from node.service.payments.stages.validation import CHECKED_BY_LISTS, apply_risk_rules, validate_all
 from node.service.payments.stored import StoredPayments
 from node.service.payments.tracing import Spans
@@ -59,7 +60,7 @@ class PaymentProcessor:
         self._view, self._in_flight, self._admission, self._metrics = view, in_flight, admission, metrics
         self._scored_batches = 0  # The number of micro-batches that have rows in `in_flight`.
         self._stored = StoredPayments(view)
-        self.risk = risk
+        self.risk, self._reported = risk, view.cached(ReportedRecipients)
         self.merchant_notes = AllMerchantNotes(view.store)
         self.spans = Spans()
         self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_LOOKED_AT)
@@ -83,16 +84,23 @@ class PaymentProcessor:
         price_all(view, staged, now_ns)
         validate_all(view, staged, context)
         decided = [one for one in staged if not one.waits_for_payee]
+        self._reported.update(now_ns)
+        if self._reported and fast and (to_reported := self._reported.rows_in(fast)):
+            fast, moved = fast.split(FastRisks(), np.isin(np.arange(len(fast)), to_reported, invert=True))
+            staged, decided = staged + moved, _merged(decided, moved)
         scored = [one for one in decided if one.refusal is OK and one.order.terms.scored_as]
         fast_scored = fast and fast.to_score()
         places, rows, answers = _model_input(scored, fast_scored)
+        reporters = self._count_reporters(scored, places)
         before, flight = self._in_flight.rows(), self._in_flight.add(rows)
         batches, self._scored_batches = self._scored_batches, self._scored_batches + bool(len(rows))
         if TRACER.is_on:
             SCORED_STEPS.set(self._trace_steps(scored, fast_scored))
         try:
             # The legs are built while the sidecar works, on the assumption that it allows every payment.
-            scores = await self.risk.score(rows, answers, before, batches, now_ns, lambda: self._build_legs(decided))
+            scores = await self.risk.score(
+                rows, answers, reporters, before, batches, now_ns, lambda: self._build_legs(decided)
+            )
             context.protections = view.protection.by_ledger(now_ns)
             protected = self.risk.protected_payers(scores, rows, context)
             if fast and fast_scored:
@@ -114,6 +122,14 @@ class PaymentProcessor:
             SCORED_STEPS.set(())  # Otherwise the tasks that this task starts would inherit the steps.
             self._in_flight.remove(flight)
             self._scored_batches -= bool(len(rows))
+
+    def _count_reporters(self, scored: Sequence[StagedPayment], places: Int64s) -> dict[int, int]:
+        """Set each payment's `reporters`, and return those above 0 by the row of the model's input."""
+        if not self._reported:
+            return {}
+        for one in scored:
+            one.reporters = self._reported.of_order(one.order)
+        return {int(places.searchsorted(one.place)): one.reporters for one in scored if one.reporters}
 
     def _build_legs(self, payments: Sequence[StagedPayment]) -> None:
         for one in payments:

@@ -30,6 +30,7 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, Status
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
+from node.protection import add_reporters
 from node.service import sources
 from node.service.accounts.freezes import legal_refusals
 from node.service.fraud.client import FraudClient, Scores
@@ -38,6 +39,7 @@ from node.service.fraud.policy import decisions_without_score
 from node.service.fraud.rules import NO_LISTS, RULE_REASON_FIRST, FraudRules, Listed
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import OUTCOME_WAIT_S, QUEUED_TRANSFERS_MAX, SCORED_ROUNDS_IN_FLIGHT_MAX, SCORING_ROUNDS_MAX
+from node.service.payments.reported import ReportedRecipients
 from node.service.rpc.actors import Actor, by_transfers, current_actor, write_for
 from node.service.rpc.admission import Admission
 from node.service.rpc.codec import whole_chains
@@ -103,6 +105,7 @@ class TransferPipeline:
         *,
         in_flight: InFlight | None = None,
         listed: Callable[[Sequence[Listed]], Mapping[int, Sequence[Listed]]] = lambda _: {},
+        reported: ReportedRecipients | None = None,
         thread: Executor | None = None,
         time_ns: Callable[[], int] = sources.time_ns,
     ) -> None:
@@ -111,6 +114,7 @@ class TransferPipeline:
         self._fraud = fraud if policy.codes else None
         self._metrics = metrics
         self._policy = policy
+        self._reported = reported
         self._codes = np.array(policy.codes, dtype=np.int64)
         self._scored_codes = frozenset(policy.codes)
         self._ends = ReservationOwnerCheck(store, admission)
@@ -317,6 +321,10 @@ class TransferPipeline:
             rows = await self._loop.run_in_executor(self._thread, overlay.extract, now_ns)
         else:
             rows = overlay.extract(now_ns)
+        if self._reported:
+            wanted = payments[payments[:, KIND] != 0]
+            for at, count in self._reported.of_accounts(wanted[:, PAYEE].tolist()).items():
+                add_reporters(rows[at], wanted.item(at, KIND), count)
         started_at = time.perf_counter()
         scores = await self._fraud.score(rows, ledgers=ledgers.tolist())
         self._metrics.stage_score.observe(time.perf_counter() - started_at)

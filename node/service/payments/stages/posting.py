@@ -17,6 +17,7 @@ from node.payments.fast_path import FIRST_TRANSFER
 from node.payments.kinds import Agent
 from node.payments.plan import HOLD_TIMEOUT_S, Leg, Parties, derived_id, pack_chain, pack_legs
 from node.payments.tariffs import Fee
+from node.protection import REPORTERS_MAX, REPORTERS_REASON
 from node.service.accounts.notices import notice_command
 from node.service.accounts.pin_origin import note_of_change
 from node.service.payments import challenges, waits
@@ -75,6 +76,8 @@ def record_of(payment: StagedPayment) -> bytes:
     order, fee, risk, legs, status = payment.order, payment.fee, payment.risk, payment.legs, payment.status
     id_lo, id_hi = split_id(order.payment_id)
     reason_1, reason_2, reason_3 = (*risk.reasons, 0, 0, 0)[:3]
+    if payment.reporters:
+        reason_3 = REPORTERS_REASON + min(payment.reporters, REPORTERS_MAX)
     return _PAYMENT.pack(
         id_lo, id_hi, order.payer_account, order.payee_account, order.amount_minor, fee.fee_minor, fee.excise_minor,
         order.content_hash, legs.start, order.terms.kind, legs.stop - legs.start,

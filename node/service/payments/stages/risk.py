@@ -19,11 +19,11 @@ from msgspec.structs import replace
 from node.ledger import fraud_stops, scoring_context
 from node.ledger.columns import AccountKind, Column
 from node.ledger.history import Int64s
-from node.ledger.overlay import AMOUNT, FIELDS, PAYER, Payments
+from node.ledger.overlay import AMOUNT, FIELDS, KIND, PAYER, Payments
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
-from node.protection import Protection, may_concern
+from node.protection import Protection, add_reporters, may_concern
 from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.policy import decision_without_score
 from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Rule
@@ -101,8 +101,8 @@ class RiskCheck:
     thresholds: Callable[[], Thresholds]
 
     async def score(
-        self, rows: Payments, answers: bytes, in_flight: Payments, batches: int, now_ns: int,
-        meanwhile: Callable[[], None],
+        self, rows: Payments, answers: bytes, reporters: dict[int, int], in_flight: Payments, batches: int,
+        now_ns: int, meanwhile: Callable[[], None],
     ) -> Scored | None:  # fmt: skip
         """Call the sidecar, and run `meanwhile` while it works. Return None if there is nothing to score.
 
@@ -114,6 +114,8 @@ class RiskCheck:
         features, sights = scoring_context.features_and_context(
             store.columns, store.applied_position, in_flight, batches, rows, answers, now_ns
         )
+        for at, count in reporters.items():
+            add_reporters(features[at], rows.item(at, KIND), count)
         ledgers = store.columns[rows[:, PAYER], _LEDGER].tolist()
         started_at = time.perf_counter()
         scores = await self.fraud.score(features, meanwhile, ledgers)

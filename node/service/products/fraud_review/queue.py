@@ -23,6 +23,7 @@ from node.ledger.records import (
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.plan import VERDICT_LEG
 from node.payments.tariffs import Tariffs
+from node.protection import REPORTERS_REASON
 from node.service.approvals.maker_checker import ApprovalRequest, Policy, State, id_in
 from node.service.approvals.reservations import REVIEW_STATES, reserved_payment, review_party, state_of
 from node.service.approvals.summaries import payment_text
@@ -275,6 +276,8 @@ def _riskiest(chain: HeldChain) -> int:
 
 def _reason(number: int) -> str:
     """Return the name of the model feature or fraud rule that a reason code stands for."""
+    if number > REPORTERS_REASON:
+        return "payee_reporters"
     if number >= RULE_REASON_FIRST:
         known = number - RULE_REASON_FIRST < len(Rule)
         return "rule_" + (Rule(number - RULE_REASON_FIRST).name.lower() if known else str(number))
