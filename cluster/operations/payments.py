@@ -172,7 +172,10 @@ def pay(
     if outcome.stop_until_ns:
         until = clock_of(payment.currency).local(outcome.stop_until_ns)
         line += f"; `kibubu stop-payment` takes it back until {until:%H:%M:%S}"
-    if outcome.status_name == "provider_has_not_answered" and payment.kind in _OUTGOING:
+    if outcome.wait_until_ns:
+        line += f"; the money waits until {clock_of(payment.currency).local(outcome.wait_until_ns):%Y-%m-%d %H:%M:%S}"
+        line += ", and `kibubu stop-payment` cancels it" if payment.kind in _OUTGOING else ""
+    elif outcome.status_name == "provider_has_not_answered" and payment.kind in _OUTGOING:
         line += f"; the money is reserved until the partner answers: `kibubu rails show {outcome.receipt}`"
     if outcome.voucher_secret:
         line += f"; secret {outcome.voucher_secret}"

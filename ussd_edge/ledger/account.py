@@ -88,6 +88,8 @@ async def _balance(holder: PhoneReader, ids: StepIds, ask: AskBalance) -> Answer
         balance_minor=found.balance_minor,
         available_minor=found.available_minor,
         tries_left=found.pin_tries_left,
+        waiting_minor=found.waiting.amount_minor,
+        wait_until_ns=found.waiting.until_time_ns,
         recent=tuple(map(_recent, found.recent)),
         vouchers=tuple(
             Voucher(one.payee_msisdn, one.amount_minor, one.secret, one.is_locked) for one in found.vouchers

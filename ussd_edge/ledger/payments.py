@@ -102,6 +102,8 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
         time_ns=outcome.timestamp_ns,
         until_ns=outcome.allowance_until_ns or outcome.expire_time_ns,
         has_minor=outcome.payer_has_minor if outcome.HasField("payer_has_minor") else None,
+        wait_until_ns=outcome.wait_until_ns or (outcome.waiting.until_time_ns if outcome.status else 0),
+        waiting_minor=outcome.waiting.amount_minor if outcome.status else 0,
         commission_minor=outcome.commission_minor,
         request_kind=outcome.request_kind,
         request_reference=outcome.request_reference,

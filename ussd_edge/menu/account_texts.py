@@ -13,10 +13,19 @@ RECENT_NAME_SEPTETS_MAX = 10
 
 def balance(words: Words, answer: Answer) -> str:
     text = words.say(N_("Your balance is {balance}."), balance=words.currency.text(answer.available_minor))
-    reserved_minor = answer.balance_minor - answer.available_minor
-    if not reserved_minor:
+    text = with_waiting(words, text, answer)
+    reserved_minor = answer.balance_minor - answer.available_minor - answer.waiting_minor
+    if reserved_minor <= 0:
         return text
     return " ".join((text, words.say(N_("Another {amount} is on hold."), amount=words.currency.text(reserved_minor))))
+
+
+def with_waiting(words: Words, text: str, answer: Answer) -> str:
+    """Add to a text about the balance when the money that waits becomes available."""
+    if not answer.waiting_minor:
+        return text
+    amount, until = words.currency.text(answer.waiting_minor), words.end_of_wait(answer.wait_until_ns)
+    return " ".join((text, words.say(N_("Another {amount} is available by {until}."), amount=amount, until=until)))
 
 
 def statement(words: Words, answer: Answer) -> str:

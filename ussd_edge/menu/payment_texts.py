@@ -155,6 +155,8 @@ def done(words: Words, order: Order, answer: Answer) -> str:
     if answer.status == "voucher_waits" and not answer.secret:
         return f"{about(words, _VOUCHER_MADE, order, answer)} {answer.receipt}"
     plain, parts = words.currency.plain, [about(words, _template(_DONE, _TAKEN_BACK, order, answer), order, answer)]
+    if answer.wait_until_ns:
+        parts.append(_usable_from(words, answer))
     if answer.fee_minor:
         parts.append(words.say(_FEE, fee=plain(answer.fee_minor)))
     if answer.taxes:
@@ -200,7 +202,11 @@ def waits(words: Words, order: Order, answer: Answer) -> str:
     """Return the text about a payment that its payer can still stop."""
     fee = words.say(_FEE, fee=words.currency.plain(answer.fee_minor)) if answer.fee_minor else words(_NO_FEE)
     text = about(words, N_("{amount} goes to {name} in {seconds} s."), order, answer, seconds=max(answer.left_s, 1))
-    return f"{text} {fee}"
+    return f"{text} {_usable_from(words, answer)} {fee}" if answer.wait_until_ns else f"{text} {fee}"
+
+
+def _usable_from(words: Words, answer: Answer) -> str:
+    return words.say(N_("They can use it from {until}."), until=words.end_of_wait(answer.wait_until_ns))
 
 
 def stopped(words: Words, answer: Answer) -> str:

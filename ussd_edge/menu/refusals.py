@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ussd_edge.menu import texts
+from ussd_edge.menu.account_texts import with_waiting
 from ussd_edge.menu.answers import NO_CASH, NOT_APPLIED, NOT_DELIVERED, PROCESSING, SESSION_LOST, Answer
 from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING, Kind, Order
 from ussd_edge.menu.texts import N_
@@ -146,6 +147,7 @@ LIMITS = {  # used if the ledger reports the limit's value
 }
 _REFUSED_OTHERWISE = N_("The request failed. Nothing was paid.")
 _ALLOWANCE = N_("New SIM or PIN: until {until}, only {left} is left for cash and new payees.")
+_WAITS = N_("For your safety, we will send this payment on {until}. To cancel it, choose {stop_menu}.")
 _TOO_LITTLE = N_("Insufficient balance. You need {cost} with the fee and have {has}.")
 _SAY_IF_MONEY_MOVED = frozenset({
     SESSION_LOST, "held_for_review", "reversal_is_reserved", "refused_by_fraud_check", "request_already_paid",
@@ -157,7 +159,10 @@ def refused(words: Words, answer: Answer, order: Order | None = None) -> str:
     currency = words.currency
     if order is not None and answer.status == "insufficient_funds" and answer.has_minor is not None:
         cost_minor = (order.amount_minor or answer.amount_minor) + answer.fee_minor
-        return words.say(_TOO_LITTLE, has=currency.plain(answer.has_minor), cost=currency.plain(cost_minor))
+        text = words.say(_TOO_LITTLE, has=currency.plain(answer.has_minor), cost=currency.plain(cost_minor))
+        return with_waiting(words, text, answer)
+    if answer.wait_until_ns and answer.status == PROCESSING:
+        return words.say(_WAITS, until=words.end_of_wait(answer.wait_until_ns))
     return words.say(
         _sentence(answer, order), limit=currency.text(answer.limit_minor), left=currency.text(answer.left_minor),
         number=words.number(order.payee) if order else "", years=answer.age_years_min, tries=answer.tries_left,

@@ -59,9 +59,9 @@ class Words(Sentences):
             if name in text:
                 menus = dict.fromkeys(self(self.layout.items_to(one)[0].item).rstrip("?") for one in items)
                 text = text.replace(name, " / ".join(menus))
-        if "{forgot_pin}" in text:
-            way = self.layout.items_to(journeys.PIN_FORGOTTEN)
-            text = text.replace("{forgot_pin}", ", ".join(self(one.item) for one in way))
+        for name, journey in ("{forgot_pin}", journeys.PIN_FORGOTTEN), ("{stop_menu}", journeys.STOP_A_PAYMENT):
+            if name in text:
+                text = text.replace(name, ", ".join(self(one.item) for one in self.layout.items_to(journey)))
         return text.replace("{brand}", self.brand)
 
     def say(self, template: str, **values: object) -> str:

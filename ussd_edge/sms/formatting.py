@@ -87,6 +87,10 @@ class SmsFormatter:
             }
         return self._moment
 
+    def end_of_wait(self, time_ns: int) -> str:
+        """Return the day and the time, rounded up to the minute so that nobody comes back too early."""
+        return "{day} {time}".format_map(self.moment(time_ns + _MINUTE_NS - 1))
+
     def dial(self, sentence: str, journey: Journey, *inputs: str) -> str:
         """Return the sentence with a code that dials straight to that menu item, or "" without a service code."""
         code, keys = self.style.service_code, (*self.style.layout.keys_to(journey), *inputs)

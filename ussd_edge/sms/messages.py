@@ -11,7 +11,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu.abroad import language_of
-from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET
+from ussd_edge.menu.journeys import RETURN_A_PAYMENT, STOP_A_PAYMENT, VOUCHER_SECRET
 from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING
 from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.septets import abridged, length, shortened, to_gsm
@@ -78,9 +78,12 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
     what = event.WhichOneof("what")
     if what == "dispute" or (what == "payment" and not event.payment.outcome.duplicate):
         details, sides = (event.dispute, parties_of_dispute) if what == "dispute" else (event.payment, parties_of)
+        has_wait = details.outcome.wait_until_ns > 0
         for side in sides(details):
             if side.sentence and side.msisdn and owes(side.name, _account_of(details, side)):
                 yield side.name, side.msisdn, _text(details, event.timestamp_ns, side, _writer(details, side, writers))
+            if has_wait and side.sentence not in ("", sentences.WAITING):
+                yield from _of_wait(details, side, writers, owes)
     elif what == "copy":
         details = event.copy.original.payment
         for side in parties_of(details):
@@ -121,6 +124,17 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
         if owes("owner", account.account_number):
             writer = writers[account.language, account.currency]
             yield "owner", account.msisdn, notices.changed(account, event.timestamp_ns, writer)
+
+
+def _of_wait(
+    details: feed_pb2.PaymentEvent, side: Party, writers: SmsFormatters, owes: _Owes
+) -> Iterator[tuple[str, str, str]]:
+    """Yield a message that follows the receipt, which has no room for the wait and which programs parse."""
+    if side.msisdn and owes(party := f"{side.name}_wait", _account_of(details, side)):
+        writer = _writer(details, side, writers)
+        sentence = sentences.THEY_MUST_WAIT if side.is_payer else sentences.YOU_MUST_WAIT
+        until = writer.end_of_wait(details.outcome.wait_until_ns)
+        yield party, side.msisdn, writer.say(sentence, until=until, **_fields(details, side, writer))
 
 
 def _of_manual_debit(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> Iterator[tuple[str, str, str]]:
@@ -210,6 +224,8 @@ def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -
         "gets": money(details.payee_amount_minor, details.payee_currency or payment.currency),
         "help": writer.where_to_get_help,
     }
+    if side.sentence == sentences.WAITING:
+        fields["until"] = writer.end_of_wait(details.outcome.wait_until_ns)
     if int(payment.kind) in OF_SAVINGS:
         fields["saved"] = writer.money(details.payee_available_minor)
     elif int(payment.kind) in OUTGOING:
@@ -263,6 +279,9 @@ def _payee_number(details: feed_pb2.PaymentEvent) -> str:
 
 
 def _what_next(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> Iterator[str]:
+    if side.sentence == sentences.WAITING:
+        to_cancel = writer.dial(sentences.TO_CANCEL, STOP_A_PAYMENT)
+        yield to_cancel or writer.say(sentences.TO_CANCEL, code=writer.style.brand)
     if side.sentence in _UNDECIDED:
         decide_by_ns = details.decide_by_time_ns  # 0 from an older node
         sentence = sentences.DECIDED_BY if decide_by_ns else sentences.SMS_WILL_FOLLOW

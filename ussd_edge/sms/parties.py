@@ -141,6 +141,8 @@ def _while_reserved(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
         return sentences.REVERSAL_ASKED_OF_YOU, sentences.REVERSAL_REQUESTED, None
     if details.payment.kind == _VOUCHER_KIND:
         return sentences.VOUCHER, sentences.VOUCHER_FOR_YOU, details.payer_available_minor
+    if details.outcome.wait_until_ns:
+        return sentences.WAITING, "", None
     return sentences.UNDER_WAY, "", details.payer_available_minor
 
 

@@ -29,6 +29,9 @@ TAKEN_BACK = N_("A payment to you was reversed. {amount} left your account on {d
 CREDITED = N_("{receipt} {brand} staff paid {amount} into your account on {date} at {time}.")
 HELD = N_("{receipt} Your payment of {amount} to {name} is being checked. The money is on hold. We will SMS you.")
 UNDER_WAY = N_("{receipt} Your payment of {amount} to {name} is in progress. The money is on hold. We will SMS you.")
+WAITING = N_("{receipt} For your safety, {amount} to {name} waits until {until}.")
+THEY_MUST_WAIT = N_("{receipt} For your safety, {name} cannot use this {amount} before {until}. Deceived? {help}")
+YOU_MUST_WAIT = N_("{receipt} For safety, you can use the {amount} from {name} only after {until}.")
 VOUCHER = N_("{receipt} Confirmed. Voucher of {amount} sent to {number}. Refunded if not collected.")
 VOUCHER_FOR_YOU = N_(
     "{receipt} {name} {number} sent you {amount}. To collect it, show this SMS to an agent with the sender's "
@@ -60,6 +63,7 @@ OVER_BALANCE = N_("Your payment of {amount} to {name} failed: it would exceed th
 
 # Sentences that may follow one of the above.
 FROM_SAVINGS = N_("{amount} came from savings.")
+TO_CANCEL = N_("To cancel, dial {code}.")
 TO_ANSWER = N_("To accept or dispute, dial {code}.")
 TO_SEE_THE_SECRET = N_("For the withdrawal code, dial {code}.")
 DECIDED_BY, SMS_WILL_FOLLOW = N_("We will decide by {day}."), N_("You will get an SMS.")

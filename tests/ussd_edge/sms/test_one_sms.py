@@ -86,6 +86,9 @@ def every_event() -> Iterator[feed_pb2.Event]:
     from_savings = payment(12, "RELEASED", from_savings_minor=2_500_00, payer_available_minor=0)
     from_savings.payment.outcome.fee_minor = 0  # A reversal is free, and empties the wallet before it takes savings.
     yield from_savings
+    for waiting in payment(1), payment(6, "HELD"), payment(14), payment(19, "HELD"):
+        waiting.payment.outcome.wait_until_ns = WIDEST_NS
+        yield waiting
     taxed = payment(2)
     taxed.payment.outcome.taxes.add(name="VAT", amount_minor=5_03)
     taxed.payment.outcome.taxes.add(name="Transfer levy", amount_minor=25_00)
