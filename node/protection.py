@@ -16,6 +16,7 @@ from msgspec import Meta, Struct
 from kibubu_client.currencies import Currency
 from kibubu_client.default_amounts import minor_like
 from node.ledger import features as f
+from node.ledger.columns import AccountFlag, Column
 from node.ledger.features import HOUR_NS
 from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import NS
@@ -211,11 +212,27 @@ class Reach(NamedTuple):
     hold_ns: int = 3 * DAY_NS
 
 
-def reach(settings: Protection, *, knows_pin: bool, knows_id: bool, age_ns: int, earlier_reports: int) -> Reach:
-    """Return what a report of a payment of this age does. `earlier_reports` counts those of the last 30 days."""
-    if not settings.report_hold_h or not (knows_pin or knows_id):
+def may_lack_pin(settings: Protection, row: Any, now_ns: int) -> bool:
+    """Return whether a thief may have taken the PIN from the account's owner: it is locked, or it or the SIM is new."""
+    changed_ns = row[f.PIN_SET] if row[f.PIN_SET] > row[f.CREATED] + f.FIRST_PIN_NS else 0
+    is_new = now_ns < max(changed_ns, (row[TIER] >> SIM_SHIFT) * NS) + settings.report_within_days * DAY_NS
+    return bool(is_new or row[Column.FLAGS] & AccountFlag.PIN_LOCKED)
+
+
+def reach(
+    settings: Protection, *, knows_pin: bool, knows_id: bool, age_ns: int, earlier_reports: int,
+    is_by_care: bool = False, lacks_pin: bool = False, is_barred: bool = False,
+) -> Reach:  # fmt: skip
+    """Return what a report of a payment of this age does.
+
+    `earlier_reports` counts those of the last 30 days. They do not limit care, or a thief could use them up.
+    `lacks_pin` is the result of `may_lack_pin`, and `is_barred` means that a report was recently rejected.
+    """
+    is_limited = is_barred or (earlier_reports >= settings.reports_max and not is_by_care)
+    takes_id = is_by_care or (lacks_pin and not is_limited)
+    if not settings.report_hold_h or not (knows_pin or (knows_id and takes_id)):
         return Reach()
-    if age_ns > settings.report_within_days * DAY_NS or earlier_reports >= settings.reports_max:
+    if is_limited or age_ns > settings.report_within_days * DAY_NS:
         return Reach(secures=True)
     return Reach(secures=True, steps=2, includes_savings=True, hold_ns=settings.report_hold_h * HOUR_NS)
 

@@ -12,6 +12,7 @@ import click
 from click.core import ParameterSource
 
 from cluster import output
+from cluster.commands import fraud_reports
 from cluster.commands.aliases import alias
 from cluster.commands.fraud_models import change_mode, change_model, show_impact
 from cluster.commands.fraud_training import choose_band, evaluate_model, simulate_town, train_model, try_model
@@ -237,4 +238,5 @@ fraud.add_command(change_model)
 fraud.add_command(change_mode)
 fraud.add_command(show_impact)
 fraud.add_command(import_labels)
+fraud.add_command(fraud_reports.report)
 fraud.add_command(alias(reject, "refuse"))

@@ -108,7 +108,8 @@ class Controls(Defences):
         reach = protection.reach(
             self._settings, knows_pin=complaint.knows_pin, knows_id=complaint.knows_id,
             age_ns=complaint.at_ns - complaint.paid_ns,
-            earlier_reports=len(own.keys() - {complaint.paid_ns}) * complaint.is_by_menu,
+            earlier_reports=len(own.keys() - {complaint.paid_ns}), is_by_care=not complaint.is_by_menu,
+            lacks_pin=protection.may_lack_pin(self._settings, self._columns[complaint.account], complaint.at_ns),
         )  # fmt: skip
         if reach.steps:
             own[complaint.paid_ns] = complaint

@@ -128,6 +128,7 @@ WITHOUT_A_QUESTION = {
     "fraud": "bands evaluate impact import-labels label labels queue show simulate train trial",
     "fraud thresholds": "show",
     "host": "accept begin check install keys make master-key use",
+    "fraud report": "list reimburse return show",
     "host authority": "begin hosts staff",
     "host ca": "begin hosts staff",
     "overdraft": "loan-book opt-out report show write-off",

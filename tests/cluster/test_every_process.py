@@ -41,7 +41,7 @@ SERVICES = {
     | {"kibubu.standing_orders.v1.StandingOrdersService"}
     | {"kibubu.payments.v1.PayRequestsService", "kibubu.feed.v1.OutboxService"}
     | {"kibubu.rails.v1.ConnectorService", "kibubu.rails.v1.DestinationsService", "kibubu.rails.v1.RailsService"}
-    | {"kibubu.rails.v1.ReconciliationService"}
+    | {"kibubu.fraud_reports.v1.FraudReportsService", "kibubu.rails.v1.ReconciliationService"}
     | {"kibubu.audit.v1.AuditService", "kibubu.screens.v1.ScreenReadsService", "kibubu.streams.v1.StreamsService"},
     "fraud": {"kibubu.fraud.v1.FraudService"},
 }

@@ -23,6 +23,7 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTr
 REVERSALS_OF_A_PAYMENT_MAX = 64
 _PENDING = int(TransferFlag.PENDING)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
+_OF_REPORTS = (TransferCode.FRAUD_HOLD, TransferCode.REIMBURSEMENT)
 _GONE = (layout.VOIDED, layout.EXPIRED)
 
 
@@ -234,7 +235,7 @@ class PaymentHistory:
         """Return the number of reversal attempts, and the sum that they have moved or reserved.
 
         The next reversal takes that number as its own. The ledger accepts each number once, so the sum cannot have
-        grown by the time that reversal is applied.
+        grown by the time that reversal is applied. Returns and reimbursements after a fraud report take numbers too.
         """
         sum_minor = 0
         for number in range(REVERSALS_OF_A_PAYMENT_MAX):
@@ -263,17 +264,19 @@ class PaymentHistory:
         return next((one.timestamp_ns for one in self.reversals_of(original)), 0)
 
     def returned_minor(self, payment_id: int) -> int:
-        """Return the amount that was reversed for good. Reserved reversals are left out, because they can be voided."""
+        """Return what the payee gave back for good. Reserved reversals are left out, because they can be voided."""
         ids = (derived_id(payment_id, "reversal", number) for number in range(self.reversals(payment_id)[0]))
         found = [one for one in map(self._store.lookup_transfer, ids) if one is not None]
-        return sum(self._reversed_minor(one) for one in found if self._end_of(one) != layout.ACTIVE)
+        by_payee = (one for one in found if int(one.record["code"]) != TransferCode.REIMBURSEMENT)
+        return sum(self._reversed_minor(one) for one in by_payee if self._end_of(one) != layout.ACTIVE)
 
     def commissions_returned_minor(self, payment_id: int, reversals: int) -> int:
         return self._beside_minor(payment_id, reversals, "commission-returned", TransferCode.COMMISSION)
 
     def converted_back_minor(self, payment_id: int, reversals: int) -> int:
-        """Return what the reversals of a remittance give its payer, in the payer's currency."""
-        return self._beside_minor(payment_id, reversals, "converted-back", TransferCode.REVERSAL)
+        """Return what the reversals and reimbursements of a remittance give its payer, in the payer's currency."""
+        reimbursed_minor = self._beside_minor(payment_id, reversals, "reversal", TransferCode.REIMBURSEMENT)
+        return reimbursed_minor + self._beside_minor(payment_id, reversals, "converted-back", TransferCode.REVERSAL)
 
     def was_fee_returned(self, payment_id: int, reversals: int) -> bool:
         """A fee may consist only of taxes, so the first tax is looked at too."""
@@ -287,6 +290,8 @@ class PaymentHistory:
 
     def _reversed_minor(self, first_leg: StoredTransfer) -> int:
         """Return what a reversal has taken. Its first leg is only a part if savings supplied the rest."""
+        if int(first_leg.record["code"]) in _OF_REPORTS:
+            return 0 if int(first_leg.outcome["status"]) else int(first_leg.record["reference"])
         taken_minor = self._taken_minor(first_leg, TransferCode.REVERSAL)
         stored = self.payment_of(first_leg) if taken_minor else None
         return taken_minor if stored is None else int(stored.record["amount_minor"])

@@ -23,7 +23,7 @@ from node.service.payments.waits import is_of_wait
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer
 
 _PENDING, _POST, _VOID = int(TransferFlag.PENDING), int(TransferFlag.POST), int(TransferFlag.VOID)
-_TAKEN = (TransferCode.REVERSAL, TransferCode.COURT_HOLD)
+_TAKEN = (TransferCode.REVERSAL, TransferCode.COURT_HOLD, TransferCode.FRAUD_HOLD)
 
 
 class _Move(NamedTuple):
@@ -87,11 +87,11 @@ def _line(view: LedgerView, holder: int, account: int, moves: list[_Move]) -> pa
         line.is_court_order = int(principal["code"]) == TransferCode.COURT_HOLD and not line.other_name
     else:
         line.kind = payments_pb2.PaymentKind.ValueType(int(stored.record["kind"]))
-        line.other_name, line.other_number = _other(view, holder, stored)
+        line.other_name, line.other_number = counterparty(view, holder, stored)
     return line
 
 
-def _other(view: LedgerView, account: int, stored: StoredPayment) -> tuple[str, str]:
+def counterparty(view: LedgerView, account: int, stored: StoredPayment) -> tuple[str, str]:
     """Return the counterparty's name and number, also for a payment that passes through an operator's account."""
     terms, sent = terms_of(int(stored.record["kind"]), int(stored.record["signer"])), view.past.paid_by(stored)
     if (outside := outside_party(view.store, stored)) is not None:

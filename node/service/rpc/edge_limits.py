@@ -21,6 +21,7 @@ from typing import Any
 import grpc
 from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2 as c
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import ReportFraudRequest, ReportFraudResponse
 from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.rails.v1 import rails_pb2
@@ -123,7 +124,8 @@ class EdgeLimiter:
         """Call the handler `inner` and count its PIN checks, or refuse the call if the certificate is over a limit."""
         is_counted, window, tries = await self.admit(name, request, context), self._window(name), _tries(request)
         if window.guesses[_guessing_phone(request)] >= GUESSES_PER_PHONE_MAX:
-            return p.OwnAccountResponse(status=PaymentStatus.PIN_LOCKED, status_name="pin_locked")
+            response = ReportFraudResponse if type(request) is ReportFraudRequest else p.OwnAccountResponse
+            return response(status=PaymentStatus.PIN_LOCKED, status_name="pin_locked")
         # Concurrent PINs are all checked before the first wrong one is counted, so limit their number. The limit grows
         # with each correct PIN.
         if tries and window.trying and window.trying + tries > self._limits.tries_at_once + window.proved.count:
@@ -223,7 +225,7 @@ def _note_wrong(window: _Window, request: Any, phone: str, *, locks: bool) -> No
 
 def _guessing_phone(request: Any) -> str:
     """Return the calling phone if the request tries the PIN of another phone's account, and otherwise ""."""
-    if type(request) is not p.BlockAccountRequest or not request.from_msisdn:
+    if type(request) not in (p.BlockAccountRequest, ReportFraudRequest) or not request.from_msisdn:
         return ""
     caller = _one_form(request.from_msisdn, request.currency)
     return caller if caller != _one_form(request.msisdn, request.currency) else ""
@@ -338,6 +340,7 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     c.RegisterRequest: _of_agent,
     c.CheckIdNumberRequest: _of_id_number,
     p.BlockAccountRequest: _own,
+    ReportFraudRequest: lambda request, response: (_of_id_number if request.id_number else _own)(request, response),
     p.SetRepeatRuleRequest: lambda request, response: ((request.business, response.status),),
     p.RequestPaymentRequest: lambda request, response: (
         (

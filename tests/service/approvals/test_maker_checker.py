@@ -11,6 +11,7 @@ from kibubu.bulk.v1 import bulk_pb2
 from kibubu.business.v1 import operations_pb2
 from kibubu.config.v1 import config_pb2 as pb
 from kibubu.customers.v1 import personal_data_pb2
+from kibubu.fraud_reports.v1 import fraud_reports_pb2
 from kibubu.holdings.v1 import holdings_pb2
 from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.rails.v1 import rails_pb2, reconciliation_pb2
@@ -24,6 +25,7 @@ from node.service.business_wiring import BusinessApi
 from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
 from node.service.products.customers.personal_data_servicer import PersonalDataServicer
+from node.service.products.fraud_reports.servicer import FraudReportsServicer
 from node.service.products.holdings.servicer import HoldingsServicer
 from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.products.rails.bank_accounts import BANK_ACCOUNT
@@ -44,6 +46,7 @@ from tests.service.leader import holding
 from tests.service.one_node import PIN
 from tests.service.operations.shop import pay
 from tests.service.products.customers.counter import SETTINGS
+from tests.service.products.fraud_reports.hotline import upheld_report
 from tests.service.products.overdraft.lending import Lending
 from tests.service.products.rails.exchange import (
     closing_a_review,
@@ -81,6 +84,7 @@ SUMMARIES = {
     "number-change": "Change the phone number of ",
     "court-hold": "Pay out the court hold HC 1: KES 500.00 of ",
     "wait-release": "End the wait of ",
+    "fraud-payout": "Reimburse KES 500.00 to Customer",
     "legal-hold": "Release a legal hold on account #",
     "erasure": "Erase the personal data of account #",
     "overdraft-write-off": "Write off the overdraft of Customer",
@@ -102,6 +106,7 @@ class Bank(Desk):
         self._servicers[reconciliation_pb2] = ReconciliationServicer(self.business.parts)
         self._servicers[personal_data_pb2] = PersonalDataServicer(self.business.parts)
         self._servicers[holdings_pb2] = HoldingsServicer(self.business.parts)
+        self._servicers[fraud_reports_pb2] = FraudReportsServicer(self.business.parts)
         self._servicers[pb] = ConfigServicer(
             self.store, *parts, TariffsInForce(self.store, self.town.tariffs), leader.view.time_ns,
             policies=[*APPROVAL_POLICIES, PRODUCT_POLICY],
@@ -129,6 +134,8 @@ class Bank(Desk):
             await self._request_legal_hold("PlaceLegalHold")
         if policy == "wait-release":
             self.release = await release_request(self)
+        if policy == "fraud-payout":
+            self.payout = await upheld_report(self, self.call)
         if policy == "erasure":
             self.former = await self._former_customer()
         if policy == "court-hold":
@@ -221,6 +228,9 @@ class Bank(Desk):
 
     async def _request_wait_release(self) -> None:
         await self.call("ProposeWaitRelease", MAKER, **self.release)
+
+    async def _request_fraud_payout(self) -> None:
+        await self.call("ProposeFraudPayout", MAKER, **self.payout)
 
     async def _request_court_hold(self) -> None:
         await self.call("ProposeCourtHoldEnd", MAKER, pays_out=True, **self.hold)

@@ -12,6 +12,7 @@ import pytest
 from google.protobuf.message_factory import GetMessageClass
 from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import ReportFraudRequest
 from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
@@ -188,6 +189,7 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
     }  # fmt: skip
     harmless = {*harmless, savings_pb2.GetSavingsTermsRequest, savings_pb2.GetSavingsRequest}  # public, and for staff
     harmless.add(overdraft_pb2.GetOverdraftTermsRequest)  # public
+    asked.add(ReportFraudRequest)  # The service's other methods are for staff.
     assert asked == {*edge_limits._PHONES_OF, *edge_limits._TRIED, *harmless}
 
 

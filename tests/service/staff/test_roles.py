@@ -19,7 +19,7 @@ PROTOS = Path(__file__).parents[3] / "proto"
 OF_ALL_STAFF = (
     "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries "
     "GetSavings GetSavingsTerms ListHoldings "
-    "ListApprovals GetApproval GetOverdraft GetOutgoingPayment GetAccountOrders"
+    "ListFraudReports GetFraudReport ListApprovals GetApproval GetOverdraft GetOutgoingPayment GetAccountOrders"
 )
 OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
 OF_OUTGOING = "CancelOutgoingPayment ListOutgoingPayments ListIncomingPayments GetBankAccount"
@@ -36,14 +36,15 @@ RIGHTS = {
     "review": "LookupAccounts Follow ListHeldPayments GetHeldPayment ListLabels AnchorAuditLog ListAuditLogAnchors "
     "ListAccountHolders ListAccountOwners GetOutsidePayment SetLegalFreeze SetPartyBlock",
     "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain "
+    + "ReportFraud "
     + "LookupIdNumber RecordId ProposeNumberChange PlaceCourtHold ProposeCourtHoldEnd StopStandingOrder "
     + "ProposeWaitRelease "
     + OF_OUTGOING,
     "analyst": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment "
-    "PutDocument GetFraudLists ChangeFraudList",
-    "auditor": "ListHoldings GetSavings GetAccountOrders "
+    "PutDocument GetFraudLists ChangeFraudList DecideFraudReport ProposeFraudPayout",
+    "auditor": "ListFraudReports GetFraudReport ListHoldings GetSavings GetAccountOrders "
     "LookupAccounts GetCustomerStatement LookupPayment Follow GetOverdraft ListAuditRecords",
-    "compliance": "ListHoldings GetSavings GetAccountOrders "
+    "compliance": "ListFraudReports GetFraudReport ListHoldings GetSavings GetAccountOrders "
     "LookupAccounts GetCustomerStatement LookupPayment GetOverdraft ListAccountHolders GetOutsidePayment "
     "GetTrialBalance",
     "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest ListOverdrafts "

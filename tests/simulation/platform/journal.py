@@ -90,7 +90,11 @@ class Journal:
         low, high, debit, credit, minor, ended_low, ended_high, group_low, group_high, reference, *rest = record
         timeout_s, _, code, flags, _, narrative = rest
         if flags & (TransferFlag.POST | TransferFlag.VOID):
-            self._reserved.pop(ended_high << 64 | ended_low).state = POSTED if flags & TransferFlag.POST else VOIDED
+            ended = self._reserved.pop(ended_high << 64 | ended_low)
+            ended.state, ended.amount_minor = (
+                POSTED if flags & TransferFlag.POST else VOIDED,
+                minor or ended.amount_minor,
+            )
             return
         move = Move(
             self.position, self.today, debit, credit, minor, code, group_high << 64 | group_low, reference,

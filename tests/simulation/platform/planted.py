@@ -35,6 +35,8 @@ FAULTS = {
         "payments.history:PaymentHistory._reversed_minor", "if stored is None", "if True",
     ),
     "court_hold_is_doubled": ("products.holdings.court_holds:place", " - sum_minor(holds[reference])", ""),
+    "victim_is_repaid_twice": ("products.fraud_reports.tracing:loss_of", " - taken_minor", ""),
+    "rejected_report_keeps_holds": ("products.fraud_reports.cases:decide", " * upholds", ""),
     "tax_remainder_dropped": ("products.savings.interest:earnings", ' + before["tax"]', ""),
     "early_unlock_keeps_rate": ("products.savings.interest:earnings", "np.minimum(accrued, ordinary)", "accrued"),
     "lock_released_early": ("products.savings.daily:_OneDay._state", "<= self._day", "<= self._day + 1"),

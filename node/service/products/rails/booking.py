@@ -6,21 +6,32 @@ Their IDs are derived from the payment's ID, so the ledger applies each of them 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from itertools import count
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
-from node.service.payments.history import payment_id_of
+from node.service.payments.history import id_of, payment_id_of
 from node.service.payments.named_taxes import tax_name
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
-from node.service.products.rails.states import FOLLOW_UP, Outgoing, OutgoingState, Progress, Standing, find
-from node.storage.books.ledger_store import StoredPayment, StoredTransfer
+from node.service.products.rails.states import (
+    FOLLOW_UP,
+    Outgoing,
+    OutgoingState,
+    Progress,
+    Standing,
+    find,
+    is_outgoing,
+    key_of,
+)
+from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 _ENDS = {
     OutgoingState.SETTLED: (b"provider:done", TransferFlag.POST),
@@ -59,13 +70,16 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
     legs = [
         Leg(
             int(leg["credit_account"]), payment.payer_account, int(leg["amount_minor"]), code, int(leg["ledger"]),
-            transfer_id=_refund_id(payment, attempt, number),
+            transfer_id=_refund_id(payment.stored_id, attempt, number),
             narrative=tax_name(leg).encode() or b"%032x" % payment.stored_id,
             reference=view.past.counted_day(stored) if code is TransferCode.REVERSAL else int(leg["reference"]),
         )
         for number, leg in enumerate(stored.transfers)
         if (code := _returned_as(view, leg)) is not None
     ]  # fmt: skip
+    for fund, minor in _reimbursements(view.store, payment.stored_id)[1].items():  # The payer is not repaid twice.
+        leg = Leg(payment.payer_account, fund, minor, TransferCode.REIMBURSEMENT, legs[0].ledger)
+        legs.append(replace(leg, transfer_id=_refund_id(payment.stored_id, attempt, len(stored.legs))))
     # The discount goes back first, because a prefunded partner's account needs it for the refund.
     discount = _pack_discount(view, payment, standing.progress, is_taken_back=True)
     return discount + pack_chain(_refund_group_id(payment), legs)
@@ -105,12 +119,34 @@ def _returned_as(view: LedgerView, leg: Records) -> TransferCode | None:
 def find_refund(view: LedgerView, payment: Outgoing) -> tuple[int, StoredTransfer | None]:
     """Return the number and the first leg of the attempt that booked the refund, or the next number and None."""
     attempt = 0
-    while (leg := view.store.lookup_transfer(_refund_id(payment, attempt, 0))) is not None:
+    while (leg := view.store.lookup_transfer(_refund_id(payment.stored_id, attempt, 0))) is not None:
         is_refund = int(leg.record["code"]) == TransferCode.REVERSAL and payment_id_of(leg) == _refund_group_id(payment)
         if is_refund and not int(leg.outcome["status"]):
             break
         attempt += 1
     return attempt, leg
+
+
+def refund_claim(store: LedgerStore, stored: StoredPayment) -> tuple[int, int] | None:
+    """Return how much of an outgoing payment may be reimbursed, and under which ID. Return None for other payments.
+
+    The ID is that of the refund's next attempt, so a refund that is booked at the same time cannot overlook it.
+    """
+    if not is_outgoing(stored):
+        return None
+    attempt, paid = _reimbursements(store, id_of(stored))
+    left_minor = 0 if FOLLOW_UP.version(store, key_of(stored)) else int(stored.record["amount_minor"]) - paid.total()
+    return left_minor, _refund_id(id_of(stored), attempt, 0)
+
+
+def _reimbursements(store: LedgerStore, stored_id: int) -> tuple[int, Counter[int]]:
+    """Return the first unused attempt of a refund, and what was reimbursed under the others, by its source."""
+    attempt, paid = 0, Counter[int]()
+    while (leg := store.lookup_transfer(_refund_id(stored_id, attempt, 0))) is not None:
+        if int(leg.record["code"]) == TransferCode.REIMBURSEMENT and not int(leg.outcome["status"]):
+            paid[int(leg.record["debit_account"])] += int(leg.record["amount_minor"])
+        attempt += 1
+    return attempt, paid
 
 
 def refunded_by(view: LedgerView, leg: StoredTransfer) -> Outgoing | None:
@@ -126,8 +162,8 @@ def _refund_group_id(payment: Outgoing) -> int:
     return derived_id(payment.stored_id, "partner-reversal-group")
 
 
-def _refund_id(payment: Outgoing, attempt: int, leg: int) -> int:
-    return derived_id(payment.stored_id, "partner-reversal", LEGS_MAX * attempt + leg)
+def _refund_id(stored_id: int, attempt: int, leg: int) -> int:
+    return derived_id(stored_id, "partner-reversal", LEGS_MAX * attempt + leg)
 
 
 def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
@@ -138,8 +174,11 @@ def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event 
         return None
     stored = stored_of(view, payment)
     attempt, _ = find_refund(view, payment)
-    legs = (view.store.lookup_transfer(_refund_id(payment, attempt, leg)) for leg in range(len(stored.legs)))
+    legs = (
+        view.store.lookup_transfer(_refund_id(payment.stored_id, attempt, leg)) for leg in range(len(stored.legs) + 1)
+    )
     *_, last = filter(None, legs)
+    side = "debit" if int(last.record["debit_account"]) == payment.payer_account else "credit"
     found = StoredPayments(view).described(stored)
     event = feed_pb2.PaymentEvent(
         payment=found.payment,
@@ -150,6 +189,6 @@ def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event 
         payee_account=payment.partner_account,
         payer_name=view.parties.name_of(payment.payer_account),
         payer_language=view.parties.language_of(payment.payer_account),
-        payer_available_minor=int(last.outcome["credit_available_minor"]),
+        payer_available_minor=int(last.outcome[f"{side}_available_minor"]),
     )
     return feed_pb2.Event(payment=event)

@@ -1,6 +1,7 @@
 """The only names of the rails product that other products and the outputs may import."""
 
 from node.service.products.rails.bank_accounts import registered
+from node.service.products.rails.booking import refund_claim
 from node.service.products.rails.plan import Plan
 from node.service.products.rails.quoting import OutgoingQuotes
 from node.service.products.rails.routes import routes_of
@@ -14,6 +15,7 @@ __all__ = [
     "Plan",
     "cancel_in",
     "is_refunded",
+    "refund_claim",
     "registered",
     "routes_of",
     "tokens_of_payment",

@@ -112,6 +112,15 @@ def _prefix_of_day(partner_account: int, day: int) -> str:
     return day_prefix(partner_account, datetime.fromtimestamp(day * DAY_S, UTC))
 
 
+def _key(partner_account: int, timestamp_ns: int, reference: int) -> str:
+    return f"{_prefix_of_day(partner_account, timestamp_ns // (DAY_S * NS))}{reference:016x}"
+
+
+def key_of(stored: StoredPayment) -> str:
+    reference = reference_of(stored.position, int(stored.record["first_transfer"]))
+    return _key(int(stored.record["payee_account"]), stored.timestamp_ns, reference)
+
+
 def find(view: LedgerView, payment_id: int) -> Outgoing | None:
     """Return the outgoing payment with this ID, or None if the ID belongs to no such payment."""
     stored = view.past.payment(payment_id)
@@ -121,7 +130,7 @@ def find(view: LedgerView, payment_id: int) -> Outgoing | None:
 
 
 def outgoing_of(view: LedgerView, stored: StoredPayment) -> Outgoing | None:
-    if not _is_outgoing(stored):
+    if not is_outgoing(stored):
         return None
     record, stored_id = stored.record, id_of(stored)
     account, reference = int(record["payee_account"]), reference_of(stored.position, int(record["first_transfer"]))
@@ -131,7 +140,7 @@ def outgoing_of(view: LedgerView, stored: StoredPayment) -> Outgoing | None:
     return Outgoing(
         payment_id=answered_id(stored_id) if record["answer"] else stored_id,
         stored_id=stored_id,
-        key=f"{_prefix_of_day(account, stored.timestamp_ns // (DAY_S * NS))}{reference:016x}",
+        key=_key(account, stored.timestamp_ns, reference),
         leg_ids=leg_ids_of(stored),
         position=stored.position,
         reference=reference,
@@ -161,7 +170,7 @@ def is_refunded(view: LedgerView, payment_id: int) -> bool:
     return payment is not None and FOLLOW_UP.read_or_empty(view.store, payment.key).is_refunded
 
 
-def _is_outgoing(stored: StoredPayment) -> bool:
+def is_outgoing(stored: StoredPayment) -> bool:
     """The simulated provider's purchases have the same status, but their reservations have a time-out."""
     record = stored.record
     if int(record["kind"]) not in OUTGOING_KINDS or int(record["status"]) != PaymentStatus.PROVIDER_HAS_NOT_ANSWERED:

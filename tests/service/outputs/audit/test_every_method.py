@@ -26,6 +26,7 @@ from tests.service.operations.instruments import asking
 from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, methods_of_persons
 from tests.service.products.customers.counter import ID_NUMBER, OTHER_PHONE, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
+from tests.service.products.fraud_reports.hotline import upheld_report
 from tests.service.products.overdraft.lending import Lending
 from tests.service.products.rails.exchange import (
     closing_a_review,
@@ -148,6 +149,7 @@ async def customers(bank: Watched) -> None:
     await bank.write("Cancel", **own())
     identity = {"id_number": "87651234", "birth_date": "1980-01-31"}
     await bank.write("RecordId", request_id=bank.new_id(), account_number=bank.me.account, identity=identity)
+    await bank.write("ProposeFraudPayout", **await upheld_report(bank, bank.write))
     hold = {"request_id": bank.new_id(), "account_number": bank.me.account, "reference": "HC 1"}
     await bank.write("PlaceCourtHold", "care/neema", amount_minor=1, **hold)
     await bank.write("ProposeCourtHoldEnd", "care/neema", **hold)

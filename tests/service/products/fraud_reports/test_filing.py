@@ -1,0 +1,184 @@
+"""A report secures the wallet and holds the money, and cannot be turned against other people."""
+
+import asyncio
+
+import pytest
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
+
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.statuses import PaymentKind
+from node.service.accounts.blocks import is_blocked
+from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
+from node.service.payments.fraud_reports import REPORT
+from node.service.products.fraud_reports import cases, filing, holds
+from tests.service.one_node import PIN
+from tests.service.products.fraud_reports.hotline import ANALYST, CARE, DAY_S, SCAM, TAKEOVER, take_reports
+from tests.service.products.savings.bank import offer
+from tests.service.street import AbortedError
+
+ID_NUMBER, STRANGER = "12345678", "254799000001"
+
+
+async def test_one_entry_blocks_cancels_and_holds_in_savings_and_one_step_further_until_the_holds_expire(bank):
+    offer(bank.node)
+    await bank.send(bank.me, bank.mule, 100_000)
+    await bank.pay(kind=PaymentKind.SEND_TO_UNREGISTERED, payee=STRANGER, amount_minor=20_000)
+    own = {"request_id": bank.new_id(), "msisdn": bank.mule.phone, "currency": "KES", "pin": PIN}
+    await bank.call("ManageSavings", action="SAVINGS_ACTION_OPEN", **own)
+    await bank.pay(bank.mule, kind="PAYMENT_KIND_SAVE", payee="", amount_minor=30_000)
+    await bank.send(bank.mule, bank.friend, 10_000)
+    cash = await bank.pay(bank.mule, kind=PaymentKind.CASH_OUT, payee=bank.agent.number, amount_minor=20_000)
+    await bank.send(bank.friend, bank.other, 5_000)
+    bank.town.set_flags(bank.mule.account, AccountFlag.FROZEN)
+    request = {"request_id": bank.new_id(), "kind": TAKEOVER, "since_s": 600}
+    first = await bank.report(**request)
+    assert (first.disputed_minor, first.cancelled_minor, first.held_minor) == (120_000, 20_000, 80_000 - cash.fee_minor)
+    assert {"account", "fraud_report", "payment"} <= {
+        one.WhichOneof("what") for one in bank.events(REPORT.newest(bank.store, 1).position)
+    }
+    assert is_blocked(bank.store, bank.me.account)
+    assert bank.held(bank.me, bank.friend, bank.agent, bank.other) == [0, 10_000, 0, 0]
+    assert [(one.depth, one.is_exit, one.is_cancelled) for one in (await bank.case()).path] == [
+        (1, False, False), (1, True, True), (2, False, False), (2, True, False), (3, False, False),
+    ]  # fmt: skip
+    *_, hold = (await bank.call("ListHoldings", CARE, account_number=bank.mule.account)).holdings
+    assert (hold.name, hold.reference, hold.amount_minor) == ("fraud_hold", "1", 70_000 - cash.fee_minor)
+    assert bank.notices(bank.friend) == [(pb.REPORT_OCCASION_HELD, 10_000)]
+    first.duplicate = True
+    assert await bank.report(**request) == first
+    assert not (await bank.report(pin="9753", **request)).number
+    with pytest.raises(AbortedError, match="request_id"):
+        await bank.report(**request | {"since_s": 5})
+    bank.wait(3 * DAY_S + 1)
+    assert (bank.held(bank.mule, bank.friend), (await bank.case()).held_minor) == ([0, 0], 0)
+    assert await bank.labels() == []
+
+
+async def test_a_scam_report_disputes_only_the_named_recent_payments_of_its_own_wallet_once(bank):
+    old = await bank.send(bank.me, bank.mule, 1_000)
+    bank.wait(7 * DAY_S)
+    foreign = await bank.send(bank.friend, bank.mule, 1_000)
+    for payee, minor in (bank.mule, 2_000), (bank.other, 3_000), (bank.mule, 4_000):
+        await bank.send(bank.me, payee, minor)
+    assert (await bank.report()).held_minor == 6_000
+    for named in {}, {"receipt": old}, {"receipt": foreign}, {"payee": ""}, {"payment_id": b"x"}:
+        assert (await bank.report(**named)).status_name == "nothing_to_report"
+    assert (await bank.report(payee=f"0{bank.other.phone[3:]}")).held_minor == 3_000
+    assert not is_blocked(bank.store, bank.me.account)
+
+
+async def test_limits_protect_a_merchant_but_never_prevent_a_block(bank):
+    shop = {"kind": PaymentKind.PAY_TILL, "payee": bank.shop.number}
+    receipts = [(await bank.pay(amount_minor=1_000 + at, **shop)).receipt for at in range(3)]
+    answers = await asyncio.gather(*(bank.report(receipt=one) for one in receipts))
+    assert sorted(one.status_name for one in answers) == ["ok", "ok", "too_many_reports"]
+    for number in 1, 2:
+        await bank.judge("REJECTED", number=number)
+    assert bank.held(bank.shop) == [0]
+    for days, held_minor in (31, 0), (60, 1_000), (0, 1_000):
+        bank.wait(days * DAY_S)
+        await bank.pay(amount_minor=1_000, **shop)
+        answer = await bank.report()
+        assert (answer.status_name, answer.held_minor) == ("ok", held_minor)
+    await bank.send(bank.me, bank.mule, 5_000)
+    assert (await bank.report(kind=TAKEOVER)).status_name == "too_many_reports"
+    assert is_blocked(bank.store, bank.me.account)
+    by_care = await bank.call("ReportFraud", CARE, request_id=bank.new_id(), kind=SCAM, account_number=bank.me.account)
+    assert by_care.held_minor == 5_000
+    for wanted, numbers in ({}, [4, 5, 6, 3]), ({"all": True, "skip": 4}, [2, 1]), ({"account_number": 2**60}, []):
+        assert [one.number for one in (await bank.call("ListFraudReports", ANALYST, **wanted)).reports] == numbers
+
+
+async def test_another_phone_cannot_lock_the_pin_and_learns_no_amounts(bank):
+    await bank.send(bank.me, bank.mule, 5_000)
+    wrong = {"request_id": bank.new_id(), "from_msisdn": STRANGER}
+    assert [(await bank.report(pin=pin, **wrong)).tries_left for pin in ("1111", "1111", "2222", "3333")] == [
+        2,
+        2,
+        1,
+        0,
+    ]
+    assert (await bank.report(from_msisdn=STRANGER)).status_name == "pin_locked"
+    assert bank.store.columns[bank.me.account, Column.PIN_TRIES] == 0
+    answer = await bank.report(from_msisdn=bank.friend.phone)
+    assert answer == pb.ReportFraudResponse(status_name="ok", number=1, is_blocked=True)
+    assert bank.held(bank.mule) == [5_000]
+
+
+async def test_an_id_number_counts_only_once_and_only_if_the_owner_may_have_lost_the_pin(bank):
+    customer = Customer(bank.new_id(), bank.me.phone, "A B", Identity("national_id", ID_NUMBER, "1990-01-01"), 0, 0)
+    bank.town.commands([CUSTOMER.command(bank.me.account, customer)])
+
+    async def by_id(id_number=ID_NUMBER, **more):
+        return await bank.report(id_number=id_number, **{"from_msisdn": bank.town.new_phone()} | more)
+
+    refused = await by_id("87654321")
+    assert refused == await by_id() == await by_id(msisdn=STRANGER)
+    bank.wait(2 * DAY_S)
+    bank.node.set_pin(bank.me.account, "9753")
+    guesses = [(await by_id(f"8765432{at}", from_msisdn=STRANGER)).status_name for at in range(4)]
+    assert guesses == ["id_number_wrong"] * 3 + ["id_tries_used_up"]
+    assert await by_id() == refused  # The wallet's attempts are used up too.
+    assert not is_blocked(bank.store, bank.me.account)
+    bank.wait(DAY_S)
+    request_id = bank.new_id()
+    assert [(await by_id(request_id=request_id)).number for _ in range(2)] == [1, 1]
+    assert is_blocked(bank.store, bank.me.account)
+    assert await by_id() == refused
+
+
+async def test_an_invalid_request_changes_nothing(bank):
+    position = bank.store.applied_position
+    for field, value in {
+        "account_number": bank.me.account, "kind": 7, "since_s": 60, "request_id": b"1", "from_msisdn": "7" * 21,
+    }.items():  # fmt: skip
+        with pytest.raises(AbortedError, match=f"^{field}"):
+            await bank.report(**{field: value})
+    assert (await bank.report(currency="XXX")).status_name == "reports_not_offered"
+    assert bank.store.applied_position == position
+    take_reports(bank.town, "report_hold_h = 0")
+    assert (await bank.report()).status_name == "reports_not_offered"
+
+
+@pytest.mark.parametrize(("races", "held_minor"), [(1, 4_900), (filing.ATTEMPTS_MAX, 0)])
+async def test_a_case_opens_even_if_the_money_moves_meanwhile(bank, monkeypatch, races, held_minor):
+    await bank.send(bank.me, bank.mule, 5_000)
+    commit, moves = filing.ReportFiling._commit, [(bank.mule.account, -100)] * races
+
+    async def late(*arguments):
+        if moves:
+            bank.town.fund([moves.pop()])
+        return await commit(*arguments)
+
+    monkeypatch.setattr(filing.ReportFiling, "_commit", late)
+    assert ((await bank.report(kind=TAKEOVER)).number, bank.held(bank.mule)) == (1, [held_minor])
+    assert bank.notices(bank.me) == [(pb.REPORT_OCCASION_REPORTED, 0)]
+
+
+async def test_a_later_payee_is_held_only_for_what_it_received_however_many_report(bank):
+    (second,) = bank.town.parties([AccountKind.CUSTOMER], shillings=1_000)
+    for victim in bank.me, second:
+        await bank.send(victim, bank.mule, 5_000)
+    await bank.send(bank.mule, bank.friend, 6_000)
+    bank.town.fund([(bank.mule.account, -4_000)])
+    assert [(await bank.report(msisdn=one.phone)).held_minor for one in (bank.me, second)] == [5_000, 1_000]
+    assert (await bank.judge(spared_accounts=[bank.friend.account])).held_minor == 0
+
+
+async def test_a_full_report_takes_the_largest_payments(bank, monkeypatch):
+    monkeypatch.setattr(cases, "PAYMENTS_MAX", 2)
+    monkeypatch.setattr(holds, "HOLDS_MAX", 1)
+    for minor in 2_000, 1_000, 3_000:
+        await bank.send(bank.me, bank.mule, minor)
+    first, rest = await bank.report(), await bank.report()
+    assert (first.disputed_minor, first.held_minor, rest.disputed_minor) == (5_000, 2_000, 1_000)
+
+
+async def test_the_caller_and_the_comment_are_encrypted_and_an_export_names_no_staff(bank):
+    bank.node.encrypt()
+    await bank.report(from_msisdn=STRANGER)
+    assert (await bank.judge(comment="Her nephew")).comment == "Her nephew"
+    body = bank.store.stored_document(REPORT.name, "1").body.decode()
+    assert not any(text in body for text in (STRANGER, "nephew"))
+    exported = str(await bank.call("ExportCustomer", "operator/juma", person={"account_number": bank.me.account}))
+    assert [text in exported for text in (STRANGER, "nephew", "amina")] == [True, False, False]

@@ -1,0 +1,132 @@
+"""A victim gets back what was lost, and never more."""
+
+import asyncio
+from contextlib import suppress
+from itertools import permutations
+
+import pytest
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
+from kibubu.rails.v1 import rails_pb2
+
+from node.ledger.columns import AccountKind
+from node.ledger.statuses import PaymentKind
+from node.service.products.rails import booking, states
+from node.service.products.rails.connector_servicer import ConnectorServicer
+from node.service.products.rails.engine import OutgoingEngine
+from tests.service.products.fraud_reports.hotline import DAY_S
+from tests.service.products.rails.exchange import purchase_in_review
+from tests.service.street import AbortedError, Context
+
+
+async def theft(bank):
+    """Of KES 100, the mule keeps 30, passes 30 on, and takes 40 out."""
+    receipts = await bank.send(bank.me, bank.mule, 10_000), await bank.send(bank.mule, bank.friend, 3_000)
+    bank.town.fund([(bank.mule.account, -4_000)])
+    await bank.report()
+    return receipts
+
+
+async def test_an_upheld_report_is_labelled_returned_and_reimbursed(bank):
+    _, onward = await theft(bank)
+    with pytest.raises(AbortedError, match="upheld"):
+        await bank.propose_payout()
+    case = await bank.judge()
+    assert (case.returnable_minor, case.reimbursable_minor, await bank.labels()) == (6_000, 4_000, [True])
+    for amount_minor in -1, 4_001:
+        with pytest.raises(AbortedError, match="amount_minor"):
+            await bank.propose_payout(reimburses=True, amount_minor=amount_minor)
+    bank.wait(4 * DAY_S)
+    request_id = bank.new_id()
+    for _ in range(2):
+        await bank.pay_out(request_id=request_id)
+    await bank.pay_out(reimburses=True)
+    assert [bank.gained_minor(one) for one in (bank.me, bank.friend)] == [0, 0]
+    assert bank.notices(bank.me)[1:] == [(pb.REPORT_OCCASION_RETURNED, 6_000), (pb.REPORT_OCCASION_REIMBURSED, 4_000)]
+    assert bank.notices(bank.friend)[-1] == (pb.REPORT_OCCASION_TAKEN_BACK, 3_000)
+    assert (await bank.propose(onward)).status_name == "reversals_exceed_original"
+    with pytest.raises(AbortedError, match="already been paid"):
+        await bank.judge("REJECTED")
+
+
+@pytest.mark.parametrize("at_once", [False, True])
+async def test_no_order_of_repayments_gives_more_than_the_loss(bank, at_once):
+    async def attempt(step):
+        with suppress(AbortedError):
+            if step == "refund":
+                await bank.reverse(bank.mule, receipt, 5_500)
+            elif step == "reversal":
+                await bank.propose(receipt, amount_minor=2_500)
+                await bank.decide(receipt)
+            else:
+                await bank.second(proposals[step])
+
+    for steps in permutations(["refund", "reversal", "return", "reimbursement"]):
+        bank.new_people()
+        receipt, _ = await theft(bank)
+        await bank.judge()
+        bank.town.fund([(bank.mule.account, 50_000)])
+        proposals = {"return": await bank.propose_payout(), "reimbursement": await bank.propose_payout(reimburses=True)}
+        for together in [steps] if at_once else zip(steps):
+            await asyncio.gather(*map(attempt, together))
+        assert (await bank.case()).lost_minor == -bank.gained_minor(bank.me), steps
+        for reimburses in False, True:
+            with suppress(AbortedError):
+                await bank.pay_out(reimburses=reimburses)
+        assert bank.gained_minor(bank.me) == 0, steps
+
+
+async def test_money_that_was_sent_back_is_not_lost(bank):
+    await bank.send(bank.me, bank.friend, 10_000)
+    await bank.send(bank.friend, bank.me, 7_000)
+    assert (await bank.report()).held_minor == 3_000
+
+
+async def test_an_approval_checks_the_fund_legal_freezes_and_the_decision_again(bank):
+    await theft(bank)
+    await bank.judge()
+    returning, reimbursing = await bank.propose_payout(), await bank.propose_payout(reimburses=True)
+    bank.town.fund([(bank.fund, 3_999 - 10**8)])
+    await bank.call("SetLegalFreeze", "operator/amina", account_number=bank.mule.account, is_frozen=True)
+    for proposal_id, reason in (reimbursing, "fund it first"), (returning, "frozen"):
+        with pytest.raises(AbortedError, match=reason):
+            await bank.second(proposal_id)
+    await bank.judge("REJECTED")
+    with pytest.raises(AbortedError, match="upheld"):
+        await bank.second(returning)
+    assert (bank.held(bank.mule, bank.friend), await bank.labels()) == ([0, 0], [False])
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True])
+async def test_a_partners_later_refund_repays_the_fund(bank, is_overtaken):
+    parts = bank.business.parts
+    payment_id = await purchase_in_review(bank, parts)
+
+    async def partner_reports(outcome):
+        reports = [{"payment_id": payment_id, "partner": "alpha", "outcome": outcome}]
+        await ConnectorServicer(parts).ReportOutcomes(rails_pb2.ReportOutcomesRequest(reports=reports), Context())
+        await parts.shared(OutgoingEngine).look()
+
+    await partner_reports(rails_pb2.OUTCOME_SETTLED)
+    await bank.report()
+    await bank.judge()
+    standing = states.standing_of(bank.store, states.find(parts.view, int.from_bytes(payment_id)))
+    stale = booking.pack_booking(parts.view, standing)
+    for minor in 10_000, 20_000:
+        await bank.pay_out(reimburses=True, amount_minor=minor)
+    if is_overtaken:
+        await parts.admission.submit(transfers=stale)
+    assert (await bank.case()).lost_minor == -bank.gained_minor(bank.me) == 20_000
+    await partner_reports(rails_pb2.OUTCOME_REVERSED)
+    assert (bank.gained_minor(bank.me), bank.town.available(bank.fund), (await bank.case()).lost_minor) == (0, 10**8, 0)
+
+
+async def test_a_reimbursed_part_of_a_remittance_is_not_reversed_again(bank):
+    (abroad,) = bank.town.parties([AccountKind.CUSTOMER], 800)
+    fields = {"kind": PaymentKind.REMITTANCE, "payee": abroad.phone, "payee_currency": "UGX", "amount_minor": 100_000}
+    paid = await bank.pay(quote=bank.quote(**fields).quote, **fields)
+    await bank.report()
+    await bank.judge()
+    await bank.pay_out(reimburses=True, amount_minor=33_333)
+    await bank.propose(paid.receipt)
+    await bank.decide(paid.receipt)
+    assert bank.gained_minor(bank.me) == -paid.fee_minor
