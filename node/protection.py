@@ -60,10 +60,12 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     reset_allowance_minor: Amount = 30_000_00
     exempts_own_bank: bool = True
     # Customers' own limits
-    own_limit_raise_h: Hours = 48
+    own_limit_raise_h: Hours = 0  # the wait for a higher limit
     # Identity checks
     id_check_risk_minor: Amount = 700_00
     id_check_from_minor: Amount = 100_000_00
+    # Scam warnings, from the thresholds of waits
+    warns_of_scams: bool = True
     # Reported recipients
     reporters_min: Count = 1
     business_reporters_min: Count = 2
@@ -106,6 +108,7 @@ class Facts(NamedTuple):
     reporters: int = 0  # the customers who have reported the recipient
     probability: float | None = None  # of fraud; None in watch mode and without a score
     is_own_bank: bool = False
+    own_limit_minor: int = 0  # the customer's own limit for 24 hours, or 0 for none
 
 
 class Obstacles(NamedTuple):
@@ -156,20 +159,28 @@ def is_exempt(settings: Protection, facts: Facts) -> bool:
     return facts.is_established or (is_own and not allowances(settings, facts))
 
 
+def exceeds_own_limit(settings: Protection, facts: Facts) -> bool:
+    return settings.own_limit_raise_h > 0 and 0 < facts.own_limit_minor < facts.amount_minor + facts.new_today_minor
+
+
 def obstacles(settings: Protection, facts: Facts) -> Obstacles:
     if is_exempt(settings, facts):
         return NO_OBSTACLES
+    if exceeds_own_limit(settings, facts):
+        left_minor = max(facts.own_limit_minor - facts.new_today_minor, 0)
+        return Obstacles(refuses=True, until_ns=facts.now_ns + DAY_NS, left_minor=left_minor)
     found = next((one for one in allowances(settings, facts) if facts.amount_minor > one.left_minor), NO_OBSTACLES)
     if found.refuses or facts.exit is Exit.AIRTIME:
         return found
     if facts.exit is Exit.CASH:
         return found._replace(checks_id=_is_unusual(facts, settings.id_check_risk_minor, settings.id_check_from_minor))
     risk_minor = settings.wait_outside_risk_minor if facts.exit is Exit.PARTNER else settings.wait_inside_risk_minor
-    wait_h = settings.wait_h if _is_unusual(facts, risk_minor, settings.wait_from_minor) else 0
+    is_unusual = _is_unusual(facts, risk_minor, settings.wait_from_minor)
+    wait_h = settings.wait_h if is_unusual else 0
     reporters_min = settings.business_reporters_min if facts.exit is Exit.BUSINESS else settings.reporters_min
     if 0 < reporters_min <= facts.reporters:
         return found._replace(waits_ns=max(wait_h, settings.reported_wait_h) * HOUR_NS, warns=True, cites_reports=True)
-    return found._replace(waits_ns=wait_h * HOUR_NS)
+    return found._replace(waits_ns=wait_h * HOUR_NS, warns=is_unusual and settings.warns_of_scams)
 
 
 def _is_unusual(facts: Facts, risk_minor: int, from_minor: int) -> bool:
@@ -179,7 +190,7 @@ def _is_unusual(facts: Facts, risk_minor: int, from_minor: int) -> bool:
 
 
 def may_concern(settings: Protection, payers: Any, amounts_minor: Any, probabilities: Any, now_ns: int) -> Any:
-    """Return a mask that includes every payment with `obstacles`, unless these are due only to reports.
+    """Return a mask that includes every payment with `obstacles`, except those due to reports or own limits.
 
     `payers` has each payer's account row. `probabilities` is None in watch mode and without scores.
     """
