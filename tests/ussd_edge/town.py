@@ -23,6 +23,7 @@ from node.service.operations.operations import Operations
 from node.service.payments.stop_window_job import StopWindowJob
 from node.service.product import NodeParts
 from node.service.products.customers.servicer import CustomersServicer
+from node.service.products.fraud_reports.servicer import FraudReportsServicer
 from node.service.products.mandates.servicer import ConsentsServicer
 from node.service.products.overdraft.servicer import OverdraftServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
@@ -46,7 +47,7 @@ _AS_THEY_ARE = {
     "quote_standing_order": "QuoteStandingOrder", "create_standing_order": "CreateStandingOrder",
     "change_standing_order": "ChangeStandingOrder", "standing_orders": "ListStandingOrders",
     "cancel_registration_or_reset": "Cancel", "approve_consent": "ApproveConsent",
-    "manage_overdraft": "ManageOverdraft",
+    "manage_overdraft": "ManageOverdraft", "report_fraud": "ReportFraud",
 }  # fmt: skip
 
 
@@ -108,7 +109,7 @@ class DirectClient:
         self.parts = NodeParts(leader.view, leader.pipeline, leader.admission, barrier, guard, keys, operations, {})
         self._servicers += (OverdraftServicer(self.parts),)
         self.partner: Any = None
-        self._servicers += (StandingOrdersServicer(self.parts),)
+        self._servicers += (StandingOrdersServicer(self.parts), FraudReportsServicer(self.parts))
 
     async def _call(self, method: str, request: Any) -> Any:
         self.calls.append(method)
