@@ -38,6 +38,7 @@ _OFF: dict[str, dict[str, int]] = {
     "cooling-off": {"cooling_days": 0},
     "own limits": {"own_limit_raise_h": 0},
     "identity checks": {name: 0 for name in Protection.__struct_fields__ if name.startswith("id_check_")},
+    "scam warnings": {"warns_of_scams": False},
     "the own-bank exemption": {"exempts_own_bank": False},
 }
 _TARGETS = {
@@ -65,10 +66,13 @@ def settings_in(source: str) -> Protection:
 
 
 def ablations(model: Model | None, settings: Protection) -> dict[str, Defend]:
-    """Return the defences without each control that is on. The rules of 0.3.0 then take its place."""
-    changed = {name: replace(settings, **fields) for name, fields in _OFF.items()}
-    found = {name: protected(model, one) for name, one in changed.items() if one != settings}
-    return found | {"learning from reports": protected(model, settings, learns=False), "any control": released(model)}
+    """Return the defences without each control that is on, and with own limits if they are off."""
+    changed = {f"without {name}": replace(settings, **fields) for name, fields in _OFF.items()}
+    changed["with own limits"] = replace(settings, own_limit_raise_h=settings.own_limit_raise_h or 48)
+    return {name: protected(model, one) for name, one in changed.items() if one != settings} | {
+        "without learning from reports": protected(model, settings, learns=False),
+        "without any control": released(model),
+    }
 
 
 def try_recovery(
@@ -80,8 +84,8 @@ def try_recovery(
     Without `folder` no model decides, and without `settings` the rules are those of 0.3.0.
     """
     model, customers = load_model(folder) if folder else None, CUSTOMERS if seeds in SEEDS else customers
-    without = ablations(model, settings) if settings and ablates else {}
-    defences = {"chosen": protected(model, settings) if settings else released(model), **without}
+    variants = ablations(model, settings) if settings and ablates else {}
+    defences = {"chosen": protected(model, settings) if settings else released(model), **variants}
     if seeds != "reporting" and (settings or folder != SHIPPED):
         defences["baseline"] = released(load_model(SHIPPED))
     trials = (RecoveryTrial(customers, one) for one in SEEDS.get(seeds, (seed,)))
@@ -93,8 +97,8 @@ def try_recovery(
         tables.append(target_table(figures, baseline))
     if settings:
         figures |= {"protection": asdict(settings), "baseline": headline(baseline)}
-    if without:
-        figures["without"] = {name: headline(played[name]) for name in without}
+    if variants:
+        figures["variants"] = {name: headline(played[name]) for name in variants}
         tables.append(ablation_table(figures))
     return tables, figures
 
@@ -123,12 +127,12 @@ def ablation_table(figures: Figures) -> Table:
     whole = headline(figures)
     rows = [
         ["controls, and the change in points", *map(_title, whole)],
-        ["all", *(f"{one:.2%}" for one in whole.values())],
+        ["as set", *(f"{one:.2%}" for one in whole.values())],
     ]
-    for control, shares in figures["without"].items():
+    for control, shares in figures["variants"].items():
         rows.append(
             [
-                f"without {control}",
+                control,
                 *(f"{shares[name]:.2%} ({100 * (shares[name] - one):+.2f})" for name, one in whole.items()),
             ]
         )

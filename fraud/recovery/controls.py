@@ -42,15 +42,16 @@ class Controls(Defences):
         self._has_sim_cool_down = not (settings.cooling_days and settings.swap_allowance_minor)
         self._has_pin_cool_down = not (settings.cooling_days and settings.reset_allowance_minor)
         self._paid: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)  # times and amounts, unless exempt
-        self._reports: defaultdict[int, dict[int, Complaint]] = defaultdict(dict)  # by reporter and `paid_ns`
+        self._reports: defaultdict[int, set[int]] = defaultdict(set)  # the `paid_ns` of each, by reporter
         self._reported: defaultdict[Recipient, dict[int, int]] = defaultdict(dict)  # times, by reporter
-        self._rejected_ns: dict[int, int] = {}
+        self._barred_until_ns: dict[int, int] = {}
         if model:
             odds_min = min(_ODDS_MIN, self.pre_filter.odds_min)
             self.pre_filter = self.pre_filter._replace(odds_min=odds_min, stake_min_minor=0.0)
 
     def begin(self, columns: Ints, own_limits_minor: Ints) -> None:
-        self._columns = columns
+        self._columns, self._own_limits_minor = columns, own_limits_minor * bool(self._settings.own_limit_raise_h)
+        columns[self._own_limits_minor > 0, ledger.WATCH] = 1
         if not self._model:  # Any payment counts towards the day's total.
             columns[columns[:, f.KIND] == ledger.CUSTOMER, ledger.WATCH] = 1
 
@@ -69,11 +70,12 @@ class Controls(Defences):
         return Facts(
             now_ns, amount_minor, way, bool(is_known), sim_ns, reset_ns, today_minor, swap_minor, reset_minor,
             reporters, probability, is_own_bank=kind == p.BANK and destination == p.OWN,
+            own_limit_minor=self._own_limits_minor.item(account),
         )  # fmt: skip
 
     def reporters(self, payment: Ints) -> int:
         times_ns = self._reported.get((payment.item(p.PAYEE), payment.item(p.DESTINATION)))
-        since_ns = payment.item(p.TIME) - 30 * p.DAY_NS
+        since_ns = payment.item(p.TIME) - protection.REPORTS_COUNT_NS
         return sum(one > since_ns for one in times_ns.values()) if times_ns else 0
 
     def obstacles(self, columns: Ints, payment: Ints, row: Row | None) -> Obstacles:
@@ -81,7 +83,7 @@ class Controls(Defences):
         reporters, probability = 0, 0.0 if self._model else None
         if row is not None:
             reporters = self.reporters(payment)
-            row[f.SECOND_FEATURE_COUNT + (payment.item(p.KIND) in p.RAILS)] = min(reporters, 3)
+            protection.add_reporters(row, payment.item(p.KIND), reporters)
             if self._model:
                 probability = self._model.probabilities(row[None, :], self._costs).item()
         if columns.item(payment.item(p.PAYER), f.KIND) != ledger.CUSTOMER:
@@ -90,6 +92,9 @@ class Controls(Defences):
         earlier = cool_down(columns, payment, after_swap=self._has_sim_cool_down, after_reset=self._has_pin_cool_down)
         if earlier != NO_OBSTACLES and not found.refuses:
             found = earlier if earlier.refuses else found._replace(challenges=True, until_ns=earlier.until_ns)
+        if found.warns and row is not None:  # A node shows no warning for a payment that it stops anyway.
+            decision = self._decide(columns, payment, row, self._proofs.of(columns[payment[p.PAYER]], payment))
+            found = found._replace(warns=decision in (FraudDecision.ALLOW, FraudDecision.CHALLENGE))
         return self._provable(columns, payment, found)
 
     def _decide(self, columns: Ints, payment: Ints, row: Row, proof: Proof) -> FraudDecision:
@@ -108,11 +113,12 @@ class Controls(Defences):
         reach = protection.reach(
             self._settings, knows_pin=complaint.knows_pin, knows_id=complaint.knows_id,
             age_ns=complaint.at_ns - complaint.paid_ns,
-            earlier_reports=len(own.keys() - {complaint.paid_ns}), is_by_care=not complaint.is_by_menu,
+            earlier_reports=len(own - {complaint.paid_ns}), is_by_care=not complaint.is_by_menu,
             lacks_pin=protection.may_lack_pin(self._settings, self._columns[complaint.account], complaint.at_ns),
+            is_barred=complaint.at_ns < self._barred_until_ns.get(complaint.account, 0),
         )  # fmt: skip
         if reach.steps:
-            own[complaint.paid_ns] = complaint
+            own.add(complaint.paid_ns)
             for account, destination in complaint.recipients if self._learns else ():
                 if self._columns[account, f.KIND] != ledger.AGENT:
                     self._reported[account, destination][complaint.account] = complaint.at_ns
@@ -120,6 +126,6 @@ class Controls(Defences):
         return max(reach, super().report(complaint))
 
     def reject(self, account: int, recipients: tuple[Recipient, ...], at_ns: int) -> None:
-        self._rejected_ns[account] = at_ns
+        self._barred_until_ns[account] = at_ns + self._settings.report_bar_days * p.DAY_NS
         for recipient in recipients:
             self._reported[recipient].pop(account, None)

@@ -175,14 +175,15 @@ def test_the_stored_hour_counters_are_those_of_the_first_release(night: Night) -
     assert counters == [4**23 + 4**0, 4**1 + 4**2]
 
 
-def test_a_training_history_of_the_first_release_gets_local_hours(night: Night, tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", [f.FIRST_FEATURE_COUNT, f.SECOND_FEATURE_COUNT])
+def test_a_training_history_of_an_earlier_release_is_read_again(night: Night, tmp_path: Path, count: int) -> None:
     old = HistoryFolder(
         tmp_path, "c", lambda numbers: (replace(one, ledger=0) for one in facts_of(night.node)(numbers))
     )
     old.follow([entries(night.node)])
     assert old.history({}, 0).features[-1, HOUR] == 2  # Nairobi's, at midnight in Lagos
     state = tmp_path / "state.json"
-    state.write_text(state.read_text().replace(str(f.FEATURE_SCHEMA), str(f.schema_of(f.FIRST_FEATURE_COUNT))))
+    state.write_text(state.read_text().replace(str(f.FEATURE_SCHEMA), str(f.schema_of(count))))
     new = HistoryFolder(tmp_path, "c", facts_of(night.node))
     new.follow([entries(night.node, new.replay.position + 1)])
     hours = new.history({}, 0).features[:, HOUR]

@@ -8,6 +8,7 @@ from copy import copy
 from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import pytest
 from click.testing import CliRunner
 
@@ -15,14 +16,17 @@ from cluster.cli import main
 from fraud.model import SHIPPED, load_model
 from fraud.recovery.behaviour import CRIMES, TACTICS, TAKEOVER
 from fraud.recovery.burden import HonestMonth
-from fraud.recovery.command import tables_of
-from fraud.recovery.defences import Defences
+from fraud.recovery.command import tables_of, target_table
+from fraud.recovery.controls import protected
+from fraud.recovery.defences import Complaint, Defences
 from fraud.recovery.measure import BASELINE, BEHAVIOUR, SEEDS, RecoveryTrial, SeedResult, released, summarise
 from fraud.recovery.thieves import ThievesMonth, Way
 from fraud.simulate.check import ASSUMED
+from fraud.simulate.ledger import WATCH
 from fraud.simulate.population import AMOUNT, BANK, DAY_NS, HOUR_NS, KIND, WALLET
+from node.ledger.features import FEATURE_NAMES
 from node.ledger.statuses import FraudDecision
-from node.protection import Obstacles, Reach
+from node.protection import Obstacles, Protection, Reach
 from node.service.fraud.rules import FraudRules
 
 EXITS = ("agents", "airtime", "banks", "wallets", "savings", "overdraft")
@@ -146,6 +150,49 @@ def test_the_manual_shows_the_recorded_baseline():
     assert tuple(figures["seeds"]) == SEEDS["reporting"]
     page = (Path(__file__).parents[2] / "docs/internals/fraud-trial.md").read_text(encoding="utf-8")
     assert [row for table in tables_of(figures) for row in table if " | ".join(row) not in page] == []
+
+
+def test_with_every_control_off_the_trial_plays_the_release(trial, model):
+    off = Protection(**dict.fromkeys(Protection.__struct_fields__, 0))
+    assert trial.attack(protected(model, off), "small") == trial.attack(released(model), "small")
+
+
+def test_the_controls_get_every_honest_payment_that_they_hinder(trial, model):
+    sifted, whole = (HonestMonth(trial.stage, 1, BEHAVIOUR, protected(model, Protection())(trial.stage)) for _ in "ab")
+    whole.columns[:, WATCH] = 1
+    assert sifted.measure() == whole.measure()
+
+
+def test_a_report_reaches_later_payments_until_it_is_rejected_and_thieves_cannot_see_it(trial):
+    controls, row = protected(None, Protection())(trial.stage), np.zeros(len(FEATURE_NAMES), np.float32)
+    columns, now_ns = ThievesMonth(trial.stage, 1, BEHAVIOUR, controls).columns, trial.stage.from_ns
+    recipient = trial.stage.population.partner(BANK), 9_999
+    payment = np.array([now_ns, 2, recipient[0], BANK, 0, 100_00, 0, 0, recipient[1], 0])
+    controls.report(complaint := Complaint(1, now_ns, now_ns, (recipient,), is_by_menu=True))
+    assert [controls.obstacles(columns, payment, one).cites_reports for one in (None, row)] == [False, True]
+    assert row[FEATURE_NAMES.index("destination_reporters")] == 1
+    controls.reject(1, (recipient,), now_ns)
+    controls.report(complaint)
+    assert controls.obstacles(columns, payment, row) == Obstacles()
+
+
+def test_targets_for_losses_are_relative_and_those_for_costs_absolute():
+    baseline, figures = (json.loads(BASELINE.read_bytes()) for _ in range(2))
+    figures["losses"]["takeovers"]["lost_share"] *= 0.26
+    figures["losses"]["scams"]["lost_share"] *= 0.24
+    assert [row[-1] for row in target_table(figures, baseline)[1:]] == ["missed", "goal met", "met", "missed"]
+
+
+def test_the_command_varies_each_control_of_an_operators_document(tmp_path, monkeypatch):
+    monkeypatch.setattr("fraud.recovery.measure.TACTICS", {"direct": TACTICS["direct"]})
+    (path := tmp_path / "protection.toml").write_text('currency = "UGX"\nwait_from_minor = 30_000\ncooling_days = 0')
+    command = ["fraud", "trial", "--recovery", "seed", "--customers", "200", "--protection", str(path), "--no-model"]
+    figures = json.loads(CliRunner().invoke(main, ["--json", *command, "--ablate"]).stdout)["recovery"]
+    assert figures["protection"]["wait_from_minor"] == 1_000_00
+    assert figures["variants"]["without waits"][TAKEOVER] > figures["losses"][TAKEOVER]["lost_share"]
+    assert "without cooling-off" not in figures["variants"]
+    path.write_text('currency = "KES"\nwait_hours = 1')
+    assert "unknown field `wait_hours`" in CliRunner().invoke(main, command).output
 
 
 def test_the_command_reports_losses_and_costs():

@@ -34,6 +34,7 @@ class FraudReport(JsonRecord, frozen=True, kw_only=True):
     proof: str = ""
     caller: str = ""
     has_blocked: bool = False
+    is_limited: bool = False  # The reporter is barred, so the report affects nobody else unless it is upheld.
     payments: tuple[str, ...] = ()  # the hexadecimal stored IDs of the disputed payments, oldest first
     disputed_minor: int = 0
     cancelled_minor: int = 0

@@ -11,7 +11,7 @@ import heapq
 import logging
 from collections import Counter
 
-from kibubu.fraud_reports.v1.fraud_reports_pb2 import REPORT_STATE_REJECTED
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import REPORT_STATE_OPEN, REPORT_STATE_UPHELD
 
 from node.ledger.columns import AccountKind, Column
 from node.payments.fast_path import PAYEE
@@ -99,7 +99,10 @@ class ReportedRecipients:
         """Count a report in its present state. Return False if it is too old."""
         self._forget(number)
         report = REPORT.read_or_empty(self._store, number)
-        if (until_ns := report.time_ns + REPORTS_COUNT_NS) > now_ns and report.state != REPORT_STATE_REJECTED:
+        is_credible = report.state == REPORT_STATE_UPHELD or (
+            report.state == REPORT_STATE_OPEN and not report.is_limited
+        )
+        if (until_ns := report.time_ns + REPORTS_COUNT_NS) > now_ns and is_credible:
             self._counted[number] = report.account, (recipients := self._recipients(report))
             heapq.heappush(self._expiries, (until_ns, number))
             for key in recipients:

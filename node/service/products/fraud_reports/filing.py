@@ -148,6 +148,7 @@ class ReportFiling:
         if draft.proof != _STAFF and len(_recent(view, earlier)) >= settings.reports_max:
             return CustomerStatus.TOO_MANY_REPORTS, report
         allowed = _reach(view, settings, draft, earlier)
+        report = replace(report, is_limited=not allowed.steps)
         return OK, cases.open_case(view, transaction, report, allowed.hold_ns if allowed.steps and may_hold else 0)
 
     async def _commit(self, transaction: Transaction, report: FraudReport) -> bool:

@@ -1,0 +1,144 @@
+"""Reports count against their recipients in the rules, in the model's input and in training."""
+
+import numpy as np
+import pytest
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
+from kibubu.payments.v1 import payments_pb2 as p
+from msgspec.structs import replace
+
+from fraud.ledger.replay import Replay
+from node.ledger.features import FEATURE_NAMES
+from node.service.payments.calls import unpacked
+from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport, ReportRegister
+from node.service.payments.reported import REPORTS_IN_STEP_MAX, ReportedRecipients
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.storage.archive.catalog import ArchiveError
+from tests.fraud.ledger.test_replay import entries, facts_of
+from tests.service.leader import SENT
+from tests.service.one_node import PIN, raw
+from tests.service.payments.test_destinations import AIRTIME, BANK, OTHER_NUMBER
+from tests.service.payments.test_protection import BILL, CASH, STRANGER, VOUCHER, Protected
+from tests.service.products.fraud_reports.hotline import Hotline
+from tests.service.transfers.test_pipeline import PRINCIPAL, Sidecar, transfer
+
+COLUMNS = [FEATURE_NAMES.index(name) for name in ("payee_reporters", "destination_reporters")]
+
+
+class Reporting(Protected):
+    def __init__(self, node):
+        super().__init__(node)
+        self.scored, self.reports, score = [], 0, self.check.score
+        self.check.score = lambda rows, *more: self.scored.append(rows.copy()) or score(rows, *more)
+
+    def file(self, reporter, payment=1):
+        self.reports += 1
+        report = FraudReport(account=reporter, time_ns=self.leader.now_ns, payments=(raw(payment).hex(),))
+        self.change(self.reports, report)
+
+    def change(self, number, report=None, **fields):
+        report = replace(report or REPORT.read(self.node.store, number), **fields)
+        register = ReportRegister(last=self.reports, changed=number)
+        for command in (REPORT.put(number, report), REGISTER.put(REGISTER_KEY, register)):
+            self.node.command(put_document=command.put_document)
+
+    async def seen(self, rail):
+        await self.pay(rail)
+        return self.scored[-1][0, COLUMNS].tolist()
+
+
+@pytest.fixture
+async def she(node):
+    return Reporting(node)
+
+
+@pytest.mark.parametrize(
+    ("rail", "other", "features"),
+    [
+        ({}, STRANGER, [1, 0]), (BILL, {"reference": "B2"}, [1, 0]), (VOUCHER, {"payee": "0799000002"}, [1, 0]),
+        (AIRTIME, {"payee": OTHER_NUMBER}, [0, 1]), (BANK, {"institution": "second"}, [0, 1]),
+        (CASH, {"payee": "20002"}, [0, 0]),
+    ],
+)  # fmt: skip
+async def test_a_report_marks_only_its_recipient_and_never_an_agent(she, rail, other, features):
+    assert await she.seen(rail) == [0, 0]
+    she.file(1)
+    assert [await she.seen(rail | other), await she.seen(rail)] == [[0, 0], features]
+
+
+async def test_training_sees_the_count_that_each_payment_met(she):
+    await she.pay({})
+    for step in (
+        lambda: she.file(1), lambda: she.file(1), lambda: she.file(2), lambda: she.file(3), lambda: she.file(4),
+        lambda: she.change(5, state=pb.REPORT_STATE_REJECTED), lambda: she.change(4, state=pb.REPORT_STATE_REJECTED),
+        lambda: she.change(1, state=pb.REPORT_STATE_REJECTED), lambda: she.change(3, spared=(she.accounts["otieno"],)),
+        lambda: she.days_pass(29), lambda: she.days_pass(1),
+    ):  # fmt: skip
+        step()
+        await she.pay({})
+    await she.swap()
+    await she.pay({})
+    scored = np.concatenate(she.scored)
+    assert scored[:, COLUMNS[0]].tolist() == [0, 1, 1, 2, 3, 3, 3, 2, 2, 1, 1, 0, 0]
+    assert scored[-1, FEATURE_NAMES.index("sim_newness")]
+    assert Replay(facts_of(she.node)).take(entries(she.node))[1].tolist() == scored.tolist()
+
+
+@pytest.mark.parametrize("mode", ["on", "off"])
+@pytest.mark.parametrize("rail", [STRANGER, BILL, AIRTIME])
+async def test_only_payments_to_reported_recipients_leave_the_fast_path(she, rail, mode):
+    she.scoring(mode)
+    await she.pay(rail)
+    she.file(1)
+    pipeline, assessed = she.leader.pipeline, []
+    pipeline.fast_path_from, assess = 1, pipeline.processor._assess
+    pipeline.processor._assess = lambda payments, *more: assessed.extend(payments) or assess(payments, *more)
+    changes = BILL | {"reference": "B2"}, rail | {"payer_msisdn": "254712000002"}
+    payments = [p.Payment(payment_id=raw(100 + at), **SENT | one) for at, one in enumerate(changes)]
+    replies = await pipeline.answer_all([(p.MakePaymentRequest(payment=one, pin=PIN), one) for one in payments])
+    assert unpacked(replies[0]).status_name == "ok"
+    assert [(one.place, one.reporters, one.obstacles.cites_reports) for one in assessed] == [(1, 1, rail is STRANGER)]
+    assert mode == "off" or she.scored[-1][:, COLUMNS].sum(axis=1).tolist() == [0, 1]
+
+
+async def test_a_raw_transfer_is_scored_with_its_payees_reporters(she):
+    await she.pay({})
+    she.file(1)
+    leader, sidecar, reported = she.leader, Sidecar(), ReportedRecipients(she.node.store)
+    reported.update(leader.now_ns)
+    policy = ScoringPolicy((PRINCIPAL,))
+    pipeline = TransferPipeline(she.node.store, leader.admission, sidecar, leader.metrics, policy, reported=reported)
+    await pipeline.create(transfer(77, she.account, she.accounts["otieno"], 100, code=PRINCIPAL).tobytes())
+    assert sidecar.seen[0][0, COLUMNS].tolist() == [1, 0]
+
+
+async def test_a_restarted_node_reads_the_reports_in_steps(she):
+    await she.pay({})
+    for reporter in range(REPORTS_IN_STEP_MAX + 1):
+        she.file(reporter)
+    reported, payees = ReportedRecipients(she.node.store), [she.account, she.accounts["otieno"]]
+    assert not reported.update(she.leader.now_ns)
+    assert reported.of_accounts(payees) == {1: REPORTS_IN_STEP_MAX}
+    await reported.catch_up(she.leader.now_ns)
+    assert reported.of_accounts(payees) == {1: REPORTS_IN_STEP_MAX + 1}
+
+
+async def test_payments_go_on_if_a_report_needs_a_missing_archive(she, monkeypatch, caplog):
+    def missing(*_):
+        raise ArchiveError("gone")
+
+    she.file(1)
+    monkeypatch.setattr(ReportedRecipients, "_recipients", missing)
+    assert await she.pay({}) == "ok"
+    assert "cannot be read from the archive" in caplog.text
+
+
+async def test_a_customers_report_counts_unless_rejected_and_is_a_label_once_upheld(tmp_path):
+    bank, found = Hotline(tmp_path), []
+    reported = ReportedRecipients(bank.store)
+    for step in (bank.report, lambda: bank.judge("REJECTED"), bank.report, bank.judge):  # The second report is barred.
+        await bank.send(bank.me, bank.mule, 5_000 + 100 * len(found))
+        await step()
+        reported.update(bank.store.last_timestamp_ns)
+        found.append((reported.of_accounts([bank.mule.account]), any(await bank.labels())))
+    assert found == [({0: 1}, False), ({}, False), ({}, False), ({0: 1}, True)]
+    bank.close()
