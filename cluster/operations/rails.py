@@ -49,6 +49,8 @@ def shown(caller: Caller, name: str) -> Report:
         f"  payer: account #{one.payer_account}",
         f"  partner's reference: {one.provider_reference or 'none'}",
     ]
+    if one.not_before_time_ns:
+        lines.append(f"  not sent before: {_time(one.not_before_time_ns)} UTC")
     for change in found.changes:
         author, detail = change.author and f" by {change.author}", change.detail and f": {change.detail}"
         lines.append(f"  {_time(change.time_ns)} UTC  {outgoing_state(change.state)}{author}{detail}")

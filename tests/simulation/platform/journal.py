@@ -10,6 +10,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.entry import decode_entry
 from node.ledger.records import TransferFlag
+from node.ledger.statuses import TransferCode
 from node.payments.taxes import TAX_MARK
 from node.storage.books.customer_keys import split_keys
 from tests.simulation.book import UTC_OFFSET_S
@@ -41,6 +42,7 @@ class Move:
     swapped_ns: int  # the payer's last SIM swap before this move
     is_explained: bool = False
     has_expired: bool = False
+    end_position: int = 0  # of a reservation's post or void
 
 
 def net(moves):
@@ -91,6 +93,7 @@ class Journal:
         timeout_s, _, code, flags, _, narrative = rest
         if flags & (TransferFlag.POST | TransferFlag.VOID):
             ended = self._reserved.pop(ended_high << 64 | ended_low)
+            ended.end_position = self.position
             ended.state, ended.amount_minor = (
                 POSTED if flags & TransferFlag.POST else VOIDED,
                 minor or ended.amount_minor,
@@ -102,7 +105,8 @@ class Journal:
             timeout_s and now_ns + timeout_s * 10**9, debit in self.frozen, now_ns, self.swaps.get(debit, 0),
         )  # fmt: skip
         self.moves.append(move)
-        self.by_group[move.group].append(move)
+        if code != TransferCode.PROTECTION_WAIT:  # A wait names its payment, but is none of its legs.
+            self.by_group[move.group].append(move)
         if move.state == RESERVED:
             self._reserved[high << 64 | low] = move
 

@@ -59,6 +59,9 @@ FAULTS = {
     "time_out_refunds_sent_payment": (
         "products.rails.engine:OutgoingEngine._review_overdue", "standing.may_be_sent", "True",
     ),
+    "wait_is_skipped_outside": ("products.rails.states:Standing.is_waiting", "wait_s > 0", "wait_s < 0"),
+    "wait_is_skipped_inside": ("payments.waits:with_reservation", "minor <= 0", "minor > 0"),
+    "wait_loses_its_rest": ("payments.waits:freeing", "one.amount_minor - minor", "0"),
     "contradiction_ignored": ("products.rails.states:after_late_report", "is_opposite and not", "False and not"),
     "refund_keeps_discount": ("products.rails.booking:pack_booking", "discount + ", ""),
     "cancelled_order_pays": (

@@ -16,7 +16,9 @@ from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
 
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
 TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes, and customer protection is on.
+WAITING_SEEDS = (32, 31)  # Unusual money also waits.
 EVENTS = {
+    "wait ended", "waiting money recovered", "waiting payment stopped", "waiting payment posted",
     "interest paid", "lock released", "overdraft drawn", "overdraft repaid", "daily fee charged", "instalment paid",
     "salary paid", "hold posted", "hold voided", "credit received", "credit in suspense", "job paused", "reversal ok",
     "redeem_voucher ok", "pay_request ok", "send_money payer_frozen", "leader killed in a daily run",
@@ -53,7 +55,7 @@ def test_every_fault_can_still_be_planted():
 
 @pytest.mark.long
 def test_fixed_seeds_reach_every_event_and_keep_every_invariant():
-    assert EVENTS - events_without_violation([*FIXED_SEEDS, *TAXED_SEEDS]) == set()
+    assert EVENTS - events_without_violation([*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS]) == set()
 
 
 @pytest.mark.long
@@ -65,6 +67,7 @@ def test_seeds_derived_from_the_source_keep_every_invariant():
 @pytest.mark.parametrize("name", FAULTS)
 def test_planted_fault_is_found(name):
     seeds = TAXED_SEEDS if name in ("levy_booked_as_duty", "allowance_is_for_each_payment") else FIXED_SEEDS
+    seeds = WAITING_SEEDS if name.startswith("wait_") else seeds
     found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in seeds)), [])
     assert found
     assert not re.search("Error|logged|Traceback", found[0]), "an invariant must find the fault, not a crash"

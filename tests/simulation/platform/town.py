@@ -23,7 +23,7 @@ OPENING_MINOR = (3_000_000,) * 6 + (20_000,) * 3
 FEES = {
     "send_money": (5, 15), "pay_till": (0, 0), "pay_bill": (0, 10), "cash_out": (10, 30), "buy_airtime": (0, 5),
     "bulk_payout": (5, 10), "send_to_unregistered": (20, 40), "redeem_voucher": (0, 0), "merchant_payout": (5, 20),
-    "remittance": (25, 50),
+    "remittance": (25, 50), "send_to_bank": (10, 20),
 }  # fmt: skip
 COMMISSION_MINOR = 400  # for a cash-out
 _HEADER = 'name = "Simulated"\ncurrency = "KES"\nledger = 404\neffective_date = 2024-01-01\nutc_offset_minutes = 180\n'

@@ -180,6 +180,7 @@ def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event 
     *_, last = filter(None, legs)
     side = "debit" if int(last.record["debit_account"]) == payment.payer_account else "credit"
     found = StoredPayments(view).described(stored)
+    found.outcome.wait_until_ns = 0
     event = feed_pb2.PaymentEvent(
         payment=found.payment,
         outcome=found.outcome,

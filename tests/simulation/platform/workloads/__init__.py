@@ -17,6 +17,7 @@ from tests.simulation.platform.workloads import (
     savings,
     standing_orders,
     treasury,
+    waits,
 )
 
 WORKLOADS = {
@@ -43,4 +44,5 @@ WORKLOADS = {
     "standing_orders": standing_orders.StandingOrders,
     "treasury": treasury.Treasury,
     "vouchers": between_people.Vouchers,
+    "waits": waits.Waits,
 }

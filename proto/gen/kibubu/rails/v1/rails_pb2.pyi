@@ -353,6 +353,7 @@ class Claim(_message.Message):
     provider_reference: _builtins.str
     """empty until a report has named it"""
     create_time_ns: _builtins.int
+    """for a payment that waited: the end of its wait"""
     receipt: _builtins.str
     """not set for airtime"""
     send_time_ns: _builtins.int
