@@ -94,9 +94,10 @@ def try_recovery(
     figures = {"model": model.sha256[:8] if model else "", "customers": customers, **played["chosen"]}
     tables = tables_of(figures)
     if baseline := json.loads(BASELINE.read_bytes()) if seeds == "reporting" else played.get("baseline"):
+        figures["baseline"] = headline(baseline)
         tables.append(target_table(figures, baseline))
     if settings:
-        figures |= {"protection": asdict(settings), "baseline": headline(baseline)}
+        figures["protection"] = asdict(settings)
     if variants:
         figures["variants"] = {name: headline(played[name]) for name in variants}
         tables.append(ablation_table(figures))

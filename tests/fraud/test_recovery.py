@@ -187,7 +187,7 @@ def test_the_command_varies_each_control_of_an_operators_document(tmp_path, monk
     monkeypatch.setattr("fraud.recovery.measure.TACTICS", {"direct": TACTICS["direct"]})
     (path := tmp_path / "protection.toml").write_text('currency = "UGX"\nwait_from_minor = 30_000\ncooling_days = 0')
     command = ["fraud", "trial", "--recovery", "seed", "--customers", "200", "--protection", str(path), "--no-model"]
-    figures = json.loads(CliRunner().invoke(main, ["--json", *command, "--ablate"]).stdout)["recovery"]
+    figures = json.loads(CliRunner().invoke(main, ["--output", "json", *command, "--ablate"]).stdout)["recovery"]
     assert figures["protection"]["wait_from_minor"] == 1_000_00
     assert figures["variants"]["without waits"][TAKEOVER] > figures["losses"][TAKEOVER]["lost_share"]
     assert "without cooling-off" not in figures["variants"]
