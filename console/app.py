@@ -26,6 +26,7 @@ from console.business import callbacks, payouts, poster, settlement, today
 from console.business import search as business_search
 from console.business import statements as business_statements
 from console.care import accounts, court_holds, payment_pages, search, statements
+from console.care import protection as care_protection
 from console.care import savings as care_savings
 from console.compliance.cases import case_pages
 from console.compliance.cases.alerts import SANCTIONS
@@ -38,9 +39,19 @@ from console.compliance.sanctions import alert_view, list_pages
 from console.compliance_supervisor import keep_worker_running
 from console.erasure import Erasures
 from console.errors import not_found
-from console.finance import books, floats, interest_pages, match_pages, prices, report_pages, statement_import, trust
+from console.finance import (
+    books,
+    floats,
+    interest_pages,
+    match_pages,
+    prices,
+    protection,
+    report_pages,
+    statement_import,
+    trust,
+)
 from console.finance import savings as finance_savings
-from console.fraud import findings, held
+from console.fraud import findings, held, reports
 from console.index.follower import Follower
 from console.limits import LOGIN_S
 from console.login import login_pages, profile_pages, sso
@@ -64,7 +75,7 @@ _MODULES = (
     suspense, partners, reconciliation, bank_accounts, overdraft_pages,
     statements, findings, listing, overview, users, log_pages,
     statement_import, standing_orders, case_pages, goaml_pages, settings_pages, threshold_pages,
-    care_savings, court_holds, finance_savings, list_pages,
+    care_savings, court_holds, finance_savings, list_pages, reports, care_protection, protection,
 )  # fmt: skip
 VIEWS[SANCTIONS] = alert_view.VIEW
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}

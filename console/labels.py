@@ -6,6 +6,7 @@ A tone selects a colour: "good", "wait", "bad" or "".
 from __future__ import annotations
 
 from kibubu.feed.v1 import feed_pb2
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as reports
 from kibubu.ledger.v1.ledger_pb2 import StatementLine
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
@@ -87,6 +88,33 @@ PARTNER_STATES = {
     rails_pb2.STATE_FAILED: (N_("Failed"), ""),
     rails_pb2.STATE_REVERSED: (N_("Reversed by the partner"), ""),
 }
+FRAUD_KINDS = {reports.FRAUD_KIND_SCAM: N_("Scam"), reports.FRAUD_KIND_TAKEOVER: N_("Account takeover")}
+REPORT_STATES = {
+    reports.REPORT_STATE_OPEN: (N_("Pending review"), "wait"),
+    reports.REPORT_STATE_UPHELD: (N_("Upheld"), "good"),
+    reports.REPORT_STATE_REJECTED: (N_("Rejected"), "bad"),
+}
+# What care can tell a caller, by the name of a holding.
+PROTECTIONS = {
+    "waiting_money": N_(
+        "An unusual payment of {amount} has arrived. The money can be used from {time}. Until then, it can only be "
+        "returned."
+    ),
+    "waiting_payment": N_(
+        "A payment of {amount} to a new recipient will be sent at {time}. Until then, it can be cancelled."
+    ),
+    "fraud_hold": N_(
+        "{amount} is on hold because a payment was reported as fraud. Do not tell the caller who reported it."
+    ),
+    "swap_cooling_off": N_(
+        "The SIM or the number is new. Until {time}, another {amount} can be withdrawn or paid to new recipients. "
+        "More is refused."
+    ),
+    "reset_cooling_off": N_(
+        "The PIN was reset. Until {time}, another {amount} can be withdrawn or paid to new recipients. "
+        "More is challenged or refused."
+    ),
+}
 ACTIONS = {
     "logged_in": N_("logged in"),
     "logged_out": N_("logged out"),
@@ -117,6 +145,7 @@ ACTIONS = {
     "decided_case": N_("decided a case or an alert"),
     "validated_report": N_("validated a report"),
     "filed_report": N_("filed the report"),
+    "reported_fraud": N_("took a fraud report"),
     "marked_fraud": N_("marked a payment as fraud"),
     "marked_honest": N_("marked a payment as not fraud"),
     "changed_list": N_("changed a fraud list"),
@@ -151,6 +180,7 @@ _SUBJECTS = {
     "accounts": N_("Account #{id}"),
     "stories": N_("Payment {id}"),
     "payments": N_("Held payment {id}"),
+    "fraud-reports": N_("Fraud report {id}"),
     "outgoing": N_("Payment {id}"),
     "proposals": N_("Approval request {id}"),
     "reversals": N_("Reversal {id}"),
@@ -179,6 +209,10 @@ def kind(number: int) -> str:
 def is_automatic(line: StatementLine) -> bool:
     """Return whether a product made this transfer, such as an overdraft's draw, so that only the node can name it."""
     return not line.kind and line.description not in _BY_OPERATOR
+
+
+def line_kind(line: StatementLine) -> str:
+    return line.description if is_automatic(line) else kind(line.kind)
 
 
 def kinds() -> dict[int, str]:

@@ -19,7 +19,8 @@ _RETURNS, _INCIDENTS = ("/returns", N_("Regulatory returns")), ("/incidents", N_
 MENUS = {
     CARE: (_SEARCH, _PAYMENTS, ("/complaints", N_("Complaints")), _APPROVALS, _OUTGOING),
     ANALYST: (
-        _HELD, ("/decisions", N_("Past decisions")), ("/lists", N_("Fraud lists")), _APPROVALS, _PAYMENTS, _SEARCH,
+        _HELD, ("/fraud-reports", N_("Fraud reports")), ("/decisions", N_("Past decisions")),
+        ("/lists", N_("Fraud lists")), _APPROVALS, _PAYMENTS, _SEARCH,
     ),
     AUDITOR: (_TRAIL, _PAYMENTS, _USERS, _SEARCH),
     COMPLIANCE: (
@@ -33,7 +34,7 @@ MENUS = {
         ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),
         ("/commission", N_("Commission")), ("/savings", N_("Savings")),
         ("/float", N_("Float")), ("/interest", N_("Interest")), ("/prices", N_("Prices and limits")), _BULK, _APPROVALS,
-        ("/overdrafts", N_("Overdrafts")), _RETURNS,
+        ("/overdrafts", N_("Overdrafts")), ("/protection", N_("Customer protection")), _RETURNS,
         ("/standing-orders", N_("Standing orders")), _OUTGOING, _PAYMENTS, _OUTLETS, _USERS, _SEARCH,
     ),
     OPERATIONS: (

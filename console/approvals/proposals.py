@@ -26,6 +26,7 @@ from kibubu_client.errors import KibubuError
 
 pages = Pages()
 _ACCOUNT_NUMBER = re.compile(r"\(#([0-9]{1,18})\)")  # follows each name in a node's summary
+_FRAUD_REPORT = re.compile(r"fraud report ([0-9]+)")
 _APPROVERS = (FINANCE, OPERATIONS)
 _ROLES = (CARE, ANALYST, *_APPROVERS)
 STATES = {
@@ -81,7 +82,7 @@ def _proposal(ctx: RequestContext) -> Response:
     return ctx.page(
         "approvals/proposal.html", proposal=proposal, title=title_of(ctx, proposal), state=STATES[proposal.state],
         evidence=floats.evidence_for(ctx, proposal) if waits else None,
-        waits=waits, check=check, facts=facts_of(ctx, proposal),
+        waits=waits, check=check, facts=facts_of(ctx, proposal), fraud_report=_FRAUD_REPORT.search(proposal.what),
         lines=_difference(proposal.now, proposal.asked), effects=_effects(ctx, proposal) if waits else None,
         reason=reasons[0]["detail"] if reasons else "", is_own=proposal.maker == ctx.login.name,
     )  # fmt: skip
@@ -96,7 +97,7 @@ def _difference(now: str, asked: str) -> list[tuple[str, str]]:
 def _effects(ctx: RequestContext, proposal: config_pb2.Proposal) -> config_pb2.PreviewDocumentResponse | None:
     """Return the leader's description of how a proposed document changes the current settings."""
     kind, key = document_of(proposal)
-    if kind not in ("tariff", "tiers", "rates", "allowances") or ctx.role not in _APPROVERS:
+    if kind not in ("tariff", "tiers", "rates", "allowances", "protection") or ctx.role not in _APPROVERS:
         return None
     request = config_pb2.PreviewDocumentRequest(kind=kind, key=key, body=proposal.asked.encode())
     try:

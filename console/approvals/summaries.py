@@ -18,6 +18,7 @@ KINDS = {
 _DOCUMENTS = {
     "tariff": N_("Tariff {key}"), "tiers": N_("Tiers"), "rates": N_("Exchange rate {key}"),
     "interest": N_("Interest {key}"), "allowances": N_("Daily allowance without approval, {key}"),
+    "protection": N_("Customer protection {key}"),
 }  # fmt: skip
 # The names of facts that no other page uses, so that they reach the catalogues.
 _NAMES = (

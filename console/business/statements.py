@@ -112,7 +112,7 @@ class BusinessStatement:
             line.reserved_minor, *totals.taxes_in(line),
         )  # fmt: skip
         return [
-            time_text(line.timestamp_ns, self._account.currency), line.receipt, self._ctx.say(labels.kind(line.kind)),
+            time_text(line.timestamp_ns, self._account.currency), line.receipt, self._ctx.say(labels.line_kind(line)),
             line.other_name, masked(line.other_number), line.reference, self._ctx.say(state),
             *(Amount(minor, self._currency) for minor in figures),
         ]  # fmt: skip

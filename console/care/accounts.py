@@ -9,6 +9,7 @@ from typing import Any
 
 from kibubu.config.v1 import config_pb2
 from kibubu.customers.v1 import customers_pb2
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import FraudReport, ListFraudReportsRequest
 from kibubu.holdings.v1 import holdings_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from starlette.responses import Response
@@ -18,6 +19,7 @@ from console.errors import RefusedError, not_found, refused_by_ledger
 from console.index import queries
 from console.index.writer import HOLDERS, handle_of
 from console.languages import N_
+from console.limits import PAGE_ROWS
 from console.navigation import READERS
 from console.web import paging
 from console.web.context import RequestContext
@@ -49,10 +51,7 @@ def account_numbered(ctx: RequestContext, number: int) -> ledger_pb2.Account:
 
 
 def account_in_path(ctx: RequestContext) -> ledger_pb2.Account:
-    text = ctx.in_path("number")
-    if not (text.isascii() and text.isdecimal() and len(text) <= 10):
-        raise not_found()
-    return account_numbered(ctx, int(text))
+    return account_numbered(ctx, ctx.number_in_path())
 
 
 @pages.get("/accounts/{number}", READERS)
@@ -82,7 +81,14 @@ def account_page(ctx: RequestContext) -> Response:
         may_freeze=is_holder and ctx.role in (CARE, ANALYST), tiers=_tiers(ctx, letters) if is_care else {},
         is_holder=is_holder, notes=notes.of_account(ctx, number), NOTE_STATES=notes.STATES, ID_KINDS=ID_KINDS,
         holdings=holdings_of(ctx, number) if is_holder else [], may_hold=ctx.role in COURT_HOLD_ROLES,
+        reports=_fraud_reports(ctx, number),
     )  # fmt: skip
+
+
+def _fraud_reports(ctx: RequestContext, number: int) -> paging.Paged[FraudReport]:
+    request = ListFraudReportsRequest(account_number=number, page_size=PAGE_ROWS, skip=paging.skip(ctx, "reports"))
+    found = ctx.ask(request)
+    return paging.by_skip(ctx, found.reports, found.total, "reports")
 
 
 def holdings_of(ctx: RequestContext, number: int) -> list[holdings_pb2.Holding]:

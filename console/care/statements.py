@@ -79,7 +79,7 @@ def _rows(
     for line in lines:
         amounts_minor = line.in_minor - line.out_minor, -line.fee_minor, line.commission_minor, line.balance_minor
         yield [
-            time_text(line.timestamp_ns, currency.letters), line.receipt, ctx.say(labels.kind(line.kind)),
+            time_text(line.timestamp_ns, currency.letters), line.receipt, ctx.say(labels.line_kind(line)),
             line.other_name, line.other_number, line.reference, ctx.say(_STATES[line.state]),
             *(Amount(minor, currency) for minor in amounts_minor),
             *(Amount(-minor, currency) for minor in totals.taxes_in(line)),

@@ -26,7 +26,8 @@ _NAMES = {
     "commissions": N_("Commission"), "vouchers": N_("Vouchers"), "suspense": N_("Suspense"), "airtime": N_("Airtime"),
     "liquidity": N_("Liquidity"), SANDBOX_FUNDS: N_("Sandbox test money"),
     SAVINGS_BANK: N_("Savings bank"), WITHHOLDING_TAX: N_("Withholding tax"),
-    OVERDRAFTS: N_("Overdrafts control account"),
+    OVERDRAFTS: N_("Overdrafts control account"), "fraud-holds": N_("Fraud hold"),
+    "fraud-reimbursements": N_("Fraud reimbursements"),
 }  # fmt: skip
 
 

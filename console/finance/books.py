@@ -61,6 +61,7 @@ _TYPES: dict[int, str] = {
     CODE_INTEREST: N_("Interest"), TransferCode.OVERDRAFT_DRAW: N_("Borrowed"), TransferCode.DEBT: N_("Debts"),
     TransferCode.OVERDRAFT_REPAYMENT: N_("Overdraft repayment"), TransferCode.DEBT_FEE: N_("Overdraft fees"),
     TransferCode.OVERDRAFT_WRITE_OFF: N_("Written off"), TransferCode.COURT_HOLD: N_("Court order"),
+    TransferCode.FRAUD_HOLD: N_("Fraud hold"), TransferCode.REIMBURSEMENT: N_("Fraud reimbursements"),
 }  # fmt: skip
 _READ_S_MAX = 20.0
 

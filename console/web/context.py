@@ -224,6 +224,12 @@ class RequestContext:
     def in_path(self, name: str) -> str:
         return str(self.request.path_params[name])
 
+    def number_in_path(self) -> int:
+        text = self.in_path("number")
+        if not (text.isascii() and text.isdecimal() and len(text) <= 10):
+            raise not_found()
+        return int(text)
+
     def id_in_path(self) -> bytes:
         raw = _from_hex(self.in_path("id"))
         if len(raw) != 16:

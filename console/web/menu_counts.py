@@ -13,6 +13,7 @@ import sqlalchemy as sa
 from kibubu.business.v1 import operations_pb2
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.config.v1 import config_pb2
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import ListFraudReportsRequest
 
 from console.database.tables.bank import bank_adjustments
 from console.database.tables.care import account_notes, user_requests
@@ -21,7 +22,7 @@ from console.errors import RefusedError
 from console.limits import ADJUSTMENT_DAYS_MAX, COUNT_DEADLINE_S, COUNT_FRESH_S, USER_REQUEST_DAYS
 from console.navigation import READ_ONLY
 from console.web.context import RequestContext
-from kibubu_admin.access.console_users import BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS, secret_of
+from kibubu_admin.access.console_users import ANALYST, BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS, secret_of
 from kibubu_admin.calls import method_for
 from kibubu_client.errors import KibubuError
 
@@ -57,6 +58,9 @@ def _of_staff(ctx: RequestContext) -> dict[str, int]:
     for policy, count in ctx.caller.leader(method_for(request), request, COUNT_DEADLINE_S).counts.items():
         path = _PAGES.get(policy, "/approvals")
         counts[path] = counts.get(path, 0) + count
+    if ctx.role == ANALYST:
+        reports = ListFraudReportsRequest(page_size=1)
+        counts["/fraud-reports"] = ctx.caller.leader(method_for(reports), reports, COUNT_DEADLINE_S).total
     return counts
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import sqlalchemy as sa
 from starlette.responses import Response
 
-from console.compliance.cases import casework, evidence, flows, labels
+from console.compliance.cases import casework, evidence, labels
 from console.compliance.cases.alerts import DISMISSED, REPORTING, StoredAlert, alerts_of
 from console.compliance.cases.casework import ACTIVE, path_of
 from console.compliance.cases.kinds import VIEWS
@@ -17,7 +17,7 @@ from console.index import queries
 from console.index.writer import PAID
 from console.languages import N_
 from console.limits import CASE_NOTE_BYTES_MAX, FLOW_PAYMENTS_MAX, LONG_LIST_MAX, PAGE_ROWS, ROWS_SHOWN_MAX
-from console.web import paging
+from console.web import flows, paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import COMPLIANCE

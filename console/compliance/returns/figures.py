@@ -23,7 +23,7 @@ from console.records import Records
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import Currency
-from node.ledger.statuses import PaymentStatus
+from node.ledger.statuses import PaymentStatus, TransferCode
 
 ACTIVE_DAYS = 90
 _LABELS_AT_ONCE = 500
@@ -128,6 +128,16 @@ def reported_fraud(db: sa.Connection, month: Month, labels: list[review_pb2.Labe
         N_("Of which returned by the end of the month"): returned,
     }
     return [(label, len(amounts), sum(amounts)) for label, amounts in named.items()], unknown
+
+
+def paid_to_victims(db: sa.Connection, month: Month) -> list[tuple[str, int]]:
+    """Return the payouts of fraud reports. These transfers are not payments, so other figures omit them."""
+    rows = [one for one in queries.postings(db, *month.ledger_and_days, by=("kind", "code")) if one["kind"] in HOLDERS]
+    codes = {
+        N_("Returned from fraud holds in the month"): TransferCode.FRAUD_HOLD,
+        N_("Reimbursed in the month"): TransferCode.REIMBURSEMENT,
+    }
+    return [(label, sum(one["credits_minor"] for one in rows if one["code"] == code)) for label, code in codes.items()]
 
 
 def complaint_times(records: Records, month: Month) -> list[sa.Row[int, int, int]]:

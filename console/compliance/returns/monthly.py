@@ -52,11 +52,11 @@ class MonthlyReturn:
             tie = tie_out(db, month, {kind: sums[1] for kind, sums in by_kind.items()}, trial)
             account_counts = figures.account_counts(db, month)
             reported, unknown = figures.reported_fraud(db, month, fraud_labels)
-            stopped = figures.stopped_payments(db, month)
+            stopped, repaid = figures.stopped_payments(db, month), figures.paid_to_victims(db, month)
             complaints = figures.complaints(db, month, complaint_times)
         details = [
             self._payments(by_kind), self._accounts(account_counts), self._trust(),
-            self._fraud(reported, stopped, unknown), self._complaints(complaints), self._incidents(),
+            self._fraud(reported, stopped, repaid, unknown), self._complaints(complaints), self._incidents(),
             self._tie_out(tie), self._trial_balance(tie),
         ]  # fmt: skip
         if by_tax:
@@ -146,9 +146,12 @@ class MonthlyReturn:
         ]
         return self._sheet(N_("Trust account"), (N_("At the end of the month"), N_("Result"), N_("Share")), rows)
 
-    def _fraud(self, reported: list[Counted], stopped: list[Counted], unknown: int) -> Sheet:
+    def _fraud(
+        self, reported: list[Counted], stopped: list[Counted], repaid: list[tuple[str, int]], unknown: int
+    ) -> Sheet:
         say = self._ctx.say
         rows: _Rows = [[say(label), count, *self._money(minor)] for label, count, minor in (*reported, *stopped)]
+        rows += ([say(label), "", *self._money(minor)] for label, minor in repaid if minor)
         label, _, lost_minor = reported[1]
         self._summarise(label, *self._money(lost_minor))
         if unknown:

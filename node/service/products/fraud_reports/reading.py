@@ -44,6 +44,7 @@ def in_full(view: LedgerView, report: FraudReport) -> pb.FraudReport:
         sum(losses.returnable.values()),
         sum(losses.reimbursable.values()),
     )
+    shown.spared_accounts.extend(report.spared)
     shown.lost_minor = shown.returnable_minor + shown.reimbursable_minor
     held, returned = holds.totals((one.through, one.amount_minor) for one in losses.returnable), dict(report.returned)
     for depth, stored in _path(view, report):

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from typing import Any
 
 from kibubu.holdings.v1 import holdings_pb2 as pb
 from kibubu.holdings.v1 import holdings_pb2_grpc
 
+from node.ledger.columns import AccountKind, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
+from node.protection import allowances
 from node.service.approvals.proposals import Proposals
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.payments.holdings import holdings_of
+from node.service.payments.protection import Payer
+from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
 from node.service.products.holdings import court_holds, number_changes, wait_releases
 from node.service.rpc.auth import person_of
@@ -34,7 +39,8 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
 
     async def ListHoldings(self, request: pb.ListHoldingsRequest, context: Any) -> pb.ListHoldingsResponse:
         async with self._guard.call("ListHoldings", context):
-            return pb.ListHoldingsResponse(holdings=holdings_of(self._view, await self._holder(request.account_number)))
+            view, holder = self._view, await self._holder(request.account_number)
+            return pb.ListHoldingsResponse(holdings=[*holdings_of(view, holder), *_allowances(view, holder)])
 
     async def PlaceCourtHold(self, request: pb.PlaceCourtHoldRequest, context: Any) -> pb.PlaceCourtHoldResponse:
         async with self._guard.call("PlaceCourtHold", context, leader_only=True), self._placing:
@@ -93,3 +99,15 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
         if kind_of(self._view.store, account) not in HOLDERS:
             raise InvalidRequestError("account_number: must be the account of a customer, an agent or a business")
         return account
+
+
+def _allowances(view: LedgerView, holder: int) -> Iterator[pb.Holding]:
+    settings = view.protection(view.store.columns.item(holder, Column.LEDGER), now_ns := view.time_ns())
+    if settings is None or view.parties.kind_of(holder) != AccountKind.CUSTOMER:
+        return
+    payer = Payer(view, settings, holder, now_ns)
+    for one in allowances(settings, payer.with_sums(payer.events)) if payer.is_cooling else ():
+        yield pb.Holding(
+            kind=pb.HOLDING_KIND_ALLOWANCE, name="swap_cooling_off" if one.refuses else "reset_cooling_off",
+            amount_minor=one.left_minor, until_time_ns=one.until_ns,
+        )  # fmt: skip

@@ -234,6 +234,7 @@ class FraudReport(_message.Message):
     RETURNABLE_MINOR_FIELD_NUMBER: _builtins.int
     REIMBURSABLE_MINOR_FIELD_NUMBER: _builtins.int
     PATH_FIELD_NUMBER: _builtins.int
+    SPARED_ACCOUNTS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     kind: Global___FraudKind.ValueType
     state: Global___ReportState.ValueType
@@ -272,6 +273,10 @@ class FraudReport(_message.Message):
     def path(self) -> _containers.RepeatedCompositeFieldContainer[Global___PathStep]:
         """by depth, then by time"""
 
+    @_builtins.property
+    def spared_accounts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """as in the last decision"""
+
     def __init__(
         self,
         *,
@@ -298,10 +303,11 @@ class FraudReport(_message.Message):
         returnable_minor: _builtins.int = ...,
         reimbursable_minor: _builtins.int = ...,
         path: _abc.Iterable[Global___PathStep] | None = ...,
+        spared_accounts: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "analyst", b"analyst", "caller", b"caller", "cancelled_minor", b"cancelled_minor", "comment", b"comment", "currency", b"currency", "decide_time_ns", b"decide_time_ns", "disputed_minor", b"disputed_minor", "has_blocked", b"has_blocked", "held_minor", b"held_minor", "hold_end_ns", b"hold_end_ns", "kind", b"kind", "lost_minor", b"lost_minor", "name", b"name", "number", b"number", "path", b"path", "proof", b"proof", "reimbursable_minor", b"reimbursable_minor", "reimbursed_minor", b"reimbursed_minor", "report_time_ns", b"report_time_ns", "returnable_minor", b"returnable_minor", "returned_minor", b"returned_minor", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "analyst", b"analyst", "caller", b"caller", "cancelled_minor", b"cancelled_minor", "comment", b"comment", "currency", b"currency", "decide_time_ns", b"decide_time_ns", "disputed_minor", b"disputed_minor", "has_blocked", b"has_blocked", "held_minor", b"held_minor", "hold_end_ns", b"hold_end_ns", "kind", b"kind", "lost_minor", b"lost_minor", "name", b"name", "number", b"number", "path", b"path", "proof", b"proof", "reimbursable_minor", b"reimbursable_minor", "reimbursed_minor", b"reimbursed_minor", "report_time_ns", b"report_time_ns", "returnable_minor", b"returnable_minor", "returned_minor", b"returned_minor", "spared_accounts", b"spared_accounts", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

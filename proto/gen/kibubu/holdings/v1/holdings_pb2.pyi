@@ -35,6 +35,8 @@ class _HoldingKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HoldingKi
     """an order, a consent or a request that can lead to a payment"""
     HOLDING_KIND_OTHER_WALLET: _HoldingKind.ValueType  # 5
     """another wallet of the same person, with the sum of its funds"""
+    HOLDING_KIND_ALLOWANCE: _HoldingKind.ValueType  # 6
+    """what cooling-off still allows, until the allowance grows or ends"""
 
 class HoldingKind(_HoldingKind, metaclass=_HoldingKindEnumTypeWrapper):
     """What a holding means for its holder."""
@@ -49,6 +51,8 @@ HOLDING_KIND_SCHEDULED: HoldingKind.ValueType  # 4
 """an order, a consent or a request that can lead to a payment"""
 HOLDING_KIND_OTHER_WALLET: HoldingKind.ValueType  # 5
 """another wallet of the same person, with the sum of its funds"""
+HOLDING_KIND_ALLOWANCE: HoldingKind.ValueType  # 6
+"""what cooling-off still allows, until the allowance grows or ends"""
 Global___HoldingKind: _TypeAlias = HoldingKind  # noqa: Y015
 
 @_typing.final

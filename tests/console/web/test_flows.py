@@ -2,7 +2,7 @@ import random
 
 import pytest
 
-from console.compliance.cases.flows import (
+from console.web.flows import (
     BOX_HEIGHT,
     BOXES_MAX,
     OTHERS,
