@@ -41,6 +41,7 @@ LABELS = {
     "own_limit_raise_h": N_("Hours until a customer's raised limit applies"),
     "id_check_risk_minor": N_("Risk from which an agent checks the ID"),
     "id_check_from_minor": N_("Daily total from which an agent checks the ID, without a score"),
+    "warns_of_scams": N_("Warn before a payment that looks like a scam"),
     "reporters_min": N_("Reporters from which a recipient causes a warning"),
     "business_reporters_min": N_("Reporters from which a business causes a warning"),
     "reported_wait_h": N_("Hours for which money to a reported recipient waits"),

@@ -1,12 +1,12 @@
 """Fraud reports, waits, cooling-off and their settings in the console, against a real node."""
 
 import re
+from dataclasses import replace
 
 import pytest
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1.raft_pb2 import Command
-from msgspec.structs import asdict
 
 from console.compliance.monitoring.movements import movements_in
 from console.fraud.money_path import picture_of
@@ -126,8 +126,9 @@ def test_care_explains_and_ends_waits_and_sees_the_allowance(office):
     handle = {"key": "system", "value": "KES/partner-hub"}
     town.commands([Command(create_account={"ledger": 404, "kind": AccountKind.LIQUIDITY, "handles": [handle]})])
     town.document("rails", routes.check_document("", PLAN.encode()), PLAN.encode())
-    thresholds = (name for name in asdict(Protection()) if name.startswith("wait_") and name.endswith("_minor"))
-    protect(office, "swap_allowance_minor = 200_000\n" + "".join(f"{name} = 1\n" for name in thresholds))
+    processor = bank.leader.pipeline.processor
+    processor.risk = replace(processor.risk, fraud=None)
+    protect(office, "swap_allowance_minor = 200_000\nwait_from_minor = 1\nwarns_of_scams = false")
     care, juma, here = office.user("neema", "care"), office.user("juma", "finance"), f"/accounts/{bank.me.account}"
     assert "another KES 2,000.00 can be" in care.post(f"{here}/sim", swapped_sim_reason="Lost")
     inside = office.run(bank.id_of(office.run(bank.pay()).receipt)).hex()
