@@ -6,6 +6,7 @@ import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.raft.v1.raft_pb2 import Command
 from kibubu.rails.v1 import rails_pb2
+from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import Column
@@ -17,8 +18,9 @@ from node.service.accounts.pin_origin import note_of_change
 from node.service.fraud.thresholds import Thresholds
 from node.service.payments import protection
 from node.service.payments.calls import unpacked
-from node.service.payments.order import Request
+from node.service.payments.order import Request, Signing
 from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stages.intake import order_of
 from node.service.products.rails import orders
 from node.service.products.rails.destinations import PartnerQuote
 from node.service.settings.protection import DOCUMENT, TERMS
@@ -103,6 +105,24 @@ async def test_all_exits_share_one_allowance_after_a_swap(she, mode):
     assert {await she.pay(one, 20_000) for one in EXITS} == {OK, RESERVED, "voucher_waits"}
     assert {await she.quoted(ABROAD, 10_100), *[await she.pay(one, 10_100) for one in EXITS]} == {EXCEEDED}
     assert await she.pay({}, 10_000) == OK
+
+
+def test_every_kind_that_a_customer_can_pay_is_covered_or_known_to_be_harmless():
+    uncovered = {
+        one.kind.name for one in KINDS.values() if not one.payer_kinds and not protection._takes_money_out(one)
+    }
+    assert uncovered == {
+        "SAVE", "LOCK_SAVINGS", "WITHDRAW_SAVINGS", "REVERSAL", "REFUND", "OVERDRAFT_REPAYMENT", "RECEIVE_FROM_PARTNER",
+    }  # fmt: skip
+
+
+@pytest.mark.parametrize("event", ["swap", "reset"])
+async def test_mandate_or_standing_order_is_refused_beyond_the_allowance(she, event):
+    await she.swap() if event == "swap" else she.reset()
+    for number, amount_minor, status in ((901, 100_000, OK), (902, 100_100, EXCEEDED)):
+        order = order_of(she.leader.view, number, p.Payment(**SENT | BILL | {"amount_minor": amount_minor}))
+        outcome = await she.leader.pipeline.decide(replace(order, signing=Signing(is_authorised=True)), "")
+        assert outcome.status_name == status
 
 
 async def test_allowance_grows_each_day_and_the_screen_shows_it(she):
@@ -221,7 +241,7 @@ async def test_own_bank_account_is_exempt_except_during_cooling_off(she, monkeyp
 
 @pytest.mark.parametrize(("mode", "waits"), [("decide", 0), ("watch", 1), ("down", 1), ("off", 1)])
 async def test_fixed_amount_applies_to_the_days_total_without_a_deciding_score(she, mode, waits):
-    she.put("wait_from_minor = 150_000")
+    she.put("wait_from_minor = 150_000\nwarns_of_scams = false")
     she.scoring(mode)
     for _ in range(3):
         assert await she.pay(BANK) == RESERVED

@@ -53,6 +53,7 @@ async def test_any_mixture_gives_the_same_bytes(tmp_path, caplog) -> None:
         "pin_locked", "pin_is_temporary", "insufficient_funds", "day_limit_exceeded", "payee_balance_limit_exceeded",
         "payer_frozen", "payee_frozen", "payer_dormant", "price_has_changed", "same_payment_was_just_made",
         "refused_by_ledger", "refused_by_fraud_check", "provider_refused", "amount_outside_tariff",
+        "cooling_off_limit_exceeded",
     }  # fmt: skip
 
 

@@ -23,6 +23,7 @@ from node.service.limits import PAYMENTS_IN_SCORE_MAX
 from node.service.payments.calls import response_of
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
+from node.service.settings.protection import TERMS
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.one_node import PIN, PIN_KEY, START_NS, raw
 from tests.service.products.overdraft.lending import terms_for
@@ -104,6 +105,10 @@ class Twin:
         for paybill, bearer in zip(paybills, (b"customer", b"business"), strict=False):
             town.document("biller", f"KES/paybill/{paybill.number}", b'bearer = "%s"' % bearer)
         self._offer_products(paybills[2])
+        if seed in (4, 5):  # without and with scoring
+            town.node.account("system", "KES/waits", kind=K.SUSPENSE)  # A node would open it with a random request ID.
+            terms = b'currency = "KES"\neffective = 2020-01-01T00:00:00Z\nswap_allowance_minor = 9_000'
+            town.document("protection", TERMS.check_document("", terms), terms)
         lists = [Listed(rng.choice(self.people).phone, rule, START_NS + 86_400 * NS) for rule in list(Rule)[:3]]
         rules = FraudRules(cap_minor=rng.choice((0, 900_000)), lists=tuple(lists[: rng.choice((0, 3))]))
         self.leader = leader = town.leader(airtime_waits=rng.random() < 0.5)

@@ -57,6 +57,16 @@ async def test_draw_covers_only_the_shortfall_and_a_retry_borrows_nothing_more(w
     )
 
 
+async def test_borrowed_money_counts_against_the_cooling_off_allowance(world, me):
+    terms = b'currency = "KES"\neffective = 2020-01-01T00:00:00Z\nswap_allowance_minor = 10_000\ncooling_growth = 3'
+    world.town.document("protection", "KES/2020-01-01T00:00:00Z", terms)
+    swap = {"account_number": me.account, "swapped_s": world.town.now_ns // 10**9 - DAY_S - 1}
+    world.town.commands([raft_pb2.Command(set_sim_swap_time=swap)])
+    assert (await world.pay(me, 20_000)).borrowed_minor
+    assert (await world.pay(me, 10_100)).status_name == "cooling_off_limit_exceeded"
+    assert world.town.available(me.account) == 0
+
+
 async def test_nothing_is_borrowed_beyond_what_the_payer_confirmed_with_the_pin(world, me):
     unconfirmed, stale, by_key = (world.confirmed(me, 50_000) for _ in range(3))
     unconfirmed.borrow_max_minor = 0

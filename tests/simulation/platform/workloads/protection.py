@@ -1,4 +1,4 @@
-"""SIM swaps while the `protection` document is in force. The other workloads supply the payments."""
+"""SIM swaps while the `protection` document is in force, each followed by concurrent withdrawals."""
 
 from __future__ import annotations
 
@@ -32,6 +32,7 @@ class Protection(Workload):
             victim, now_ns = rng.choice(town.customers[:3]), self.journal.now_ns
             if now_ns > self.journal.swaps.get(victim.account, 0) + 3 * DAY_NS:
                 await town.update(victim, set_sim_swap_time_ns=now_ns)
+                await town.pay(*(town.order("cash_out", victim, town.agent, 25_000 + 100 * at) for at in range(4)))
             await asyncio.sleep(0.3)
 
     async def finish(self):
