@@ -156,7 +156,9 @@ class ReportFiling:
         block, writes, transfers = [], transaction.commands(), transaction.transfers
         number = derived_id(report.account, f"fraud report {report.request_ids[0]}").to_bytes(16)
         if report.has_blocked and self._store.remembered(number) is None:
-            command = raft_pb2.Command(request_id=number, block_account={"account_number": report.account})
+            command = raft_pb2.Command(
+                request_id=number, block_account=raft_pb2.BlockAccount(account_number=report.account)
+            )
             block = [command, blocks.mark_of(self._store, report.account)]
         if not block and not writes:
             return True

@@ -1,18 +1,24 @@
 """A report secures the wallet and holds the money, and cannot be turned against other people."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind
 from node.service.accounts.blocks import is_blocked
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
+from node.service.payments import waits
 from node.service.payments.fraud_reports import REPORT
 from node.service.products.fraud_reports import cases, filing, holds
+from node.service.products.rails import routes
+from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN
 from tests.service.products.fraud_reports.hotline import ANALYST, CARE, DAY_S, SCAM, TAKEOVER, take_reports
+from tests.service.products.rails.hub import BANK, PLAN
 from tests.service.products.savings.bank import offer
 from tests.service.street import AbortedError
 
@@ -182,3 +188,34 @@ async def test_the_caller_and_the_comment_are_encrypted_and_an_export_names_no_s
     assert not any(text in body for text in (STRANGER, "nephew"))
     exported = str(await bank.call("ExportCustomer", "operator/juma", person={"account_number": bank.me.account}))
     assert [text in exported for text in (STRANGER, "nephew", "amina")] == [True, False, False]
+
+
+async def test_waiting_money_is_held_and_the_outside_payments_of_victim_and_mule_are_cancelled(bank):
+    view, processor = bank.leader.view, bank.leader.pipeline.processor
+    processor.risk = replace(processor.risk, fraud=None)
+    bank.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
+    bank.town.document("rails", routes.check_document("", PLAN.encode()), PLAN.encode())
+    await bank.send(bank.me, bank.mule, 60_000)
+    take_reports(bank.town, "wait_from_minor = 1")
+    assert (await bank.pay(payee=bank.mule.phone, amount_minor=5_000)).wait_until_ns
+    for payer in bank.me, bank.mule:
+        assert (await bank.pay(payer, **BANK)).wait_until_ns
+    answer = await bank.report(kind=TAKEOVER, payee=bank.mule.phone)
+    assert (answer.cancelled_minor, answer.held_minor, bank.held(bank.me, bank.mule)) == (50_000, 65_000, [0, 65_000])
+    assert waits.of_account(view.store, bank.mule.account) == []
+    await bank.judge()
+    await bank.pay_out()
+    assert bank.town.balance(bank.mule.account) == 0
+
+
+async def test_a_send_in_its_stop_window_is_stopped(bank):
+    leader = bank.town.leader(tariffs=tariffs_with_stop(25))
+    assert (
+        await leader.pay(1, payer_msisdn=bank.me.phone, payee=bank.mule.phone)
+    ).status_name == "may_still_be_stopped"
+    assert ((await bank.report()).cancelled_minor, bank.gained_minor(bank.me)) == (50_000, 0)
+
+
+async def test_nothing_is_taken_while_a_node_runs_an_older_release(bank, monkeypatch):
+    monkeypatch.setattr(type(bank.store), "rules", ATOMIC_GROUPS - 1)
+    assert (await bank.report(kind=TAKEOVER)).status_name == "reports_not_offered"

@@ -1,18 +1,22 @@
 """A victim gets back what was lost, and never more."""
 
 import asyncio
+import re
 from contextlib import suppress
 from itertools import permutations
 
 import pytest
+from click.testing import CliRunner
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from kibubu.rails.v1 import rails_pb2
 
+from cluster.commands.fraud_reports import report
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
 from node.service.products.rails import booking, states
 from node.service.products.rails.connector_servicer import ConnectorServicer
 from node.service.products.rails.engine import OutgoingEngine
+from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.service.products.fraud_reports.hotline import DAY_S
 from tests.service.products.rails.exchange import purchase_in_review
 from tests.service.street import AbortedError, Context
@@ -130,3 +134,38 @@ async def test_a_reimbursed_part_of_a_remittance_is_not_reversed_again(bank):
     await bank.propose(paid.receipt)
     await bank.decide(paid.receipt)
     assert bank.gained_minor(bank.me) == -paid.fee_minor
+
+
+@pytest.mark.parametrize("verdicts", [(False, True), (True, False), (True, True)])
+async def test_only_the_first_of_two_simultaneous_checkers_counts(bank, verdicts):
+    await theft(bank)
+    await bank.judge()
+    proposal_id = await bank.propose_payout(reimburses=True, amount_minor=1_000)
+    await asyncio.gather(*(bank.second(proposal_id, f"finance/p{at}", approve=one) for at, one in enumerate(verdicts)))
+    assert (await bank.case()).reimbursed_minor == 10_000 + bank.gained_minor(bank.me) == 1_000 * verdicts[0]
+
+
+async def test_the_command_line_takes_a_case_from_the_report_to_the_reimbursement(bank, monkeypatch):
+    loop, caller = asyncio.get_running_loop(), ScriptedCaller()
+
+    def leader(_, request):
+        fields = {field.name: value for field, value in request.ListFields()}
+        call = bank.call(type(request).__name__.removesuffix("Request"), "operator/amina", **fields)
+        return asyncio.run_coroutine_threadsafe(call, loop).result()
+
+    async def run(line):
+        return (await asyncio.to_thread(CliRunner().invoke, report, line, catch_exceptions=False)).output
+
+    caller.leader = leader
+    answer_commands(monkeypatch, caller)
+    receipt = await bank.send(bank.me, bank.mule, 10_000)
+    bank.town.fund([(bank.mule.account, -4_000)])
+    opening = f"open '#{bank.me.account}' --kind scam --receipt {receipt.lower()}"
+    assert "KES 100.00 disputed, KES 60.00 held" in await run(opening)
+    assert "nothing_to_report" in await run(opening)
+    assert "(scam, open)" in await run("list")
+    assert "(scam, rejected)" in await run("reject 1")
+    await run("uphold 1")
+    for line in "return 1", "reimburse 1 --amount 15":
+        await bank.second(re.search(r"proposal (\S+)", await run(line))[1])
+    assert "KES 60.00 returned, KES 15.00 reimbursed, KES 25.00 lost" in await run("show 1")
