@@ -68,6 +68,16 @@ class HabitCalls(Calls):
         response: p.DisputeReversalResponse = await self._payment("DisputeReversal", request)
         return response
 
+    async def check_identity(self, request: p.CheckIdentityRequest) -> p.CheckIdentityResponse:
+        """Check a customer's identity document as an agent, after a withdrawal was refused with `id_check_needed`."""
+        response: p.CheckIdentityResponse = await self._payment("CheckIdentity", request)
+        return response
+
+    async def manage_own_limit(self, request: p.ManageOwnLimitRequest) -> p.ManageOwnLimitResponse:
+        """Return a customer's own limit, after changing it if the request has `limit_minor`."""
+        response: p.ManageOwnLimitResponse = await self._payment("ManageOwnLimit", request)
+        return response
+
     async def set_repeat_rule(self, request: p.SetRepeatRuleRequest) -> p.OwnAccountResponse:
         response: p.OwnAccountResponse = await self._payment("SetRepeatRule", request)
         return response

@@ -33,7 +33,11 @@ EVER_MS = 1
 # releases share a store, so these forms are fixed.
 _WRONG_PIN, _STOPPABLE, _CHALLENGED, _STALE_QUOTE = "\x18", "\x19", "\x1a", "\x18q"
 _TURN = "\x18t"  # followed by JSON; an edge that does not know this mark ends the session, as for any overlong input
-_MARKS: dict[str, Callable[[int], Mark]] = {_WRONG_PIN: WrongPin, _STOPPABLE: Stoppable, _CHALLENGED: Challenged}
+_MARKS: dict[str, Callable[[int], Mark]] = {
+    _WRONG_PIN: WrongPin,
+    _STOPPABLE: Stoppable,
+    _CHALLENGED: lambda number: Challenged(number % 10, number // 10),
+}
 _NUMBER = re.compile(r"[0-9]{1,3}")
 
 
@@ -254,8 +258,8 @@ def _encoded(one: Input) -> str:
             return f"{_WRONG_PIN}{tries_left}"
         case Stoppable(stop_s):
             return f"{_STOPPABLE}{stop_s}"
-        case Challenged(question):
-            return f"{_CHALLENGED}{question}"
+        case Challenged(question, warning):
+            return f"{_CHALLENGED}{10 * warning + question}"
         case StaleQuote():
             return _STALE_QUOTE
         case InputResult():

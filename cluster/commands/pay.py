@@ -128,6 +128,46 @@ def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None
         )
 
 
+@click.command()
+@click.argument("agent")
+@click.argument("customer")
+@click.option("--id-number", type=SECRET, prompt="ID number", help=f"The number on the customer's document. {HOW}")
+@click.option("--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=f"The agent's PIN. {HOW}")
+@IN_CURRENCY
+def check_id(agent: str, customer: str, id_number: str, pin: str, currency: str) -> None:
+    """Check a customer's ID for a withdrawal.
+
+    Use it after a withdrawal by CUSTOMER (a phone number) at AGENT (agent:... or a phone number) was refused with
+    id_check_needed. The customer then withdraws again.
+    """
+    from cluster.operations import payments
+
+    with caller_as("operator") as caller:
+        output.result(payments.check_id(caller, agent, customer, currency, id_number, pin))
+
+
+@click.command()
+@click.argument("customer")
+@click.argument("amount_minor", metavar="[AMOUNT]", type=AMOUNT, default=None, required=False)
+@click.option("--remove", is_flag=True, help="Remove the limit, after the same wait as for a higher one.")
+@click.option(
+    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=f"The customer's PIN. {HOW}"
+)
+@IN_CURRENCY
+def own_limit(customer: str, amount_minor: int | None, pin: str, currency: str, *, remove: bool) -> None:
+    """Show or change a customer's own limit.
+
+    CUSTOMER is a phone number. AMOUNT limits cash and payments to new payees in 24 hours. A lower limit applies at
+    once, and a higher one after a wait.
+    """
+    from cluster.operations import payments
+
+    if remove and amount_minor is not None:
+        raise click.UsageError("Give either AMOUNT or --remove.")
+    with caller_as("operator") as caller:
+        output.result(payments.own_limit(caller, customer, currency, 0 if remove else amount_minor, pin))
+
+
 @click.group()
 def reversal() -> None:
     """Propose and decide reversals of payments.

@@ -14,7 +14,7 @@ from cluster.json_fields import fields_of
 from cluster.operations.accounts import handle_of
 from cluster.output import Report
 from kibubu_admin.calls import Caller
-from kibubu_admin.ids import id_of
+from kibubu_admin.ids import id_of, new_id
 from kibubu_admin.money import money, parse_amount_minor
 from kibubu_admin.status_texts import StatusKind, refusal_text
 from kibubu_admin.vocabulary import PAYMENT_KINDS
@@ -29,6 +29,10 @@ _OUTGOING = (
     _P.PAYMENT_KIND_SETTLE_TO_BANK,
 )  # fmt: skip
 _NOT_FOUND_OUTSIDE = "check --institution, the number, or for settle the registered bank account"
+_WARNINGS = {
+    _P.FRAUD_WARNING_SCAM: "warning: this may be a scam; ",
+    _P.FRAUD_WARNING_REPORTED: "warning: this recipient was reported for fraud; ",
+}
 QUESTIONS = {
     _P.QUESTION_STRANGER: 'did a stranger, or "customer care", tell you to pay this? 1 yes, 2 no, 9 check it',
     _P.QUESTION_MONEY_BACK: "did somebody say that money came by mistake, and ask for it? 1 yes, 2 no, 9 check it",
@@ -154,7 +158,9 @@ def pay(
     request.payment.question_max = _P.QUESTION_ID_DIGITS
     outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
     if outcome.question:
-        request.answer = ask(QUESTIONS.get(outcome.question, "9 = have it checked"))
+        request.answer = ask(
+            _WARNINGS.get(outcome.warning, "") + QUESTIONS.get(outcome.question, "9 = have it checked")
+        )
         outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
     if payment.kind == _P.PAYMENT_KIND_REMITTANCE and outcome.status_name == "payment_id_used_for_another_payment":
         outcome = _first_remittance(caller, payment) or outcome
@@ -228,6 +234,38 @@ def set_repeat_rule(caller: Caller, request_id: bytes, business: str, currency: 
     if answer.status:
         raise RefusedError(answer.status_name, kind="CommandStatus")
     return f"{business}: the same payment within {minutes} min is refused" if minutes else f"{business}: no rule"
+
+
+def check_id(caller: Caller, agent: str, customer: str, currency: str, id_number: str, pin: str) -> Report:
+    """Check a customer's ID number as an agent. Raises KibubuError or AccountNameError."""
+    handle = handle_of(agent, currency)
+    if handle.key not in ("agent", "msisdn"):
+        raise KibubuError(f"AGENT: must be agent:... or a phone number, is {agent!r}")
+    request = _P.CheckIdentityRequest(
+        request_id=new_id(), currency=currency, pin=pin, msisdn=customer, id_number=id_number
+    )
+    request.agent, request.agent_msisdn = (handle.value, "") if handle.key == "agent" else ("", handle.value)
+    answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).CheckIdentity, request)
+    if answer.status:
+        raise RefusedError(answer.status_name)
+    return Report("the ID matches; nothing is paid until the customer withdraws again", **fields_of(answer))
+
+
+def own_limit(caller: Caller, customer: str, currency: str, limit_minor: int | None, pin: str) -> Report:
+    """Report a customer's own limit, after changing it unless `limit_minor` is None. Raises KibubuError."""
+    request = _P.ManageOwnLimitRequest(
+        request_id=new_id(), msisdn=customer, currency=currency, pin=pin, limit_minor=limit_minor
+    )
+    answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).ManageOwnLimit, request)
+    if answer.status_name == "tariff_missing":
+        raise KibubuError("own limits need a customer's wallet, and own_limit_raise_h in the `protection` document")
+    if answer.status:
+        raise RefusedError(answer.status_name)
+    own = answer.limit
+    line, later = (money(currency, one) if one else "no limit" for one in (own.limit_minor, own.next_limit_minor))
+    if own.next_time_ns:
+        line += f"; {later} after {clock_of(currency).local(own.next_time_ns):%Y-%m-%d %H:%M}"
+    return Report(line, currency=currency, **fields_of(own))
 
 
 def _waiting_reversals(caller: Caller) -> review_pb2.ListReversalsResponse:

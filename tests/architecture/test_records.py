@@ -25,7 +25,17 @@ MAY_BUILD_COMMANDS = {
     "node/warm_up.py": "it feeds a scratch ledger, never the log",
 }
 # Operators write these through ConfigService. The node also reads or writes them through a record type.
-ALSO_CONFIGURATION = {"fraud_label", "fraud_mode", "interest", "overdraft", "qr", "rails", "savings", "standing_orders"}
+ALSO_CONFIGURATION = {
+    "fraud_label",
+    "fraud_mode",
+    "interest",
+    "overdraft",
+    "protection",
+    "qr",
+    "rails",
+    "savings",
+    "standing_orders",
+}
 
 
 def declared_types() -> list[RecordType[Any, Any]]:

@@ -107,7 +107,7 @@ def test_other_commands_refuse_a_script_that_does_not_say_yes(monkeypatch: pytes
 WITHOUT_A_QUESTION = {
     "profile": "check",
     "": "init audit backup balance bench chaos completion doctor down feed logs receipt repeat-rule restart resume "
-    "simulate start statement status stop-payment trial-balance up verify",
+    "check-id own-limit simulate start statement status stop-payment trial-balance up verify",
     "account": "change-number open record-id register registration show sim-swap thaw tier unfreeze",
     "api": "listen validation",
     "api approval": "list",

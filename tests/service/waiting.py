@@ -5,7 +5,9 @@ from dataclasses import replace
 from node.service.settings.protection import TERMS
 
 WAIT_S = 48 * 3_600
-WAITS = 'currency = "KES"\neffective = 2020-01-01T00:00:00Z\nwait_h = 48\nwait_from_minor = {}\n'
+WAITS = (
+    'currency = "KES"\neffective = 2020-01-01T00:00:00Z\nwait_h = 48\nwarns_of_scams = false\nwait_from_minor = {}\n'
+)
 
 
 def make_payments_wait(node, from_minor=50_000):

@@ -47,7 +47,8 @@ _AS_THEY_ARE = {
     "quote_standing_order": "QuoteStandingOrder", "create_standing_order": "CreateStandingOrder",
     "change_standing_order": "ChangeStandingOrder", "standing_orders": "ListStandingOrders",
     "cancel_registration_or_reset": "Cancel", "approve_consent": "ApproveConsent",
-    "manage_overdraft": "ManageOverdraft", "report_fraud": "ReportFraud",
+    "manage_overdraft": "ManageOverdraft", "check_identity": "CheckIdentity",
+    "manage_own_limit": "ManageOwnLimit", "report_fraud": "ReportFraud",
 }  # fmt: skip
 
 

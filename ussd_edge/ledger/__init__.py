@@ -16,6 +16,7 @@ from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer
 from ussd_edge.menu.asks import (
     AskApproveConsent,
     AskBalance,
+    AskCheckCustomer,
     AskFirstQuote,
     AskForPayment,
     Asking,
@@ -32,6 +33,7 @@ from ussd_edge.menu.asks import (
     AskOfStandingOrder,
     AskOverdraft,
     AskOverdraftTerms,
+    AskOwnLimit,
     AskPastPayees,
     AskProfile,
     AskQuote,
@@ -146,7 +148,8 @@ class LedgerAnswers:
             return Answer("ok", profile=await holder.read_profile())
         if isinstance(
             ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent | AskManageSavings | AskOverdraft
-        ):
+            | AskOwnLimit | AskCheckCustomer
+        ):  # fmt: skip
             ids.is_number_reused = await self._shown.is_number_reused()
         if isinstance(ask, AskOfSavings):
             return await savings.answer(holder, ids, ask)

@@ -7,16 +7,19 @@ from collections.abc import Sequence
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
 
+from kibubu_client import InvalidRequestError
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.answers import Answer, ListItem, PastPayees, PastPayment, PrepaidTokens, StatementLine, Voucher
 from ussd_edge.menu.asks import (
     AskBalance,
+    AskCheckCustomer,
     AskDeclineRequest,
     AskDispute,
     AskForgetBiller,
     AskForPayment,
     AskIdentity,
     AskOfAccount,
+    AskOwnLimit,
     AskPastPayees,
     AskPaymentRequests,
     AskReturnable,
@@ -66,6 +69,10 @@ async def answer(holder: PhoneReader, ids: StepIds, ask: AskOfAccount) -> Answer
             return Answer(
                 (await client.decline_pay_request(b"", msisdn, number=request, currency=currency)).status_name
             )
+        case AskCheckCustomer():
+            return await _check_customer(holder, ids, ask)
+        case AskOwnLimit():
+            return await _own_limit(holder, ids, ask)
         case AskTokens():
             return Answer("ok", purchases=tuple(map(_purchase, await client.tokens(msisdn, currency))))
         case AskForPayment():
@@ -95,6 +102,30 @@ async def _balance(holder: PhoneReader, ids: StepIds, ask: AskBalance) -> Answer
             Voucher(one.payee_msisdn, one.amount_minor, one.secret, one.is_locked) for one in found.vouchers
         ),
     )
+
+
+async def _check_customer(holder: PhoneReader, ids: StepIds, ask: AskCheckCustomer) -> Answer:
+    request = payments_pb2.CheckIdentityRequest(
+        request_id=ids.of(ask.step, "check id"), currency=holder.currency, agent_msisdn=holder.msisdn, pin=ask.pin,
+        msisdn=ask.number, id_number=ask.id_number,
+    )  # fmt: skip
+    try:
+        response = await holder.client.check_identity(request)
+    except InvalidRequestError:
+        return Answer("id_number_malformed")
+    return Answer(response.status_name, tries_left=response.pin_tries_left)
+
+
+async def _own_limit(holder: PhoneReader, ids: StepIds, ask: AskOwnLimit) -> Answer:
+    request = payments_pb2.ManageOwnLimitRequest(
+        request_id=ids.of(ask.step, "own limit"), msisdn=holder.msisdn, currency=holder.currency, pin=ask.pin,
+        limit_minor=ask.limit_minor,
+    )  # fmt: skip
+    found = await holder.client.manage_own_limit(request)
+    return Answer(
+        found.status_name, tries_left=found.pin_tries_left, limit_minor=found.limit.limit_minor,
+        amount_minor=found.limit.next_limit_minor, until_ns=found.limit.next_time_ns,
+    )  # fmt: skip
 
 
 async def _request_payment(holder: PhoneReader, ids: StepIds, ask: AskForPayment) -> Answer:

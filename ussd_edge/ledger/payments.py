@@ -95,6 +95,7 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
         gets_minor=outcome.payee_amount_minor,
         currency=outcome.payee_currency,
         question=outcome.question,
+        warning=outcome.warning,
         stop_s=_stop_s(outcome),
         left_s=_stop_s(outcome),
         limit_minor=outcome.payer_limit_minor,

@@ -321,6 +321,7 @@ class Answer(Struct, gc=False):
     report: ReportResult = ReportResult()
     purchases: tuple[PrepaidTokens, ...] = ()
     taxes: Taxes = ()  # within `fee_minor`
+    warning: int = 0  # with `question`, a kibubu.payments.v1.FraudWarning number
 
 
 NEW_QUOTE = frozenset(

@@ -136,6 +136,25 @@ class AskForPayment:
 
 
 @dataclass(frozen=True, slots=True)
+class AskCheckCustomer:
+    """Check, as an agent, the ID number of a customer who wants to withdraw."""
+
+    number: str
+    id_number: str
+    pin: str
+    step: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskOwnLimit:
+    """Read this phone's own limit, after changing it unless `limit_minor` is None. 0 removes it."""
+
+    limit_minor: int | None
+    pin: str
+    step: int
+
+
+@dataclass(frozen=True, slots=True)
 class AskChangePin:
     pin: str
     new_pin: str
@@ -360,7 +379,16 @@ AskOfStop = AskPaymentState | AskDroppedPayment | AskStop | AskStoppable | AskSt
 AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswerChallenge | AskOfStop
 AskOfRequest = AskPaymentRequests | AskDeclineRequest | AskForPayment
 AskOfAccount = (
-    AskBalance | AskReturnable | AskDispute | AskPastPayees | AskIdentity | AskForgetBiller | AskTokens | AskOfRequest
+    AskBalance
+    | AskReturnable
+    | AskDispute
+    | AskPastPayees
+    | AskIdentity
+    | AskForgetBiller
+    | AskTokens
+    | AskOfRequest
+    | AskCheckCustomer
+    | AskOwnLimit
 )
 AskOfCustomer = (
     AskChangePin | AskBlock | AskReportFraud | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel

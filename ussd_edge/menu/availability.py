@@ -15,7 +15,12 @@ from ussd_edge.menu import standing_order_journeys as orders
 from ussd_edge.menu.answers import Profile, Rails
 from ussd_edge.menu.layouts import Item, Items, with_all_below
 
-_PRODUCTS = {"savings": savings_menu.MENU, "overdraft": overdraft_items.OVERDRAFT, "standing_orders": orders.MENU}
+_PRODUCTS = {
+    "savings": savings_menu.MENU,
+    "overdraft": overdraft_items.OVERDRAFT,
+    "standing_orders": orders.MENU,
+    "own_limits": j.OWN_LIMIT,
+}
 _SETTLING = (j.SETTLE, j.SETTLE_FLOAT)
 # The journeys that need a partner for airtime, bills, wallets and banks.
 _OF_PARTNERS: tuple[Items, ...] = (
@@ -53,6 +58,7 @@ def _unavailable(partners: tuple[bool, ...], products: frozenset[str], closed: f
         *(items for items, has_partner in zip(_OF_PARTNERS, partners, strict=True) if not has_partner),
         *(with_all_below(_PRODUCTS[name]) for name in absent),
         with_all_below(j.REPORT_FRAUD) * ("fraud_reports" not in products),
+        (j.CHECK_ID,) * ("protection" not in products),
         *(_NEW_BUSINESS.get(name, ()) for name in closed | absent),
     )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 
 from ussd_edge.menu import texts
+from ussd_edge.menu.paging import View
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
@@ -26,6 +27,10 @@ _QUESTIONS: dict[int, tuple[str, tuple[str, ...]]] = {
     3: (_RECEIVER, ()),
     4: (_OLD_PAYEE, _TALKED_INTO),
     5: (_ID, _TALKED_INTO),
+}
+_WARNINGS = {  # by kibubu.payments.v1.FraudWarning number
+    1: N_("This may be a scam. We never ask you to send money."),
+    2: N_("Warning: this recipient was reported for fraud."),
 }
 _DIGITS = re.compile(r"[0-9]{3}", re.ASCII)
 
@@ -48,6 +53,15 @@ def shown(question: int, words: Words) -> str:
     prompt, choices = _QUESTIONS.get(question, ("", ()))
     lines = [prompt, *choices, *_ELSE]
     return "\n".join(words(line) for line in lines if line)
+
+
+def view(question: int, warning: int, notice: str, words: Words) -> View:
+    """Return a challenge below its warning, if it has one. Every page of a warning has the key for not paying."""
+    text = shown(question, words)
+    if warning not in _WARNINGS:
+        return View((notice, text), outcome="question")
+    text, _, way_out = text.rpartition("\n")
+    return View((notice, words(_WARNINGS[warning]), text), (way_out,), outcome="question")
 
 
 def _is_yes_or_no(question: int) -> bool:

@@ -111,6 +111,9 @@ OLD_PIN = replace(PIN, prompt=N_("Enter old PIN"), accepts=_matches(r"[0-9]{4}(?
 # The ledger validates these fields more strictly.
 NAMES = Field(N_("Enter full name as on the ID"), _matches("[^0-9?]{3,}"), N_("Enter at least two names, in letters."))
 ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z ./-]{4,30}"), N_("Invalid ID number."))
+SHOWN_ID_NUMBER = replace(
+    ID_NUMBER, prompt=N_("Check the photo on the ID. If it is this customer, enter the ID number")
+)
 OWN_ID_NUMBER = replace(ID_NUMBER, prompt=N_("Enter your ID number"), is_secret=True)
 PIN_OR_ID = replace(OWN_ID_NUMBER, prompt=N_("Enter PIN (or ID number, if PIN fails)"), complaint=texts.NOT_A_PIN)
 BIRTH_DATE = Field(N_("Enter date of birth, e.g. 31121990"), _matches("[0-9 ./-]{6,10}"), N_("Invalid date of birth."))

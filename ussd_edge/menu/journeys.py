@@ -110,12 +110,15 @@ COLLECT_VOUCHER = Journey(N_("Collect a voucher"), (fields.RECEIPT,), last=field
 FORGET_BILLER = Journey(N_("Remove a saved bill"), (fields.SAVED_BILLER,), last=fields.YES)
 ALLOW_A_BUSINESS = Journey(N_("Allow a business"), (fields.CONSENT,))
 END_A_CONSENT = Journey(N_("View or cancel"), (fields.CONSENT,), last=fields.YES)
+SHOW_LIMIT, REMOVE_LIMIT = Journey(N_("Show limit")), Journey(N_("Remove limit"))
+SET_LIMIT = Journey(N_("Set limit"), (AMOUNT,))
 TOKENS = Journey(N_("Prepaid tokens"), (fields.PURCHASE,), last=fields.CHOICE)
 
 DEPOSIT = Journey(N_("Deposit cash"), (NUMBER, AMOUNT), _payee_and_amount(Kind.CASH_IN))
 SEND_FLOAT = Journey(N_("Send float"), (fields.AGENT, AMOUNT), _payee_and_amount(Kind.AGENT_FLOAT))
 PAY_OUT_VOUCHER = Journey(N_("Pay out a voucher"), (fields.RECEIPT, fields.SECRET), _redemption)
 REGISTER = Journey(N_("Register a customer"), (fields.NEW_NUMBER, *_IDENTITY))
+CHECK_ID = Journey(N_("Check an ID"), (fields.NEW_NUMBER, fields.SHOWN_ID_NUMBER))
 SETTLE_FLOAT = Journey(N_("Settle to my bank"), (AMOUNT,), _settlement)
 
 PAY_A_CUSTOMER = Journey(N_("Pay a customer"), (NUMBER, AMOUNT), _payee_and_amount(Kind.MERCHANT_PAYOUT))
@@ -125,8 +128,11 @@ SETTLE = Journey(SETTLE_FLOAT.item, (AMOUNT,), _settlement)
 
 AIRTIME = Menu(N_("Buy airtime"), N_("Airtime for"), (Journey(N_("My number"), (AMOUNT,), _own_airtime), OTHER_AIRTIME))
 REPORT_FRAUD = Menu(N_("Report fraud"), N_("What happened?"), (REPORT_SCAM, REPORT_TAKEOVER))
+OWN_LIMIT = Menu(N_("My limit"), N_("Daily limit for cash and new payees"), (SHOW_LIMIT, SET_LIMIT, REMOVE_LIMIT))
 CONSENTS = Menu(N_("Permissions"), N_("Permissions"), (ALLOW_A_BUSINESS, END_A_CONSENT))
-AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER, SETTLE_FLOAT))
+AGENT = Menu(
+    N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER, SETTLE_FLOAT, CHECK_ID)
+)
 BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT, SETTLE))
 
 OF_KIND = {

@@ -116,7 +116,7 @@ ITEMS: Mapping[str, Item] = {
     "withdrawal_code": j.VOUCHER_SECRET, "collect_voucher": j.COLLECT_VOUCHER, "send_to_wallet": j.SEND_TO_WALLET,
     "send_to_bank": j.SEND_TO_BANK, "send_abroad": j.SEND_ABROAD, "savings": savings_menu.MENU, "overdraft": OVERDRAFT,
     "standing_orders": standing_order_journeys.STANDARD_MENU, "agent": j.AGENT, "business": j.BUSINESS,
-    "report_fraud": j.REPORT_FRAUD,
+    "report_fraud": j.REPORT_FRAUD, "own_limit": j.OWN_LIMIT,
 }  # fmt: skip
 PRODUCT_ITEMS: Mapping[str, Items] = {  # by the product's name in a profile
     "airtime": (j.AIRTIME,), "vouchers": (j.SEND_VOUCHER, j.VOUCHER_SECRET, j.COLLECT_VOUCHER),
@@ -139,7 +139,7 @@ STANDARD_GROUPS: Mapping[str, tuple[str, tuple[str, ...]]] = {
         _ACCOUNT,
         ("balance", "statement", "reversal", "security", "stop_payment", "help", "language", "report_fraud"),
     ),
-    "security": (N_("Security"), ("change_pin", "forgot_pin", "lost_phone", "permissions")),
+    "security": (N_("Security"), ("change_pin", "forgot_pin", "lost_phone", "permissions", "own_limit")),
     "other_transfers": (N_("Other transfers"), ("vouchers", "send_to_wallet", "send_to_bank", "send_abroad")),
     "vouchers": (N_("Vouchers"), ("send_voucher", "withdrawal_code", "collect_voucher")),
     "save_and_borrow": (_SAVE_AND_BORROW, ("standing_orders", "savings", "overdraft")),
@@ -147,7 +147,7 @@ STANDARD_GROUPS: Mapping[str, tuple[str, tuple[str, ...]]] = {
 
 _CLASSIC_ACCOUNT = Menu(_ACCOUNT, _ACCOUNT, (
     j.STATEMENT, j.RETURN_A_PAYMENT, j.PAY_A_REQUEST, j.REFUSE_A_REQUEST, j.CHANGE_PIN, j.LOCK, j.STOP_A_PAYMENT,
-    j.PIN_FORGOTTEN, j.VOUCHER_SECRET, j.FORGET_BILLER, j.CONSENTS, j.COLLECT_VOUCHER, j.TOKENS,
+    j.PIN_FORGOTTEN, j.VOUCHER_SECRET, j.FORGET_BILLER, j.CONSENTS, j.COLLECT_VOUCHER, j.TOKENS, j.OWN_LIMIT,
 ))  # fmt: skip
 CLASSIC = layout_of((
     j.SEND, j.PAY_TILL, j.PAY_BILL, j.AIRTIME, j.BALANCE, j.LANGUAGE, j.WITHDRAW, j.SEND_VOUCHER, _CLASSIC_ACCOUNT,

@@ -34,6 +34,7 @@ class Challenged:
     """The PIN was right, and the fraud check issued a step-up challenge. The next input answers it."""
 
     question: int
+    warning: int = 0
 
 
 @dataclass(frozen=True, slots=True)

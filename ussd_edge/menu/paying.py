@@ -84,7 +84,7 @@ def view(at: MenuState, order: Order) -> Asking[View]:
         lines = (at.notice, payment_texts.waits(words, order, answer))
         return View(lines, words.back[1:], f"{GO_ON} {words(STOP)}", MAY_BE_STOPPED)
     if at.question is not None:
-        return View((at.notice, challenges.shown(at.question, words)), outcome="question")
+        return challenges.view(at.question, at.warning, at.notice, words)
     if at.tries_left is None:
         return (yield from quoting.view(at, order))
     # a request made through the API allows one PIN attempt
@@ -147,7 +147,7 @@ def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
         return _ending(at, order, Answer(NO_CASH))
     answer = yield AskPay(order, pin, at.step, at.screen, at.offer, at.is_newest)
     if answer.status == CHALLENGED:
-        return Challenged(min(answer.question, 9))
+        return Challenged(min(answer.question, 9), answer.warning)
     if at.offer is None and (yield from quoting.may_go_on(at, answer.status)):
         return at.lost()  # an earlier request with this PIN may have sent the money abroad
     if answer.status in NEW_QUOTE:

@@ -31,7 +31,7 @@ _LAST_PAID = N_("Your last payment was at {time}.")
 _LOOK_AGAIN = N_("Check again")
 _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the resumed session continues after this mark
     "pin_wrong": lambda answer: WrongPin(min(answer.tries_left, 9)),
-    CHALLENGED: lambda answer: Challenged(min(answer.question, 9)),
+    CHALLENGED: lambda answer: Challenged(min(answer.question, 9), answer.warning),
     STOPPABLE: lambda answer: Stoppable(max(answer.left_s, 1)),
 }
 

@@ -25,10 +25,12 @@ from ussd_edge.menu.asks import (
     Ask,
     AskBalance,
     AskBlock,
+    AskCheckCustomer,
     AskDeclineRequest,
     AskForgetBiller,
     AskForPayment,
     Asking,
+    AskOwnLimit,
     AskProfile,
     AskStopNumbered,
     AskTokens,
@@ -49,6 +51,8 @@ _QUESTIONS: Mapping[Journey | Menu, str] = {
     j.REFUSE_A_REQUEST: N_("Decline request {number}?"),
     j.LOCK: N_("Block {number}? Only customer care can unblock it."),
     j.ASK_FOR_PAYMENT: N_("Request {amount} from {number}?"),
+    j.SET_LIMIT: N_("Set your limit to {amount}? Raising a limit can take days."),
+    j.REMOVE_LIMIT: N_("Remove your limit? This can take days."),
     j.FORGET_BILLER: N_("Remove {bill}?"),
 }
 _FOR_ANY_ACCOUNT = (j.LOCK, *fraud_reports.JOURNEYS)  # their PIN need not be the calling phone's
@@ -142,6 +146,25 @@ def _ask_for_payment(at: MenuState, pin: str) -> Asking[Mark]:
     return _done(at, ask, N_("Payment request sent to the customer."))
 
 
+def _check_id(at: MenuState, pin: str) -> Asking[Mark]:
+    number, id_number = at.place.given
+    ask = AskCheckCustomer(payee_of(number, at.words.currency), id_number, pin, at.step)
+    return _done(at, ask, N_("The ID matches. Ask the customer to withdraw again now. Give no cash until we confirm."))
+
+
+def _own_limit(at: MenuState, pin: str) -> Asking[Mark]:
+    words, given = at.words, at.place.given
+    wanted_minor = None if at.place.node is j.SHOW_LIMIT else typed_minor(given[0], words.currency) if given else 0
+    answer = yield AskOwnLimit(wanted_minor, pin, at.step)
+    if answer.status != "ok":
+        return at.failed(answer, changes=wanted_minor is not None)
+    now, later = (
+        words.currency.text(one) if one else words(N_("no limit")) for one in (answer.limit_minor, answer.amount_minor)
+    )
+    sentence = N_("Your limit: {limit}. From {until}: {amount}.") if answer.until_ns else N_("Your limit: {limit}.")
+    return at.end(sentence, limit=now, amount=later, until=words.end_of_wait(answer.until_ns))
+
+
 def _forget_biller(at: MenuState, _: str) -> Asking[Mark]:
     paybill, _, reference = at.place.given[0].partition(" ")
     return _done(at, AskForgetBiller(paybill, reference), N_("The saved bill was removed."))
@@ -168,6 +191,8 @@ _SERVICES: Mapping[Journey | Menu, Service] = {
     j.END_A_CONSENT: consents.end,
     **dict.fromkeys(standing_orders.JOURNEYS, standing_orders.do),
     **dict.fromkeys(overdraft.JOURNEYS, overdraft.manage),
+    j.CHECK_ID: _check_id,
+    **dict.fromkeys(j.OWN_LIMIT.items, _own_limit),
     j.LOCK: _lock,
     **dict.fromkeys(fraud_reports.JOURNEYS, fraud_reports.report),
     j.CHANGE_PIN: pins.change,

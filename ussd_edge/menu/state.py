@@ -56,6 +56,7 @@ class MenuState(Struct, gc=False):
     is_astray: bool = False  # edges may therefore interpret the following inputs differently, until HOME
     tries_left: int | None = None  # set after a wrong PIN
     question: int | None = None  # the pending step-up challenge, which the next input answers
+    warning: int = 0  # shown above `question`
     is_stoppable: bool = False  # the next input stops the payment or leaves its screen
     paid_step: int = 0  # with `question` or `is_stoppable`, the index of the payment's PIN
     paid: Answer | None = None  # the outcome of a stoppable payment, until the next input
@@ -120,8 +121,8 @@ class MenuState(Struct, gc=False):
         match mark:
             case WrongPin(tries_left):
                 self.tries_left = tries_left
-            case Challenged(question) if self.question is None:
-                self.question, self.paid_step = question, self.step
+            case Challenged(question, warning) if self.question is None:
+                self.question, self.warning, self.paid_step = question, warning, self.step
             case Stoppable() if not self.is_stoppable:
                 self.paid_step = self.step if self.question is None else self.paid_step
                 self.question, self.is_stoppable = None, True

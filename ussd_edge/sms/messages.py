@@ -11,7 +11,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu.abroad import language_of
-from ussd_edge.menu.journeys import RETURN_A_PAYMENT, STOP_A_PAYMENT, VOUCHER_SECRET
+from ussd_edge.menu.journeys import CHECK_ID, RETURN_A_PAYMENT, STOP_A_PAYMENT, VOUCHER_SECRET
 from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING
 from ussd_edge.menu.outgoing_texts import partner_name
 from ussd_edge.septets import abridged, length, shortened, to_gsm
@@ -288,6 +288,8 @@ def _what_next(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter
         yield writer.say(sentence, **writer.moment(decide_by_ns))
     if side.sentence == sentences.REVERSAL_ASKED_OF_YOU:
         yield writer.dial(sentences.TO_ANSWER, RETURN_A_PAYMENT, str(details.return_number))
+    if side.sentence == sentences.CHECK_ID:
+        yield writer.dial(sentences.TO_CHECK_ID, CHECK_ID, details.payment.payer_msisdn)
     # never the withdrawal code itself: with the receipt, the SMS would be worth cash
     if side.sentence == sentences.VOUCHER:
         yield writer.dial(sentences.TO_SEE_THE_SECRET, VOUCHER_SECRET)

@@ -50,6 +50,10 @@ _CHANGES = {
     feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED: N_(
         "A voucher you sent is locked after wrong withdrawal codes. You will be refunded when it expires. {help}"
     ),
+    feed_pb2.ACCOUNT_CHANGE_LIMIT_SET: N_("Your own {brand} limit was set on {date} at {time}. Not you? {help}"),
+    feed_pb2.ACCOUNT_CHANGE_LIMIT_RAISE_ASKED: N_(
+        "Your own {brand} limit rises after {day} {time}. Not you? Change your PIN and set the limit again. {help}"
+    ),
     # No name is included, because the agent may have mistyped the number.
     feed_pb2.ACCOUNT_CHANGE_REGISTERED: N_(
         "An agent registered you with {brand}. Before {day} {time} dial {menu}, give your ID number and choose a PIN. "

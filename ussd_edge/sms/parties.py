@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1 import payments_pb2
 from msgspec import Struct
 
 from kibubu_client.taxes import Taxes, taxes_of
@@ -48,6 +49,7 @@ NOTIFIED_REFUSALS = {
     "insufficient_funds": sentences.INSUFFICIENT,
     "refused_by_fraud_check": sentences.FAILED,
     "cooling_off_limit_exceeded": sentences.FAILED,
+    "own_limit_exceeded": sentences.FAILED,
     "provider_refused": sentences.FAILED,
     "refused_by_ledger": sentences.FAILED,
     "operator_has_not_the_money": sentences.FAILED,
@@ -122,7 +124,10 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
     if details.state == feed_pb2.PAYMENT_STATE_HELD:
         return _while_reserved(details)
     if details.state == feed_pb2.PAYMENT_STATE_CHALLENGED:
-        return sentences.CHALLENGE, "", None
+        is_reported = details.outcome.warning == payments_pb2.FRAUD_WARNING_REPORTED
+        return sentences.REPORTED if is_reported else sentences.CHALLENGE, "", None
+    if details.outcome.status_name == "id_check_needed":
+        return sentences.SHOW_ID, sentences.CHECK_ID, None
     if details.state in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
         return _when_freed(details)
     if details.state == feed_pb2.PAYMENT_STATE_DECIDED:

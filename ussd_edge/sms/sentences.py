@@ -49,6 +49,9 @@ REVERSED = N_("{receipt} Your payment of {amount} to {name} was reversed. The mo
 CHALLENGE = N_(
     "{amount} to {name} is not paid yet. To continue, dial {menu} and answer. If a stranger told you to pay, do not."
 )
+REPORTED = N_("{amount} to {name} is not paid yet. Warning: this recipient was reported for fraud.")
+SHOW_ID = N_("{amount} was not withdrawn. Show your ID to the agent, then withdraw again. Not you? {help}")
+CHECK_ID = N_("Do NOT pay out {amount} to {name} yet. First check the ID.")
 STOPPED = N_("{receipt} You stopped your payment of {amount} to {name}. The money is back in your account.")
 FAILED = N_("Your payment of {amount} to {name} failed. No money was taken.")
 INSUFFICIENT = N_("Failed: insufficient balance to pay {amount} to {name}. No money was taken.")
@@ -64,6 +67,7 @@ OVER_BALANCE = N_("Your payment of {amount} to {name} failed: it would exceed th
 # Sentences that may follow one of the above.
 FROM_SAVINGS = N_("{amount} came from savings.")
 TO_CANCEL = N_("To cancel, dial {code}.")
+TO_CHECK_ID = N_("Dial {code}.")
 TO_ANSWER = N_("To accept or dispute, dial {code}.")
 TO_SEE_THE_SECRET = N_("For the withdrawal code, dial {code}.")
 DECIDED_BY, SMS_WILL_FOLLOW = N_("We will decide by {day}."), N_("You will get an SMS.")

@@ -65,6 +65,7 @@ _STATUSES: dict[tuple[Reason.ValueType, str], tuple[P, ...]] = {
 _SENTENCES: dict[int, str] = {  # for statuses whose name would be unclear to a business
     P.AMOUNT_OUTSIDE_TARIFF: "the tariff has no price for this amount",
     P.CURRENCY_DIFFERS: "this payment cannot be made in this currency",
+    P.ID_CHECK_NEEDED: "check the customer's ID in the agent's phone menu, and then repeat the withdrawal",
     P.PIN_LOCKED: "the payer's PIN is locked, or its holder has blocked the account",
     P.PIN_WRONG: "the customer entered a wrong PIN",
     P.PIN_WRONG_AND_NOW_LOCKED: "the customer entered a wrong PIN",

@@ -231,7 +231,22 @@ class ChallengePolicy:
         spares_h = self._thresholds.challenge_spares_h
         if not self._was_paid_as_much():
             spares_h = min(spares_h, SPARES_ANYBODY_H) if decision is _ALLOW else 0
-        return _ALLOW if self._is_proven(spares_h) else _CHALLENGE
+        if self._is_proven(spares_h):
+            return _ALLOW
+        return _HOLD if self._evades_proof() else _CHALLENGE
+
+    def proof_to_renew(self) -> Question:
+        """Return the proof to ask with a warning. Any challenge ends an earlier proof, which this payment may need."""
+        return self.proof.question if self._standing == ChallengeState.PROVEN else Question.NONE
+
+    def _evades_proof(self) -> bool:
+        """Return whether only a warning was answered, although the payer could give a proof.
+
+        A thief could otherwise collect warnings while the account looks quiet, and answer them all afterwards.
+        """
+        signing = self._order.signing
+        is_weak = signing.answer and signing.question not in fraud_stops.PROOFS
+        return bool(is_weak and proof_for(self._view, self._order, self._now_ns).question)
 
     def in_doubt(self, decision: FraudDecision) -> FraudDecision:
         """Return the decision for an account with an unanswered or failed proof.

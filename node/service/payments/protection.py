@@ -26,17 +26,19 @@ from node.service.accounts.pin_origin import last_reset_ns
 from node.service.fraud.rules import RULE_REASON_FIRST, Rule
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import RECENT_WALK_MAX
-from node.service.payments import destinations
+from node.service.payments import destinations, id_checks, scam_warnings
 from node.service.payments.challenges import ChallengePolicy
 from node.service.payments.fraud_labels import is_labelled_fraud
 from node.service.payments.history import id_of, reference_text
 from node.service.payments.order import OK, Order, Promise
 from node.service.payments.outside import outside_party
+from node.service.payments.own_limits import OWN_LIMIT
 from node.service.payments.rules import StagedPayment
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
 EXCEEDED = PaymentStatus.COOLING_OFF_LIMIT_EXCEEDED
+OVER_OWN_LIMIT = PaymentStatus.OWN_LIMIT_EXCEEDED
 _GONE = (layout.VOIDED, layout.EXPIRED)
 _D = FraudDecision
 _MILD = (_D.NOT_SCORED, _D.ALLOW, _D.ALLOW_UNSCORED, _D.ALLOW_ANSWERED, _D.CHALLENGE)
@@ -54,9 +56,10 @@ def apply(
     payer = Payer(view, settings, order.payer_account, now_ns)
     if protection.obstacles(settings, payer.worst_facts(order, payment.reporters, probability)) == NO_OBSTACLES:
         return OK
-    found = payment.obstacles = protection.obstacles(settings, payer.facts(order, payment.reporters, probability))
+    facts = payer.facts(order, payment.reporters, probability)
+    found = payment.obstacles = protection.obstacles(settings, facts)
     if found.refuses:
-        return refused(payment, EXCEEDED)
+        return refused(payment, OVER_OWN_LIMIT if protection.exceeds_own_limit(settings, facts) else EXCEEDED)
     policy = ChallengePolicy(view, order, thresholds, now_ns)
     if found.challenges and risk.decision in _MILD and not policy.is_spared:
         if order.signing.is_authorised or not policy.can_prove_after_reset(is_vouched=probability is not None):
@@ -65,7 +68,10 @@ def apply(
             reasons = (RULE_REASON_FIRST + Rule.COOLING_OFF, *risk.reasons[:2])
             payment.risk = replace(risk, decision=_D.CHALLENGE, question=policy.proof.question, reasons=reasons)
     payment.wait_s = found.waits_ns // NS
-    return OK
+    if found.warns:
+        scam_warnings.warn(payment, policy.proof_to_renew(), cites_reports=found.cites_reports)
+    is_allowed = payment.risk.decision in _MILD and payment.risk.decision is not _D.CHALLENGE
+    return id_checks.require(view, payment, now_ns) if found.checks_id and is_allowed else OK
 
 
 def refused(payment: StagedPayment, status: PaymentStatus) -> PaymentStatus:
@@ -88,6 +94,15 @@ def add_allowance(view: LedgerView, outcome: payments_pb2.Outcome, order: Order)
         outcome.payer_left_today_minor, outcome.allowance_until_ns = allowance.left_minor, allowance.until_ns
 
 
+def add_own_limit(view: LedgerView, outcome: payments_pb2.Outcome, order: Order) -> None:
+    """Add to a refusal the payer's own limit, and what is left of it."""
+    if (settings := view.protection(order.ledger, outcome.timestamp_ns)) is not None:
+        payer = Payer(view, settings, order.payer_account, outcome.timestamp_ns)
+        facts = payer.with_sums(payer.events)
+        outcome.payer_limit_minor = facts.own_limit_minor
+        outcome.payer_left_today_minor = max(facts.own_limit_minor - facts.new_today_minor, 0)
+
+
 def allowance_of(view: LedgerView, ledger: int, account: int, now_ns: int) -> Obstacles | None:
     """Return the smallest allowance of a customer who is cooling off."""
     settings = view.protection(ledger, now_ns)
@@ -107,6 +122,9 @@ class Payer:
             now_ns, 0, Exit.PERSON, swapped_ns=(row.item(TIER) >> SIM_SHIFT) * NS,
             reset_ns=reset_ns if reset_ns > row.item(f.CREATED) + f.FIRST_PIN_NS else 0,
         )  # fmt: skip
+        if settings.own_limit_raise_h:
+            limit = OWN_LIMIT.read_or_empty(view.store, account).at(now_ns)
+            self.events = self.events._replace(own_limit_minor=limit.limit_minor)
         self.is_cooling = bool(protection.allowances(settings, self.events))
 
     def worst_facts(self, order: Order, reporters: int, probability: float | None) -> Facts:

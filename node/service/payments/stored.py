@@ -100,6 +100,8 @@ class StoredPayments:
             self._repeats.add_earlier(outcome, order)
         elif outcome.status == protection.EXCEEDED:
             protection.add_allowance(self._view, outcome, order)
+        elif outcome.status == protection.OVER_OWN_LIMIT:
+            protection.add_own_limit(self._view, outcome, order)
         elif outcome.status == PaymentStatus.INSUFFICIENT_FUNDS and has_shown_pin:
             source = order.payee_account if order.terms.moves_to_payer else order.payer_account
             outcome.payer_has_minor = max(self._past.available_minor(source), 0)
@@ -140,7 +142,8 @@ class StoredPayments:
             slice(0, len(stored.legs)), terms, payer_account, signer_account,
         )  # fmt: skip
         self.correct_already_paid(outcome, id_of(stored))
-        add_question(outcome, int(record["question"]))
+        if question := int(record["question"]):
+            add_question(outcome, question, [int(record[f"reason_{at}"]) for at in (1, 2, 3)])
         add_receipt(outcome, self._store.receipts, stored.offset, int(record["ledger"]))
         add_stop_time(outcome, int(record["stop_s"]))
         add_wait(outcome, waits.wait_s_of(stored.transfers))

@@ -326,6 +326,7 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     ),
     p.CheckBalanceRequest: _own,
     p.ChangePinRequest: _own,
+    p.ManageOwnLimitRequest: _own,
     c.CheckPinRequest: _own,
     savings_pb2.ManageSavingsRequest: _own,
     consents_pb2.ApproveConsentRequest: _own,
@@ -341,6 +342,9 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     c.CheckIdNumberRequest: _of_id_number,
     p.BlockAccountRequest: _own,
     ReportFraudRequest: lambda request, response: (_of_id_number if request.id_number else _own)(request, response),
+    p.CheckIdentityRequest: lambda request, response: (
+        (request.agent or _one_form(request.agent_msisdn, request.currency), response.status),
+    ),
     p.SetRepeatRuleRequest: lambda request, response: ((request.business, response.status),),
     p.RequestPaymentRequest: lambda request, response: (
         (

@@ -34,11 +34,11 @@ from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.payment_lookups import HabitsServicer
+from node.service.servicers.protection import ChecksServicer
 from node.service.settings.key_ring import KeyRing, KeySource
 
 
-class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer):
+class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer):
     def __init__(
         self,
         view: LedgerView,
@@ -126,6 +126,8 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         async with self._guard.call("ListProducts", context):
             view, currency = self._view, request.currency
             offered = [name for name, one in PRODUCTS.items() if one.is_offered and one.is_offered(view, currency)]
+            if self._limit_raise_h(currency):
+                offered.append("own_limits")
             closed = [name for name, one in PRODUCTS.items() if one.is_closed and one.is_closed(view, currency)]
             if (tariff := view.tariffs.in_force(view.tariffs.ledger_of(currency), view.time_ns())) is not None:
                 closed += (name for kind, name in KIND_NAMES.items() if kind not in tariff.tables)

@@ -28,6 +28,21 @@ def test_a_rule_is_set_in_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (rule.handle_key, rule.business, rule.window_s) == ("paybill", "888880", 600)
 
 
+@pytest.mark.parametrize(("more", "minor"), [((), None), (("500",), 50_000), (("--remove",), 0)])
+def test_an_own_limit_is_shown_set_and_removed(monkeypatch, more, minor) -> None:
+    caller = ScriptedCaller(ManageOwnLimit=pb.ManageOwnLimitResponse(limit={"limit_minor": 100, "next_time_ns": 1}))
+    assert "KES 1.00; no limit after" in said(monkeypatch, caller, "own-limit", "0712000001", *more, "--pin", "2468")
+    asked = caller.asked["ManageOwnLimit"]
+    assert (asked.limit_minor if asked.HasField("limit_minor") else None) == minor
+
+
+def test_an_id_is_checked_as_an_agent(monkeypatch) -> None:
+    caller = ScriptedCaller(CheckIdentity=pb.CheckIdentityResponse())
+    said(monkeypatch, caller, "check-id", "agent:20001", "0712000001", "--id-number", "AK345678", "--pin", "2468")
+    asked = caller.asked["CheckIdentity"]
+    assert (asked.agent, asked.agent_msisdn, asked.id_number) == ("20001", "", "AK345678")
+
+
 def test_who_decides_reads_the_receivers_word_and_the_fee() -> None:
     one = review_pb2.Reversal(currency="KES", receiver=review_pb2.Party(name="[/b]"), dispute_time_ns=1, fee_minor=700)
     caller = ScriptedCaller(

@@ -97,6 +97,7 @@ async def test_only_payments_to_reported_recipients_leave_the_fast_path(she, rai
     replies = await pipeline.answer_all([(p.MakePaymentRequest(payment=one, pin=PIN), one) for one in payments])
     assert unpacked(replies[0]).status_name == "ok"
     assert [(one.place, one.reporters, one.obstacles.cites_reports) for one in assessed] == [(1, 1, rail is STRANGER)]
+    assert (unpacked(replies[1]).warning == p.FRAUD_WARNING_REPORTED) == (rail is STRANGER)
     assert mode == "off" or she.scored[-1][:, COLUMNS].sum(axis=1).tolist() == [0, 1]
 
 

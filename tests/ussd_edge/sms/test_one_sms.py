@@ -89,6 +89,10 @@ def every_event() -> Iterator[feed_pb2.Event]:
     for waiting in payment(1), payment(6, "HELD"), payment(14), payment(19, "HELD"):
         waiting.payment.outcome.wait_until_ns = WIDEST_NS
         yield waiting
+    yield payment(8, "REFUSED", "id_check_needed")
+    warned = payment(1, "CHALLENGED")
+    warned.payment.outcome.warning = "FRAUD_WARNING_REPORTED"
+    yield warned
     taxed = payment(2)
     taxed.payment.outcome.taxes.add(name="VAT", amount_minor=5_03)
     taxed.payment.outcome.taxes.add(name="Transfer levy", amount_minor=25_00)

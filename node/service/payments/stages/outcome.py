@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -21,6 +21,7 @@ from node.service.payments.history import PaymentHistory
 from node.service.payments.named_taxes import add_taxes
 from node.service.payments.order import Order
 from node.service.payments.rules import StagedPayment
+from node.service.payments.scam_warnings import warning_in
 from node.service.rpc.admission import Applied
 from node.service.rpc.codec import status_name
 
@@ -97,7 +98,7 @@ def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: R
         outcome.borrowed_minor = payment.funding.amount_minor
     if order.promise.outside is not None:
         order.promise.outside.add_to(outcome)
-    add_question(outcome, risk.question)
+    add_question(outcome, risk.question, risk.reasons)
     if payment.status is _STOPPABLE:
         add_stop_time(outcome, payment.stop_s)
     if payment.wait_s:
@@ -106,10 +107,11 @@ def outcome_of(payment: StagedPayment, applied: Applied, legs: Legs, receipts: R
     return outcome
 
 
-def add_question(outcome: payments_pb2.Outcome, question: int) -> None:
+def add_question(outcome: payments_pb2.Outcome, question: int, reasons: Iterable[int]) -> None:
     """Add the step-up challenge, if the payment still waits for the answer."""
     if question and outcome.status == PaymentStatus.PAYMENT_CHALLENGED:
         outcome.question = payments_pb2.Question.ValueType(question)
+        outcome.warning = warning_in(reasons)
         outcome.answer_by_time_ns = outcome.timestamp_ns + ANSWER_S * 1_000_000_000
 
 

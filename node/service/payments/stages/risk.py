@@ -31,6 +31,7 @@ from node.service.fraud.thresholds import Thresholds
 from node.service.payments import challenges, destinations, protection
 from node.service.payments.challenges import ChallengePolicy
 from node.service.payments.order import Order
+from node.service.payments.own_limits import OwnLimits
 from node.service.payments.rules import NO_ROWS, NOT_SCORED, Context, Risk, StagedPayment
 from node.service.payments.view import LedgerView
 from node.service.rpc.metrics import NodeMetrics
@@ -141,7 +142,10 @@ class RiskCheck:
         payers, scores = self.view.store.columns[rows[:, PAYER]], scored and scored.scores
         probabilities = None if scores is None or self.thresholds().is_watching else _ppm(scores) / 1e6
         for ledger, settings in context.protections.items():
-            if (mask := may_concern(settings, payers, rows[:, AMOUNT], probabilities, context.now_ns)).any():
+            mask = may_concern(settings, payers, rows[:, AMOUNT], probabilities, context.now_ns)
+            if settings.own_limit_raise_h:
+                mask |= self.view.cached(OwnLimits).may_exceed(rows[:, PAYER], payers, rows[:, AMOUNT], context.now_ns)
+            if mask.any():
                 mask &= (payers[:, _LEDGER] == ledger) & (payers[:, Column.KIND] == AccountKind.CUSTOMER)
                 found.update(rows[mask, PAYER].tolist())
         return found

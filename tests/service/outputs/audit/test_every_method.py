@@ -25,6 +25,7 @@ from tests.service.one_node import PIN
 from tests.service.operations.instruments import asking
 from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank, Caller, methods_of_persons
+from tests.service.payments.test_checks import protect
 from tests.service.products.customers.counter import ID_NUMBER, OTHER_PHONE, OWN_PIN, PHONE, SETTINGS, TIERS_FILE
 from tests.service.products.fraud_reports.hotline import upheld_report
 from tests.service.products.overdraft.lending import Lending
@@ -98,6 +99,9 @@ async def payments(bank: Watched) -> None:
     await bank.pay(kind=PaymentKind.PAY_BILL, payee=bank.biller.number, reference="A1", save_biller=True)
     await bank.write("ForgetBiller", paybill=bank.biller.number, reference="A1", **me)
     await bank.write("CheckBalance", request_id=bank.new_id(), pin=PIN, **me)
+    await bank.write(
+        "CheckIdentity", request_id=bank.new_id(), agent=bank.agent.number, pin=PIN, id_number=ID_NUMBER, **me
+    )
     await bank.write("SetLanguage", request_id=bank.new_id(), language="sw", **me)
     await bank.write("SetRepeatRule", request_id=bank.new_id(), business=bank.shop.number, currency="KES", window_s=60)
     asked = {"pay_request_id": bank.new_id(), "payer_msisdn": bank.me.phone}
@@ -124,6 +128,12 @@ async def savings(bank: Watched) -> None:
     offer(bank.node)
     own = {"request_id": bank.new_id(), "msisdn": bank.me.phone, "currency": "KES", "pin": PIN}
     assert (await bank.write("ManageSavings", action="SAVINGS_ACTION_OPEN", **own)).status_name == "ok"
+
+
+async def own_limits(bank: Watched) -> None:
+    protect(bank.node, "own_limit_raise_h = 48")
+    own = {"request_id": bank.new_id(), "msisdn": bank.me.phone, "currency": "KES", "pin": PIN}
+    await bank.write("ManageOwnLimit", limit_minor=100, **own)
 
 
 async def stops(bank: Watched) -> None:
@@ -270,6 +280,7 @@ async def test_every_writing_method_records_person_method_and_reason(tmp_path: P
         ledger_and_staff,
         payments,
         stops,
+        own_limits,
         standing_orders,
         savings,
         customers,

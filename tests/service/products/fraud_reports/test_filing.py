@@ -196,7 +196,7 @@ async def test_waiting_money_is_held_and_the_outside_payments_of_victim_and_mule
     bank.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
     bank.town.document("rails", routes.check_document("", PLAN.encode()), PLAN.encode())
     await bank.send(bank.me, bank.mule, 60_000)
-    take_reports(bank.town, "wait_from_minor = 1")
+    take_reports(bank.town, "wait_from_minor = 1\nwarns_of_scams = false")
     assert (await bank.pay(payee=bank.mule.phone, amount_minor=5_000)).wait_until_ns
     for payer in bank.me, bank.mule:
         assert (await bank.pay(payer, **BANK)).wait_until_ns

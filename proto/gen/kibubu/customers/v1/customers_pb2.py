@@ -24,15 +24,15 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#kibubu/customers/v1/customers.proto\x12\x13kibubu.customers.v1\"6\n\x12GetStandingRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\"\xaf\x01\n\x08Standing\x12\x30\n\tpin_state\x18\x01 \x01(\x0e\x32\x1d.kibubu.customers.v1.PinState\x12\x14\n\x0cmay_register\x18\x02 \x01(\x08\x12\x10\n\x08id_kinds\x18\x03 \x03(\t\x12\x14\n\x0cresets_by_id\x18\x04 \x01(\x08\x12\x1b\n\x13reset_ready_time_ns\x18\x05 \x01(\x03\x12\x16\n\x0ereset_is_ready\x18\x06 \x01(\x08\"B\n\x08Identity\x12\x0f\n\x07id_kind\x18\x01 \x01(\t\x12\x11\n\tid_number\x18\x02 \x01(\t\x12\x12\n\nbirth_date\x18\x03 \x01(\t\"\xd8\x01\n\x0fRegisterRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0c\n\x04name\x18\x04 \x01(\t\x12/\n\x08identity\x18\x05 \x01(\x0b\x32\x1d.kibubu.customers.v1.Identity\x12\x14\n\x0c\x61gent_msisdn\x18\x06 \x01(\t\x12\x11\n\tagent_pin\x18\x07 \x01(\t\x12\x10\n\x08language\x18\x08 \x01(\t\x12\x15\n\rvalidate_only\x18\t \x01(\x08\"T\n\x0f\x43heckPinRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0b\n\x03pin\x18\x04 \x01(\t\"_\n\x14\x43heckIdNumberRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x11\n\tid_number\x18\x04 \x01(\t\"}\n\rSetPinRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0e\n\x06permit\x18\x04 \x01(\t\x12\x0f\n\x07new_pin\x18\x05 \x01(\t\x12\x15\n\rvalidate_only\x18\x06 \x01(\x08\"E\n\rCancelRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\"\xcf\x01\n\x10\x43ustomerResponse\x12\x0e\n\x06status\x18\x01 \x01(\r\x12\x13\n\x0bstatus_name\x18\x02 \x01(\t\x12\x12\n\ntries_left\x18\x03 \x01(\r\x12\x0e\n\x06permit\x18\x04 \x01(\t\x12\x1b\n\x13reset_ready_time_ns\x18\x05 \x01(\x03\x12\x16\n\x0e\x65xpire_time_ns\x18\x06 \x01(\x03\x12\x15\n\rage_years_min\x18\x07 \x01(\r\x12\x11\n\tduplicate\x18\x08 \x01(\x08\x12\x13\n\x0bproposal_id\x18\t \x01(\t\"\xa0\x02\n\x0cRegistration\x12\x17\n\x0fregistration_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12/\n\x08identity\x18\x04 \x01(\x0b\x32\x1d.kibubu.customers.v1.Identity\x12\x0c\n\x04tier\x18\x05 \x01(\r\x12\x10\n\x08language\x18\x06 \x01(\t\x12\x15\n\ragent_account\x18\x07 \x01(\x04\x12\x10\n\x08operator\x18\x08 \x01(\t\x12\x18\n\x10photo_is_missing\x18\t \x01(\x08\x12\x18\n\x10register_time_ns\x18\n \x01(\x03\x12\x16\n\x0e\x65xpire_time_ns\x18\x0b \x01(\x03\x12\x13\n\x0bwrong_tries\x18\x0c \x01(\r\"R\n\x16GetRegistrationRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\"\xaa\x01\n\x17GetRegistrationResponse\x12\r\n\x05\x66ound\x18\x01 \x01(\x08\x12\x37\n\x0cregistration\x18\x02 \x01(\x0b\x32!.kibubu.customers.v1.Registration\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x03 \x01(\x04\x12/\n\x08standing\x18\x04 \x01(\x0b\x32\x1d.kibubu.customers.v1.Standing\"*\n\x15LookupIdNumberRequest\x12\x11\n\tid_number\x18\x01 \x01(\t\"1\n\x16LookupIdNumberResponse\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x01 \x03(\x04\"n\n\x0fRecordIdRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12/\n\x08identity\x18\x03 \x01(\x0b\x32\x1d.kibubu.customers.v1.Identity*\xae\x01\n\x08PinState\x12\x19\n\x15PIN_STATE_UNSPECIFIED\x10\x00\x12\x17\n\x13PIN_STATE_FIRST_DUE\x10\x01\x12\x15\n\x11PIN_STATE_NOT_SET\x10\x02\x12\x11\n\rPIN_STATE_SET\x10\x03\x12\x17\n\x13PIN_STATE_TEMPORARY\x10\x04\x12\x14\n\x10PIN_STATE_LOCKED\x10\x05\x12\x15\n\x11PIN_STATE_BLOCKED\x10\x06\x32\xda\x06\n\x10\x43ustomersService\x12U\n\x0bGetStanding\x12\'.kibubu.customers.v1.GetStandingRequest\x1a\x1d.kibubu.customers.v1.Standing\x12W\n\x08Register\x12$.kibubu.customers.v1.RegisterRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12W\n\x08\x43heckPin\x12$.kibubu.customers.v1.CheckPinRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12\x61\n\rCheckIdNumber\x12).kibubu.customers.v1.CheckIdNumberRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12S\n\x06SetPin\x12\".kibubu.customers.v1.SetPinRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12S\n\x06\x43\x61ncel\x12\".kibubu.customers.v1.CancelRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12l\n\x0fGetRegistration\x12+.kibubu.customers.v1.GetRegistrationRequest\x1a,.kibubu.customers.v1.GetRegistrationResponse\x12i\n\x0eLookupIdNumber\x12*.kibubu.customers.v1.LookupIdNumberRequest\x1a+.kibubu.customers.v1.LookupIdNumberResponse\x12W\n\x08RecordId\x12$.kibubu.customers.v1.RecordIdRequest\x1a%.kibubu.customers.v1.CustomerResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#kibubu/customers/v1/customers.proto\x12\x13kibubu.customers.v1\"6\n\x12GetStandingRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\"\xaf\x01\n\x08Standing\x12\x30\n\tpin_state\x18\x01 \x01(\x0e\x32\x1d.kibubu.customers.v1.PinState\x12\x14\n\x0cmay_register\x18\x02 \x01(\x08\x12\x10\n\x08id_kinds\x18\x03 \x03(\t\x12\x14\n\x0cresets_by_id\x18\x04 \x01(\x08\x12\x1b\n\x13reset_ready_time_ns\x18\x05 \x01(\x03\x12\x16\n\x0ereset_is_ready\x18\x06 \x01(\x08\"B\n\x08Identity\x12\x0f\n\x07id_kind\x18\x01 \x01(\t\x12\x11\n\tid_number\x18\x02 \x01(\t\x12\x12\n\nbirth_date\x18\x03 \x01(\t\"\xd8\x01\n\x0fRegisterRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0c\n\x04name\x18\x04 \x01(\t\x12/\n\x08identity\x18\x05 \x01(\x0b\x32\x1d.kibubu.customers.v1.Identity\x12\x14\n\x0c\x61gent_msisdn\x18\x06 \x01(\t\x12\x11\n\tagent_pin\x18\x07 \x01(\t\x12\x10\n\x08language\x18\x08 \x01(\t\x12\x15\n\rvalidate_only\x18\t \x01(\x08\"O\n\x08OwnLimit\x12\x13\n\x0blimit_minor\x18\x01 \x01(\x03\x12\x18\n\x10next_limit_minor\x18\x02 \x01(\x03\x12\x14\n\x0cnext_time_ns\x18\x03 \x01(\x03\"T\n\x0f\x43heckPinRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0b\n\x03pin\x18\x04 \x01(\t\"_\n\x14\x43heckIdNumberRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x11\n\tid_number\x18\x04 \x01(\t\"}\n\rSetPinRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0e\n\x06permit\x18\x04 \x01(\t\x12\x0f\n\x07new_pin\x18\x05 \x01(\t\x12\x15\n\rvalidate_only\x18\x06 \x01(\x08\"E\n\rCancelRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\"\xcf\x01\n\x10\x43ustomerResponse\x12\x0e\n\x06status\x18\x01 \x01(\r\x12\x13\n\x0bstatus_name\x18\x02 \x01(\t\x12\x12\n\ntries_left\x18\x03 \x01(\r\x12\x0e\n\x06permit\x18\x04 \x01(\t\x12\x1b\n\x13reset_ready_time_ns\x18\x05 \x01(\x03\x12\x16\n\x0e\x65xpire_time_ns\x18\x06 \x01(\x03\x12\x15\n\rage_years_min\x18\x07 \x01(\r\x12\x11\n\tduplicate\x18\x08 \x01(\x08\x12\x13\n\x0bproposal_id\x18\t \x01(\t\"\xa0\x02\n\x0cRegistration\x12\x17\n\x0fregistration_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12/\n\x08identity\x18\x04 \x01(\x0b\x32\x1d.kibubu.customers.v1.Identity\x12\x0c\n\x04tier\x18\x05 \x01(\r\x12\x10\n\x08language\x18\x06 \x01(\t\x12\x15\n\ragent_account\x18\x07 \x01(\x04\x12\x10\n\x08operator\x18\x08 \x01(\t\x12\x18\n\x10photo_is_missing\x18\t \x01(\x08\x12\x18\n\x10register_time_ns\x18\n \x01(\x03\x12\x16\n\x0e\x65xpire_time_ns\x18\x0b \x01(\x03\x12\x13\n\x0bwrong_tries\x18\x0c \x01(\r\"R\n\x16GetRegistrationRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\"\xaa\x01\n\x17GetRegistrationResponse\x12\r\n\x05\x66ound\x18\x01 \x01(\x08\x12\x37\n\x0cregistration\x18\x02 \x01(\x0b\x32!.kibubu.customers.v1.Registration\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x03 \x01(\x04\x12/\n\x08standing\x18\x04 \x01(\x0b\x32\x1d.kibubu.customers.v1.Standing\"*\n\x15LookupIdNumberRequest\x12\x11\n\tid_number\x18\x01 \x01(\t\"1\n\x16LookupIdNumberResponse\x12\x17\n\x0f\x61\x63\x63ount_numbers\x18\x01 \x03(\x04\"n\n\x0fRecordIdRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x02 \x01(\x04\x12/\n\x08identity\x18\x03 \x01(\x0b\x32\x1d.kibubu.customers.v1.Identity*\xae\x01\n\x08PinState\x12\x19\n\x15PIN_STATE_UNSPECIFIED\x10\x00\x12\x17\n\x13PIN_STATE_FIRST_DUE\x10\x01\x12\x15\n\x11PIN_STATE_NOT_SET\x10\x02\x12\x11\n\rPIN_STATE_SET\x10\x03\x12\x17\n\x13PIN_STATE_TEMPORARY\x10\x04\x12\x14\n\x10PIN_STATE_LOCKED\x10\x05\x12\x15\n\x11PIN_STATE_BLOCKED\x10\x06\x32\xda\x06\n\x10\x43ustomersService\x12U\n\x0bGetStanding\x12\'.kibubu.customers.v1.GetStandingRequest\x1a\x1d.kibubu.customers.v1.Standing\x12W\n\x08Register\x12$.kibubu.customers.v1.RegisterRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12W\n\x08\x43heckPin\x12$.kibubu.customers.v1.CheckPinRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12\x61\n\rCheckIdNumber\x12).kibubu.customers.v1.CheckIdNumberRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12S\n\x06SetPin\x12\".kibubu.customers.v1.SetPinRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12S\n\x06\x43\x61ncel\x12\".kibubu.customers.v1.CancelRequest\x1a%.kibubu.customers.v1.CustomerResponse\x12l\n\x0fGetRegistration\x12+.kibubu.customers.v1.GetRegistrationRequest\x1a,.kibubu.customers.v1.GetRegistrationResponse\x12i\n\x0eLookupIdNumber\x12*.kibubu.customers.v1.LookupIdNumberRequest\x1a+.kibubu.customers.v1.LookupIdNumberResponse\x12W\n\x08RecordId\x12$.kibubu.customers.v1.RecordIdRequest\x1a%.kibubu.customers.v1.CustomerResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.customers.v1.customers_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_PINSTATE']._serialized_start=1928
-  _globals['_PINSTATE']._serialized_end=2102
+  _globals['_PINSTATE']._serialized_start=2009
+  _globals['_PINSTATE']._serialized_end=2183
   _globals['_GETSTANDINGREQUEST']._serialized_start=60
   _globals['_GETSTANDINGREQUEST']._serialized_end=114
   _globals['_STANDING']._serialized_start=117
@@ -41,28 +41,30 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_IDENTITY']._serialized_end=360
   _globals['_REGISTERREQUEST']._serialized_start=363
   _globals['_REGISTERREQUEST']._serialized_end=579
-  _globals['_CHECKPINREQUEST']._serialized_start=581
-  _globals['_CHECKPINREQUEST']._serialized_end=665
-  _globals['_CHECKIDNUMBERREQUEST']._serialized_start=667
-  _globals['_CHECKIDNUMBERREQUEST']._serialized_end=762
-  _globals['_SETPINREQUEST']._serialized_start=764
-  _globals['_SETPINREQUEST']._serialized_end=889
-  _globals['_CANCELREQUEST']._serialized_start=891
-  _globals['_CANCELREQUEST']._serialized_end=960
-  _globals['_CUSTOMERRESPONSE']._serialized_start=963
-  _globals['_CUSTOMERRESPONSE']._serialized_end=1170
-  _globals['_REGISTRATION']._serialized_start=1173
-  _globals['_REGISTRATION']._serialized_end=1461
-  _globals['_GETREGISTRATIONREQUEST']._serialized_start=1463
-  _globals['_GETREGISTRATIONREQUEST']._serialized_end=1545
-  _globals['_GETREGISTRATIONRESPONSE']._serialized_start=1548
-  _globals['_GETREGISTRATIONRESPONSE']._serialized_end=1718
-  _globals['_LOOKUPIDNUMBERREQUEST']._serialized_start=1720
-  _globals['_LOOKUPIDNUMBERREQUEST']._serialized_end=1762
-  _globals['_LOOKUPIDNUMBERRESPONSE']._serialized_start=1764
-  _globals['_LOOKUPIDNUMBERRESPONSE']._serialized_end=1813
-  _globals['_RECORDIDREQUEST']._serialized_start=1815
-  _globals['_RECORDIDREQUEST']._serialized_end=1925
-  _globals['_CUSTOMERSSERVICE']._serialized_start=2105
-  _globals['_CUSTOMERSSERVICE']._serialized_end=2963
+  _globals['_OWNLIMIT']._serialized_start=581
+  _globals['_OWNLIMIT']._serialized_end=660
+  _globals['_CHECKPINREQUEST']._serialized_start=662
+  _globals['_CHECKPINREQUEST']._serialized_end=746
+  _globals['_CHECKIDNUMBERREQUEST']._serialized_start=748
+  _globals['_CHECKIDNUMBERREQUEST']._serialized_end=843
+  _globals['_SETPINREQUEST']._serialized_start=845
+  _globals['_SETPINREQUEST']._serialized_end=970
+  _globals['_CANCELREQUEST']._serialized_start=972
+  _globals['_CANCELREQUEST']._serialized_end=1041
+  _globals['_CUSTOMERRESPONSE']._serialized_start=1044
+  _globals['_CUSTOMERRESPONSE']._serialized_end=1251
+  _globals['_REGISTRATION']._serialized_start=1254
+  _globals['_REGISTRATION']._serialized_end=1542
+  _globals['_GETREGISTRATIONREQUEST']._serialized_start=1544
+  _globals['_GETREGISTRATIONREQUEST']._serialized_end=1626
+  _globals['_GETREGISTRATIONRESPONSE']._serialized_start=1629
+  _globals['_GETREGISTRATIONRESPONSE']._serialized_end=1799
+  _globals['_LOOKUPIDNUMBERREQUEST']._serialized_start=1801
+  _globals['_LOOKUPIDNUMBERREQUEST']._serialized_end=1843
+  _globals['_LOOKUPIDNUMBERRESPONSE']._serialized_start=1845
+  _globals['_LOOKUPIDNUMBERRESPONSE']._serialized_end=1894
+  _globals['_RECORDIDREQUEST']._serialized_start=1896
+  _globals['_RECORDIDREQUEST']._serialized_end=2006
+  _globals['_CUSTOMERSSERVICE']._serialized_start=2186
+  _globals['_CUSTOMERSSERVICE']._serialized_end=3044
 # @@protoc_insertion_point(module_scope)

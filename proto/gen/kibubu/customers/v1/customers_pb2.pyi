@@ -202,6 +202,36 @@ class RegisterRequest(_message.Message):
 Global___RegisterRequest: _TypeAlias = RegisterRequest  # noqa: Y015
 
 @_typing.final
+class OwnLimit(_message.Message):
+    """The most that a customer has chosen to withdraw or pay to new payees in 24 hours."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LIMIT_MINOR_FIELD_NUMBER: _builtins.int
+    NEXT_LIMIT_MINOR_FIELD_NUMBER: _builtins.int
+    NEXT_TIME_NS_FIELD_NUMBER: _builtins.int
+    limit_minor: _builtins.int
+    """0 = no limit"""
+    next_limit_minor: _builtins.int
+    """the limit from next_time_ns; 0 = no limit"""
+    next_time_ns: _builtins.int
+    """0 = no change is pending"""
+    def __init__(
+        self,
+        *,
+        limit_minor: _builtins.int = ...,
+        next_limit_minor: _builtins.int = ...,
+        next_time_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["limit_minor", b"limit_minor", "next_limit_minor", b"next_limit_minor", "next_time_ns", b"next_time_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OwnLimit: _TypeAlias = OwnLimit  # noqa: Y015
+
+@_typing.final
 class CheckPinRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -171,6 +171,7 @@ class PersonalAccount(_message.Message):
     CONSENTS_FIELD_NUMBER: _builtins.int
     BILLS_FIELD_NUMBER: _builtins.int
     HOLDINGS_FIELD_NUMBER: _builtins.int
+    OWN_LIMIT_FIELD_NUMBER: _builtins.int
     FRAUD_REPORTS_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
     currency: _builtins.str
@@ -216,6 +217,8 @@ class PersonalAccount(_message.Message):
     @_builtins.property
     def holdings(self) -> _containers.RepeatedCompositeFieldContainer[_holdings_pb2.Holding]: ...
     @_builtins.property
+    def own_limit(self) -> _customers_pb2.OwnLimit: ...
+    @_builtins.property
     def fraud_reports(self) -> _containers.RepeatedCompositeFieldContainer[_fraud_reports_pb2.FraudReport]:
         """without the names and comments of staff"""
 
@@ -246,11 +249,12 @@ class PersonalAccount(_message.Message):
         consents: _abc.Iterable[_consents_pb2.PhoneConsent] | None = ...,
         bills: _abc.Iterable[_accounts_pb2.Bill] | None = ...,
         holdings: _abc.Iterable[_holdings_pb2.Holding] | None = ...,
+        own_limit: _customers_pb2.OwnLimit | None = ...,
         fraud_reports: _abc.Iterable[_fraud_reports_pb2.FraudReport] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["overdraft", b"overdraft", "savings", b"savings"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["overdraft", b"overdraft", "own_limit", b"own_limit", "savings", b"savings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "agent_notes", b"agent_notes", "balance_minor", b"balance_minor", "bills", b"bills", "close_time_ns", b"close_time_ns", "consents", b"consents", "create_time_ns", b"create_time_ns", "currency", b"currency", "former_phone_numbers", b"former_phone_numbers", "fraud_reports", b"fraud_reports", "holdings", b"holdings", "is_closed", b"is_closed", "is_erased", b"is_erased", "language", b"language", "name", b"name", "overdraft", b"overdraft", "phone_numbers", b"phone_numbers", "pin_set_time_ns", b"pin_set_time_ns", "registrations", b"registrations", "saved_billers", b"saved_billers", "savings", b"savings", "sim_swap_time_ns", b"sim_swap_time_ns", "standing_orders", b"standing_orders", "sub_accounts", b"sub_accounts", "tier", b"tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "agent_notes", b"agent_notes", "balance_minor", b"balance_minor", "bills", b"bills", "close_time_ns", b"close_time_ns", "consents", b"consents", "create_time_ns", b"create_time_ns", "currency", b"currency", "former_phone_numbers", b"former_phone_numbers", "fraud_reports", b"fraud_reports", "holdings", b"holdings", "is_closed", b"is_closed", "is_erased", b"is_erased", "language", b"language", "name", b"name", "overdraft", b"overdraft", "own_limit", b"own_limit", "phone_numbers", b"phone_numbers", "pin_set_time_ns", b"pin_set_time_ns", "registrations", b"registrations", "saved_billers", b"saved_billers", "savings", b"savings", "sim_swap_time_ns", b"sim_swap_time_ns", "standing_orders", b"standing_orders", "sub_accounts", b"sub_accounts", "tier", b"tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -56,6 +56,10 @@ class _AccountChangeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Account
     """three wrong secrets were entered for a voucher that this account sent"""
     ACCOUNT_CHANGE_VOUCHER_LOCKED: _AccountChange.ValueType  # 21
     """by the fifth wrong secret"""
+    ACCOUNT_CHANGE_LIMIT_SET: _AccountChange.ValueType  # 30
+    """the customer's own limit was set or lowered, or a raise was cancelled"""
+    ACCOUNT_CHANGE_LIMIT_RAISE_ASKED: _AccountChange.ValueType  # 31
+    """that limit rises or ends at due_time_ns"""
 
 class AccountChange(_AccountChange, metaclass=_AccountChangeEnumTypeWrapper):
     """What happened to an account, its PIN or one of its vouchers."""
@@ -83,6 +87,10 @@ ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: AccountChange.ValueType  # 20
 """three wrong secrets were entered for a voucher that this account sent"""
 ACCOUNT_CHANGE_VOUCHER_LOCKED: AccountChange.ValueType  # 21
 """by the fifth wrong secret"""
+ACCOUNT_CHANGE_LIMIT_SET: AccountChange.ValueType  # 30
+"""the customer's own limit was set or lowered, or a raise was cancelled"""
+ACCOUNT_CHANGE_LIMIT_RAISE_ASKED: AccountChange.ValueType  # 31
+"""that limit rises or ends at due_time_ns"""
 Global___AccountChange: _TypeAlias = AccountChange  # noqa: Y015
 
 class _PaymentState:

@@ -177,6 +177,28 @@ QUESTION_ID_DIGITS: Question.ValueType  # 5
 """the last three digits of the account holder's ID number; or 1: somebody told me to pay"""
 Global___Question: _TypeAlias = Question  # noqa: Y015
 
+class _FraudWarning:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _FraudWarningEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_FraudWarning.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    FRAUD_WARNING_UNSPECIFIED: _FraudWarning.ValueType  # 0
+    FRAUD_WARNING_SCAM: _FraudWarning.ValueType  # 1
+    """the payment looks like a known scam"""
+    FRAUD_WARNING_REPORTED: _FraudWarning.ValueType  # 2
+    """the recipient was reported for fraud"""
+
+class FraudWarning(_FraudWarning, metaclass=_FraudWarningEnumTypeWrapper):
+    """What the payer should be told before answering a Question."""
+
+FRAUD_WARNING_UNSPECIFIED: FraudWarning.ValueType  # 0
+FRAUD_WARNING_SCAM: FraudWarning.ValueType  # 1
+"""the payment looks like a known scam"""
+FRAUD_WARNING_REPORTED: FraudWarning.ValueType  # 2
+"""the recipient was reported for fraud"""
+Global___FraudWarning: _TypeAlias = FraudWarning  # noqa: Y015
+
 class _PaymentEnd:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -419,6 +441,7 @@ class Outcome(_message.Message):
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     RECEIPT_FIELD_NUMBER: _builtins.int
     QUESTION_FIELD_NUMBER: _builtins.int
+    WARNING_FIELD_NUMBER: _builtins.int
     ANSWER_BY_TIME_NS_FIELD_NUMBER: _builtins.int
     STOP_UNTIL_NS_FIELD_NUMBER: _builtins.int
     PAYER_LEFT_TODAY_MINOR_FIELD_NUMBER: _builtins.int
@@ -477,6 +500,8 @@ class Outcome(_message.Message):
     """the receipt code, ten letters and digits; empty if the payment was refused"""
     question: Global___Question.ValueType
     """with status payment_challenged: the question to answer in MakePaymentRequest.answer"""
+    warning: Global___FraudWarning.ValueType
+    """with a question: the warning to show above it"""
     answer_by_time_ns: _builtins.int
     """the deadline for the answer; without an answer by then, nothing is paid"""
     stop_until_ns: _builtins.int
@@ -556,6 +581,7 @@ class Outcome(_message.Message):
         expire_time_ns: _builtins.int = ...,
         receipt: _builtins.str = ...,
         question: Global___Question.ValueType = ...,
+        warning: Global___FraudWarning.ValueType = ...,
         answer_by_time_ns: _builtins.int = ...,
         stop_until_ns: _builtins.int = ...,
         payer_left_today_minor: _builtins.int | None = ...,
@@ -576,7 +602,7 @@ class Outcome(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "waiting", b"waiting"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "allowance_until_ns", b"allowance_until_ns", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "ended_receipt", b"ended_receipt", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_taxes", b"payee_taxes", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "taxes", b"taxes", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret", "wait_until_ns", b"wait_until_ns", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "allowance_until_ns", b"allowance_until_ns", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "borrowed_minor", b"borrowed_minor", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "ended_receipt", b"ended_receipt", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "institution_name", b"institution_name", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_taxes", b"payee_taxes", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "taxes", b"taxes", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret", "wait_until_ns", b"wait_until_ns", "waiting", b"waiting", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
@@ -2654,6 +2680,140 @@ class DisputeReversalResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DisputeReversalResponse: _TypeAlias = DisputeReversalResponse  # noqa: Y015
+
+@_typing.final
+class CheckIdentityRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    AGENT_FIELD_NUMBER: _builtins.int
+    AGENT_MSISDN_FIELD_NUMBER: _builtins.int
+    PIN_FIELD_NUMBER: _builtins.int
+    MSISDN_FIELD_NUMBER: _builtins.int
+    ID_NUMBER_FIELD_NUMBER: _builtins.int
+    request_id: _builtins.bytes
+    """16 bytes; a retry with the same details counts as one attempt"""
+    currency: _builtins.str
+    agent: _builtins.str
+    """the agent's number"""
+    agent_msisdn: _builtins.str
+    """instead of `agent`"""
+    pin: _builtins.str
+    """the agent's"""
+    msisdn: _builtins.str
+    """the customer's phone"""
+    id_number: _builtins.str
+    """the whole number on the customer's document"""
+    def __init__(
+        self,
+        *,
+        request_id: _builtins.bytes = ...,
+        currency: _builtins.str = ...,
+        agent: _builtins.str = ...,
+        agent_msisdn: _builtins.str = ...,
+        pin: _builtins.str = ...,
+        msisdn: _builtins.str = ...,
+        id_number: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "agent_msisdn", b"agent_msisdn", "currency", b"currency", "id_number", b"id_number", "msisdn", b"msisdn", "pin", b"pin", "request_id", b"request_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckIdentityRequest: _TypeAlias = CheckIdentityRequest  # noqa: Y015
+
+@_typing.final
+class CheckIdentityResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATUS_FIELD_NUMBER: _builtins.int
+    STATUS_NAME_FIELD_NUMBER: _builtins.int
+    PIN_TRIES_LEFT_FIELD_NUMBER: _builtins.int
+    status: _builtins.int
+    """PaymentStatus"""
+    status_name: _builtins.str
+    pin_tries_left: _builtins.int
+    def __init__(
+        self,
+        *,
+        status: _builtins.int = ...,
+        status_name: _builtins.str = ...,
+        pin_tries_left: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["pin_tries_left", b"pin_tries_left", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckIdentityResponse: _TypeAlias = CheckIdentityResponse  # noqa: Y015
+
+@_typing.final
+class ManageOwnLimitRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    MSISDN_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    PIN_FIELD_NUMBER: _builtins.int
+    LIMIT_MINOR_FIELD_NUMBER: _builtins.int
+    request_id: _builtins.bytes
+    """16 bytes: the idempotency key"""
+    msisdn: _builtins.str
+    currency: _builtins.str
+    pin: _builtins.str
+    limit_minor: _builtins.int
+    """unset = change nothing; 0 = remove the limit"""
+    def __init__(
+        self,
+        *,
+        request_id: _builtins.bytes = ...,
+        msisdn: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        pin: _builtins.str = ...,
+        limit_minor: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_limit_minor", b"_limit_minor", "limit_minor", b"limit_minor"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_limit_minor", b"_limit_minor", "currency", b"currency", "limit_minor", b"limit_minor", "msisdn", b"msisdn", "pin", b"pin", "request_id", b"request_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__limit_minor: _TypeAlias = _typing.Literal["limit_minor"]  # noqa: Y015
+    _WhichOneofArgType__limit_minor: _TypeAlias = _typing.Literal["_limit_minor", b"_limit_minor"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__limit_minor) -> _WhichOneofReturnType__limit_minor | None: ...
+
+Global___ManageOwnLimitRequest: _TypeAlias = ManageOwnLimitRequest  # noqa: Y015
+
+@_typing.final
+class ManageOwnLimitResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATUS_FIELD_NUMBER: _builtins.int
+    STATUS_NAME_FIELD_NUMBER: _builtins.int
+    PIN_TRIES_LEFT_FIELD_NUMBER: _builtins.int
+    LIMIT_FIELD_NUMBER: _builtins.int
+    status: _builtins.int
+    """PaymentStatus"""
+    status_name: _builtins.str
+    pin_tries_left: _builtins.int
+    @_builtins.property
+    def limit(self) -> _customers_pb2.OwnLimit: ...
+    def __init__(
+        self,
+        *,
+        status: _builtins.int = ...,
+        status_name: _builtins.str = ...,
+        pin_tries_left: _builtins.int = ...,
+        limit: _customers_pb2.OwnLimit | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["limit", b"limit"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["limit", b"limit", "pin_tries_left", b"pin_tries_left", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ManageOwnLimitResponse: _TypeAlias = ManageOwnLimitResponse  # noqa: Y015
 
 @_typing.final
 class SetRepeatRuleRequest(_message.Message):

@@ -141,6 +141,16 @@ class PaymentsServiceStub:
                 request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.SetRepeatRuleRequest.SerializeToString,
                 response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.FromString,
                 _registered_method=True)
+        self.CheckIdentity = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/CheckIdentity',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.CheckIdentityRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.CheckIdentityResponse.FromString,
+                _registered_method=True)
+        self.ManageOwnLimit = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/ManageOwnLimit',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ManageOwnLimitRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ManageOwnLimitResponse.FromString,
+                _registered_method=True)
 
 
 class PaymentsServiceServicer:
@@ -301,6 +311,22 @@ class PaymentsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CheckIdentity(self, request, context):
+        """Lets an agent check a customer's identity document after a withdrawal was refused with id_check_needed. No money
+        moves. If the status is ok, the customer can withdraw at this agent for 15 minutes, with a new payment ID.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ManageOwnLimit(self, request, context):
+        """Returns or changes a customer's own limit. Needs the PIN. A lower limit applies at once, and a higher one after a
+        wait. The status is tariff_missing if the operator does not offer own limits.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_PaymentsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -408,6 +434,16 @@ def add_PaymentsServiceServicer_to_server(servicer, server):
                     servicer.SetRepeatRule,
                     request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.SetRepeatRuleRequest.FromString,
                     response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.SerializeToString,
+            ),
+            'CheckIdentity': grpc.unary_unary_rpc_method_handler(
+                    servicer.CheckIdentity,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.CheckIdentityRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.CheckIdentityResponse.SerializeToString,
+            ),
+            'ManageOwnLimit': grpc.unary_unary_rpc_method_handler(
+                    servicer.ManageOwnLimit,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ManageOwnLimitRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ManageOwnLimitResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -979,6 +1015,60 @@ class PaymentsService:
             '/kibubu.payments.v1.PaymentsService/SetRepeatRule',
             kibubu_dot_payments_dot_v1_dot_payments__pb2.SetRepeatRuleRequest.SerializeToString,
             kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CheckIdentity(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/CheckIdentity',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.CheckIdentityRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.CheckIdentityResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ManageOwnLimit(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/ManageOwnLimit',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.ManageOwnLimitRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.ManageOwnLimitResponse.FromString,
             options,
             channel_credentials,
             insecure,

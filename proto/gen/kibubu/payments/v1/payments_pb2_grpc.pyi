@@ -88,6 +88,14 @@ class PaymentsServiceStub:
     """
     SetRepeatRule: _grpc.UnaryUnaryMultiCallable[_payments_pb2.SetRepeatRuleRequest, _payments_pb2.OwnAccountResponse]
     """Sets the period within which a business's or an agent's duplicate payments are refused."""
+    CheckIdentity: _grpc.UnaryUnaryMultiCallable[_payments_pb2.CheckIdentityRequest, _payments_pb2.CheckIdentityResponse]
+    """Lets an agent check a customer's identity document after a withdrawal was refused with id_check_needed. No money
+    moves. If the status is ok, the customer can withdraw at this agent for 15 minutes, with a new payment ID.
+    """
+    ManageOwnLimit: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ManageOwnLimitRequest, _payments_pb2.ManageOwnLimitResponse]
+    """Returns or changes a customer's own limit. Needs the PIN. A lower limit applies at once, and a higher one after a
+    wait. The status is tariff_missing if the operator does not offer own limits.
+    """
 
 @_typing.type_check_only
 class PaymentsServiceAsyncStub(PaymentsServiceStub):
@@ -149,6 +157,14 @@ class PaymentsServiceAsyncStub(PaymentsServiceStub):
     """
     SetRepeatRule: _aio.UnaryUnaryMultiCallable[_payments_pb2.SetRepeatRuleRequest, _payments_pb2.OwnAccountResponse]  # type: ignore[assignment]
     """Sets the period within which a business's or an agent's duplicate payments are refused."""
+    CheckIdentity: _aio.UnaryUnaryMultiCallable[_payments_pb2.CheckIdentityRequest, _payments_pb2.CheckIdentityResponse]  # type: ignore[assignment]
+    """Lets an agent check a customer's identity document after a withdrawal was refused with id_check_needed. No money
+    moves. If the status is ok, the customer can withdraw at this agent for 15 minutes, with a new payment ID.
+    """
+    ManageOwnLimit: _aio.UnaryUnaryMultiCallable[_payments_pb2.ManageOwnLimitRequest, _payments_pb2.ManageOwnLimitResponse]  # type: ignore[assignment]
+    """Returns or changes a customer's own limit. Needs the PIN. A lower limit applies at once, and a higher one after a
+    wait. The status is tariff_missing if the operator does not offer own limits.
+    """
 
 class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
     """Payments and account services for customers, agents and businesses. A payment becomes linked transfers for the
@@ -333,6 +349,26 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.OwnAccountResponse, _abc.Awaitable[_payments_pb2.OwnAccountResponse]]:
         """Sets the period within which a business's or an agent's duplicate payments are refused."""
+
+    @_abc_1.abstractmethod
+    def CheckIdentity(
+        self,
+        request: _payments_pb2.CheckIdentityRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.CheckIdentityResponse, _abc.Awaitable[_payments_pb2.CheckIdentityResponse]]:
+        """Lets an agent check a customer's identity document after a withdrawal was refused with id_check_needed. No money
+        moves. If the status is ok, the customer can withdraw at this agent for 15 minutes, with a new payment ID.
+        """
+
+    @_abc_1.abstractmethod
+    def ManageOwnLimit(
+        self,
+        request: _payments_pb2.ManageOwnLimitRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.ManageOwnLimitResponse, _abc.Awaitable[_payments_pb2.ManageOwnLimitResponse]]:
+        """Returns or changes a customer's own limit. Needs the PIN. A lower limit applies at once, and a higher one after a
+        wait. The status is tariff_missing if the operator does not offer own limits.
+        """
 
 def add_PaymentsServiceServicer_to_server(servicer: PaymentsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
