@@ -71,7 +71,10 @@ def test_above_an_amount_a_second_analyst_must_agree(cluster: Layout, operator: 
     assert wrong.exit_code == 1
     assert "loss_share: must be at most 1" in wrong.output
     assert "one of loss_share" in fraud(cluster, "thresholds", "set", "nonsense=2").output
-    changed = fraud(cluster, "thresholds", "set", "two_person_above_minor=1900000", "--as", "chief")
+    # Without the currency, the same figure would raise the amount for UGX, which other tests add to the cluster.
+    changed = fraud(
+        cluster, "thresholds", "set", "two_person_above_minor=1900000", "--currency", "KES", "--as", "chief"
+    )
     assert changed.exit_code == 0, changed.output
     shown = fraud(cluster, "thresholds", "show").output
     assert " by chief" in shown
