@@ -18,8 +18,10 @@ from kibubu_admin.access.console_users import CARE
 pages = Pages()
 _HOURS_MAX = 366 * 24
 _DISPUTED = {
-    "receipt": N_("Receipt"), "payee": N_("All payments to this number"), "hours": N_("All payments of this many hours"),
-}  # fmt: skip
+    "receipt": N_("Receipt"),
+    "payee": N_("All payments to this number"),
+    "hours": N_("All payments of this many hours"),
+}
 _REFUSALS = {
     "reports_not_offered": N_("Fraud reports are turned off. Freeze the account or request a reversal instead."),
     "nothing_to_report": N_("No such payment can be reported. It may be too old, or already reported."),

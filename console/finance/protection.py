@@ -50,7 +50,7 @@ LABELS = {
 
 def _versions(ctx: RequestContext) -> dict[str, int]:
     """Return the keys of the currency's document in force and of its later ones, with their effective times."""
-    request, found = config_pb2.ListDocumentsRequest(kind=_KIND), {}
+    request, found = config_pb2.ListDocumentsRequest(kind=_KIND), dict[str, int]()
     while True:
         page = ctx.ask(request)
         for one in page.documents:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from itertools import count
 
 from kibubu.fraud_reports.v1.fraud_reports_pb2 import FraudReport, PathStep
 
@@ -16,7 +17,7 @@ def picture_of(report: FraudReport) -> tuple[flows.Picture, dict[flows.Key, list
 
     Outside recipients share their partner's account, so their own numbers tell them apart.
     """
-    parties = defaultdict[tuple[int, str], int](lambda: len(parties) + 1)
+    parties = defaultdict[tuple[int, str], int](count(1).__next__)
     victim, steps = (0, parties[report.account_number, ""]), [one for one in report.path if not one.is_cancelled]
     links = [
         (
