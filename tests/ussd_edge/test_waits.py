@@ -38,9 +38,10 @@ async def test_each_screen_shows_the_time_on_its_only_page(streets, partner, lan
     assert "waits until 26/11 9:01 AM. To cancel, dial" in waiting
 
 
-async def test_payer_cancels_a_day_later(streets, partner):
+async def test_payer_cancels_a_day_after_ignoring_the_warning(streets, partner):
+    make_payments_wait(streets.town.node, warns=True)
     async with streets.edge() as edge:
-        await typed(streets, edge, AfricasTalking(), *BANK, PIN)
+        assert UNTIL in (await typed(streets, edge, AfricasTalking(), *BANK, PIN, "2")).text
         streets.pass_s(86_400)
         listed = await typed(
             streets, edge, phone := AfricasTalking(session="b"), *CLASSIC.keys_to(journeys.STOP_A_PAYMENT)

@@ -57,6 +57,12 @@ class Waits(Workload):
             if not (await town.ask("StopPayment", **named)).status:
                 self._stopped.add(payment.payment_id)
 
+    async def do_return_a_part(self, rng):
+        town, (payer, payee) = self.town, rng.sample(self.town.customers[3:6], 2)
+        await town.pay(send := town.order("send_money", payer, payee, FROM_MINOR))
+        original = send.payment.payment_id
+        await town.pay(town.order("reversal", payee, Party(payer.account, ""), 100, original_payment_id=original))
+
     async def serve(self):
         while self._bank:
             await asyncio.sleep(0.4)
