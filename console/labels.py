@@ -114,6 +114,12 @@ PROTECTIONS = {
         "The PIN was reset. Until {time}, another {amount} can be withdrawn or paid to new recipients. "
         "More is challenged or refused."
     ),
+    "own_limit": N_(
+        "The customer's own limit for cash and new recipients is {amount} in 24 hours. Staff cannot change it."
+    ),
+    "own_limit_left": N_("{amount} of this limit is left."),
+    "own_limit_raise": N_("The limit rises to {amount} at {time}."),
+    "own_limit_end": N_("The limit ends at {time}."),
 }
 ACTIONS = {
     "logged_in": N_("logged in"),

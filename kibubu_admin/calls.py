@@ -32,6 +32,10 @@ Response = TypeVar("Response")
 Method = Callable[[grpc.Channel], Callable[..., Response]]
 
 
+class UnknownCallError(InvalidRequestError):
+    """The node runs an older release, which lacks this RPC."""
+
+
 class Caller:
     def __init__(
         self, addresses: Sequence[str], tls: TlsPaths, *, deadline_s: float = DEADLINE_S, is_far: bool = False,
@@ -165,6 +169,7 @@ def _as_call_error(error: Any, address: str, request: Any) -> KibubuError:
         return UnknownOutcomeError(f"{address}: {details}")
     if code is grpc.StatusCode.UNIMPLEMENTED:
         details = f"{address} runs an older release, which does not know this call: upgrade the nodes first"
+        return UnknownCallError(f"unimplemented: {details}")
     return InvalidRequestError(f"{code.name.lower().replace('_', ' ')}: {details}")
 
 

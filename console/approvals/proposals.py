@@ -26,7 +26,7 @@ from kibubu_client.errors import KibubuError
 
 pages = Pages()
 _ACCOUNT_NUMBER = re.compile(r"\(#([0-9]{1,18})\)")  # follows each name in a node's summary
-_FRAUD_REPORT = re.compile(r"fraud report ([0-9]+)")
+_FRAUD_REPORT = re.compile(r" for fraud report ([0-9]+)$")  # An earlier match would be in a name.
 _APPROVERS = (FINANCE, OPERATIONS)
 _ROLES = (CARE, ANALYST, *_APPROVERS)
 STATES = {

@@ -25,6 +25,7 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import ANALYST, CARE, FINANCE, OPERATIONS, secret_of
+from kibubu_admin.calls import UnknownCallError
 from kibubu_admin.ids import new_id
 from kibubu_admin.money import money
 from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, TIER_MAX
@@ -70,6 +71,10 @@ def account_page(ctx: RequestContext) -> Response:
     if is_care:
         wanted = customers_pb2.GetRegistrationRequest(account_number=number)
         registration = ctx.ask(wanted)
+    try:
+        holdings, reports = holdings_of(ctx, number) if is_holder else [], _fraud_reports(ctx, number)
+    except UnknownCallError:  # The leader still runs release 0.3.0.
+        holdings, reports = [], paging.Paged([])
     before = paging.position(ctx, "visits")
     seen = ctx.parts.audit_log.newest(subject=f"/accounts/{number}", before=before, count=_VISITS_SHOWN + 1)
     visits = paging.by_key(seen, lambda row: row["number"], "visits", _VISITS_SHOWN)
@@ -80,8 +85,7 @@ def account_page(ctx: RequestContext) -> Response:
         is_blocked=registration.standing.pin_state == customers_pb2.PIN_STATE_BLOCKED, is_care=is_care,
         may_freeze=is_holder and ctx.role in (CARE, ANALYST), tiers=_tiers(ctx, letters) if is_care else {},
         is_holder=is_holder, notes=notes.of_account(ctx, number), NOTE_STATES=notes.STATES, ID_KINDS=ID_KINDS,
-        holdings=holdings_of(ctx, number) if is_holder else [], may_hold=ctx.role in COURT_HOLD_ROLES,
-        reports=_fraud_reports(ctx, number),
+        holdings=holdings, may_hold=ctx.role in COURT_HOLD_ROLES, reports=reports,
     )  # fmt: skip
 
 

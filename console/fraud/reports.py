@@ -22,7 +22,10 @@ pages = Pages()
 
 @pages.get("/fraud-reports", (ANALYST,))
 def _queue(ctx: RequestContext) -> Response:
-    found = ctx.ask(pb.ListFraudReportsRequest(all=bool(ctx.text("all")), page_size=PAGE_ROWS, skip=paging.skip(ctx)))
+    request = pb.ListFraudReportsRequest(
+        all=bool(ctx.text("all")), unrecovered=bool(ctx.text("unrecovered")), page_size=PAGE_ROWS, skip=paging.skip(ctx)
+    )
+    found = ctx.ask(request)
     return ctx.page("fraud/reports.html", reports=paging.by_skip(ctx, found.reports, found.total))
 
 

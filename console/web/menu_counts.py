@@ -23,7 +23,7 @@ from console.limits import ADJUSTMENT_DAYS_MAX, COUNT_DEADLINE_S, COUNT_FRESH_S,
 from console.navigation import READ_ONLY
 from console.web.context import RequestContext
 from kibubu_admin.access.console_users import ANALYST, BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS, secret_of
-from kibubu_admin.calls import method_for
+from kibubu_admin.calls import UnknownCallError, method_for
 from kibubu_client.errors import KibubuError
 
 _PAGES = {"fraud": "/payments"}  # by approval policy; the others are listed under /approvals
@@ -60,7 +60,8 @@ def _of_staff(ctx: RequestContext) -> dict[str, int]:
         counts[path] = counts.get(path, 0) + count
     if ctx.role == ANALYST:
         reports = ListFraudReportsRequest(page_size=1)
-        counts["/fraud-reports"] = ctx.caller.leader(method_for(reports), reports, COUNT_DEADLINE_S).total
+        with suppress(UnknownCallError):
+            counts["/fraud-reports"] = ctx.caller.leader(method_for(reports), reports, COUNT_DEADLINE_S).total
     return counts
 
 

@@ -14,6 +14,7 @@ from console.navigation import MENUS
 from console.operations import nodes
 from kibubu_admin.nodes.services import ClusterError
 from tests.console.conftest import database_table
+from tests.console.fraud.test_reports import CASE, protect, report
 
 DAY_NS = 86_400 * 10**9
 OWN_LOGIN = {"/logout", "/me/password", "/me/passkey"}
@@ -60,6 +61,8 @@ def test_the_auditor_changes_nothing_on_any_route(office):
     bank, served = office.bank, office.served
     payment_id = office.run(bank.id_of(office.run(bank.pay()).receipt)).hex()
     proposal_id = office.run(bank.move(100)).proposal_id
+    protect(office)
+    report(office.user("neema", "care"), bank.me, hours=1)
     office.index()
     auditor = office.user("asha", "auditor")
 
@@ -71,14 +74,18 @@ def test_the_auditor_changes_nothing_on_any_route(office):
 
     before, opened = state(), set()
     for route in (one for one in ROUTES if one.roles is not None and one.path not in OWN_LOGIN and one.method != "*"):
-        names = {"number": bank.me.account, "id": payment_id, "key": proposal_id}
+        names = {
+            "number": 1 if "/fraud-reports" in route.path else bank.me.account,
+            "id": payment_id,
+            "key": proposal_id,
+        }
         path = re.sub(r"\{(\w+)[^}]*\}", lambda found, names=names: str(names.get(found[1], 1)), route.path)
         auditor.get(path) if route.method == "GET" else auditor.post(path, decision="approve")
         assert auditor.last.status_code in ((200, 403) if route.method == "GET" else (403,)), route.path
         if auditor.last.status_code == 200 and path != "/me":
             opened.add(path)
             assert 'method="post"' not in auditor.last.text.partition("<main")[2].partition("</main>")[0], path
-    assert {path for path, _ in MENUS["auditor"]} | {f"/stories/{payment_id}"} <= opened
+    assert {path for path, _ in MENUS["auditor"]} | {f"/stories/{payment_id}", CASE} <= opened
     assert state() == before
 
 

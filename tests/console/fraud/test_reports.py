@@ -3,7 +3,9 @@
 import re
 from dataclasses import replace
 
+import grpc
 import pytest
+from kibubu.config.v1 import config_pb2
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1.raft_pb2 import Command
@@ -11,12 +13,15 @@ from kibubu.raft.v1.raft_pb2 import Command
 from console.compliance.monitoring.movements import movements_in
 from console.fraud.money_path import picture_of
 from console.web.flows import BOXES_MAX, OTHERS
+from kibubu_admin.calls import _as_call_error
 from node.ledger.columns import AccountKind
 from node.protection import Protection
+from node.service.payments import own_limits
 from node.service.products.rails import routes
 from node.service.settings.protection import TERMS
 from tests.console.client import text_of
 from tests.console.compliance.returns.filing import go_to, index_until_now, local_ns, monthly
+from tests.console.office import _Caller
 from tests.service.products.rails.hub import BANK, PLAN
 
 CASE = "/fraud-reports/1"
@@ -69,6 +74,8 @@ def test_a_callers_loss_is_held_returned_and_reimbursed_and_the_books_agree(offi
     assert available(office, bank.me) == [before_minor]
     assert "Fraud report 1" in juma.approve(proposal)
     rest_minor = 500_000 - sum(held)
+    assert "1: Scam" not in imani.get("/fraud-reports")
+    assert "1: Scam" in imani.get("/fraud-reports", unrecovered=1)
     bank.town.fund([(bank.leader.view.parties.system(404, "fraud-reimbursements"), 200_000)])
     form = {"payout": "reimburse", "reimburse_reason": "Goodwill"}
     assert "at most the loss" in imani.post(f"{CASE}/payout", amount=(rest_minor + 1) / 100, **form)
@@ -76,6 +83,7 @@ def test_a_callers_loss_is_held_returned_and_reimbursed_and_the_books_agree(offi
     juma.approve(imani.last.url.path)
     assert available(office, bank.me, mule, second) == [before_minor + 500_000, 0, 0]
     assert "Not recovered KES 0.00" in imani.get(CASE)
+    assert "1: Scam" not in imani.get("/fraud-reports", unrecovered=1)
     statement = care.get(f"/accounts/{bank.me.account}/statement", **{"as": "csv"})
     assert re.search(",Reimbursement,.*,Disputed payment,.*,Send money,", statement)
 
@@ -105,10 +113,13 @@ def test_the_queue_begins_with_the_first_hold_to_expire_and_no_decision_is_repla
     imani.post(CASE, decision="approve", comment="A mule", **{f"spare_{second.account}": "on"})
     assert available(office, mule, second) == [0, before[1]]
     assert re.findall(r'name="spare_(\d+)"\s+checked', imani.last.text) == [str(second.account)]
+    imani.post(CASE, decision="approve", comment="")
+    assert not re.search(r'name="spare_\d+"\s+checked', imani.last.text)
     assert re.search("2: Account takeover.*1: Scam", imani.get("/fraud-reports"))
     assert "already been decided" in chege.post(CASE, decision="refuse", comment="Goods arrived", decided_ns=0)
     chege.post(CASE, **chege.hidden(), decision="refuse", comment="Goods arrived")
     assert "Rejected" in chege.confirm()
+    assert "Nothing yet" in chege.get("/fraud-reports", unrecovered=1)
     assert available(office, mule, second) == before
     assert re.search("rejected Fraud report 1.*Goods arrived", imani.get("/decisions"))
 
@@ -149,6 +160,40 @@ def test_care_explains_and_ends_waits_and_sees_the_allowance(office):
     index_until_now(office)
     found = monthly(office.user("wafula", "finance"), "2026-11")
     assert (found["Summary"]["Value of payments"], found["Tie-out"]["Difference"]) == ([500], [0])
+
+
+def test_care_sees_a_customers_own_limit_and_its_next_change(office):
+    bank, care = office.bank, office.user("neema", "care")
+
+    def page_after(limit_minor):
+        bank.town.commands(
+            own_limits.changing(bank.store, bank.me.account, limit_minor, bank.leader.view.time_ns(), 48)
+        )
+        return care.get(f"/accounts/{bank.me.account}")
+
+    office.run(bank.pay())
+    assert "own limit" not in page_after(200_000)
+    protect(office, "own_limit_raise_h = 48")
+    assert re.search("is KES 2,000.00 in 24.*KES 1,500.00 of this.*rises to KES 3,000.00 at 2026", page_after(300_000))
+    assert "The limit ends at 2026-11-" in page_after(0)
+
+
+def test_an_older_leader_still_serves_the_customers_page_and_the_menus_counts(office, monkeypatch):
+    def leader(self, method, request, *rest, upgraded=_Caller.leader):
+        if request.DESCRIPTOR.file.package in ("kibubu.holdings.v1", "kibubu.fraud_reports.v1"):
+            error = grpc.aio.AioRpcError(grpc.StatusCode.UNIMPLEMENTED, grpc.aio.Metadata(), grpc.aio.Metadata(), "")
+            raise _as_call_error(error, "n1", request)
+        if isinstance(request, config_pb2.ListApprovalsRequest):
+            return config_pb2.ListApprovalsResponse(counts={"fraud": 1})
+        return upgraded(self, method, request, *rest)
+
+    monkeypatch.setattr(_Caller, "leader", leader)
+    care, here = office.user("neema", "care"), f"/accounts/{office.bank.me.account}"
+    assert "upgrade the nodes first" in care.post(f"{here}/close", closed_reason="Leaving")
+    imani = office.user("imani", "analyst")
+    assert "Statement" in imani.get(here)
+    assert '<span class="count">1</span>' in imani.last.text
+    assert "The account is frozen" in care.post(f"{here}/freeze", froze_reason="Stolen")
 
 
 def test_finance_proposes_dated_settings(office):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
@@ -11,18 +12,27 @@ from msgspec.structs import replace
 from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.records import asked_id
+from node.protection import DAY_NS
 from node.service.approvals.reservations import letters_of
 from node.service.limits import REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX
-from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport
+from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport, reports_since
 from node.service.payments.history import receipt_text
 from node.service.payments.mini_statement import counterparty
 from node.service.payments.view import LedgerView
 from node.service.products.fraud_reports import cases, holds
 from node.service.products.fraud_reports.payouts import ReportLosses
-from node.service.products.fraud_reports.tracing import amount_of, holder_of, key_of, payment_at, payments_after
+from node.service.products.fraud_reports.tracing import (
+    amount_of,
+    holder_of,
+    key_of,
+    loss_of,
+    payment_at,
+    payments_after,
+)
 from node.storage.books.ledger_store import StoredPayment
 
 DEPTH_MAX, LATER_STEPS_MAX = 3, 50  # the steps of each depth, besides those that money was held for
+UNRECOVERED_DAYS = 90
 
 
 def described(view: LedgerView, report: FraudReport) -> pb.FraudReport:
@@ -77,18 +87,27 @@ def _path(view: LedgerView, report: FraudReport) -> Iterator[tuple[int, StoredPa
 
 def listed(view: LedgerView, request: pb.ListFraudReportsRequest) -> pb.ListFraudReportsResponse:
     store, now_ns = view.store, view.time_ns()
+    end = request.skip + min(request.page_size or REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
     numbers: Sequence[int]
     if account := request.account_number:
         holding = holds.by_report(store, account) if account <= store.accounts_total else ()
         numbers = sorted({*cases.REPORTER.read_or_empty(store, account).numbers, *holding}, reverse=True)
+    elif request.unrecovered:
+        numbers = [*islice(_unrecovered(view), end + 1)]
     elif request.all:
         numbers = range(REGISTER.read_or_empty(store, REGISTER_KEY).last, 0, -1)
     else:
         active = cases.active_reports(store, now_ns)
         numbers = [one.number for one in sorted(active, key=lambda one: (one.hold_end_ns <= now_ns, one.hold_end_ns))]
-    page = numbers[request.skip :][: min(request.page_size or REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)]
-    reports = [described(view, one) for one in REPORT.read_each(store, page)]
+    reports = [described(view, one) for one in REPORT.read_each(store, numbers[request.skip : end])]
     return pb.ListFraudReportsResponse(reports=reports, total=len(numbers))
+
+
+def _unrecovered(view: LedgerView) -> Iterator[int]:
+    for report in reports_since(view.store, view.time_ns() - UNRECOVERED_DAYS * DAY_NS):
+        losses = (loss_of(view.store, payment_at(view.store, key)).amount_minor for key in report.payments)
+        if report.state == pb.REPORT_STATE_UPHELD and any(losses):
+            yield report.number
 
 
 def export(view: LedgerView, account: PersonalAccount) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 from kibubu.holdings.v1 import holdings_pb2 as pb
@@ -15,6 +16,7 @@ from node.protection import allowances
 from node.service.approvals.proposals import Proposals
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.payments.holdings import holdings_of
+from node.service.payments.own_limits import OWN_LIMIT
 from node.service.payments.protection import Payer
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
@@ -106,8 +108,15 @@ def _allowances(view: LedgerView, holder: int) -> Iterator[pb.Holding]:
     if settings is None or view.parties.kind_of(holder) != AccountKind.CUSTOMER:
         return
     payer = Payer(view, settings, holder, now_ns)
-    for one in allowances(settings, payer.with_sums(payer.events)) if payer.is_cooling else ():
-        yield pb.Holding(
-            kind=pb.HOLDING_KIND_ALLOWANCE, name="swap_cooling_off" if one.refuses else "reset_cooling_off",
-            amount_minor=one.left_minor, until_time_ns=one.until_ns,
-        )  # fmt: skip
+    if not (payer.is_cooling or payer.events.own_limit_minor):
+        return
+    facts, allowance = payer.with_sums(payer.events), partial(pb.Holding, kind=pb.HOLDING_KIND_ALLOWANCE)
+    for one in allowances(settings, facts):
+        name = "swap_cooling_off" if one.refuses else "reset_cooling_off"
+        yield allowance(name=name, amount_minor=one.left_minor, until_time_ns=one.until_ns)
+    if facts.own_limit_minor:
+        yield allowance(name="own_limit", amount_minor=facts.own_limit_minor)
+        yield allowance(name="own_limit_left", amount_minor=max(facts.own_limit_minor - facts.new_today_minor, 0))
+        if (own := OWN_LIMIT.read_or_empty(view.store, holder).at(now_ns)).next_from_ns:
+            name = "own_limit_raise" if own.next_minor else "own_limit_end"
+            yield allowance(name=name, amount_minor=own.next_minor, until_time_ns=own.next_from_ns)

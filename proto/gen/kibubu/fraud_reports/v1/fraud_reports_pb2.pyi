@@ -389,6 +389,7 @@ class ListFraudReportsRequest(_message.Message):
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     SKIP_FIELD_NUMBER: _builtins.int
+    UNRECOVERED_FIELD_NUMBER: _builtins.int
     all: _builtins.bool
     """By default, the list has the reports that are open or hold money, the earliest end of a hold first.
     list every report instead, newest first
@@ -398,6 +399,10 @@ class ListFraudReportsRequest(_message.Message):
     page_size: _builtins.int
     """0 = 50, at most 500"""
     skip: _builtins.int
+    unrecovered: _builtins.bool
+    """List instead the upheld reports of the last 90 days that still have a loss, newest first.
+    The total then counts at most one report beyond the page.
+    """
     def __init__(
         self,
         *,
@@ -405,10 +410,11 @@ class ListFraudReportsRequest(_message.Message):
         account_number: _builtins.int = ...,
         page_size: _builtins.int = ...,
         skip: _builtins.int = ...,
+        unrecovered: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "all", b"all", "page_size", b"page_size", "skip", b"skip"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "all", b"all", "page_size", b"page_size", "skip", b"skip", "unrecovered", b"unrecovered"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -36,7 +36,7 @@ class _HoldingKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HoldingKi
     HOLDING_KIND_OTHER_WALLET: _HoldingKind.ValueType  # 5
     """another wallet of the same person, with the sum of its funds"""
     HOLDING_KIND_ALLOWANCE: _HoldingKind.ValueType  # 6
-    """what cooling-off still allows, until the allowance grows or ends"""
+    """what cooling-off or the customer's own limit allows; until_time_ns is its next change"""
 
 class HoldingKind(_HoldingKind, metaclass=_HoldingKindEnumTypeWrapper):
     """What a holding means for its holder."""
@@ -52,7 +52,7 @@ HOLDING_KIND_SCHEDULED: HoldingKind.ValueType  # 4
 HOLDING_KIND_OTHER_WALLET: HoldingKind.ValueType  # 5
 """another wallet of the same person, with the sum of its funds"""
 HOLDING_KIND_ALLOWANCE: HoldingKind.ValueType  # 6
-"""what cooling-off still allows, until the allowance grows or ends"""
+"""what cooling-off or the customer's own limit allows; until_time_ns is its next change"""
 Global___HoldingKind: _TypeAlias = HoldingKind  # noqa: Y015
 
 @_typing.final
