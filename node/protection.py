@@ -11,6 +11,7 @@ from enum import Enum, auto
 from typing import Annotated, Any, NamedTuple
 
 import msgspec
+import numpy as np
 from msgspec import Meta, Struct
 
 from kibubu_client.currencies import Currency
@@ -43,15 +44,16 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     applies to the last 24 hours' total to payees who are not established.
     """
 
+    risk_amount_max_minor: Amount = 10_000_00  # 0 counts the whole amount
     # Reports
     report_hold_h: Hours = 72
     report_within_days: Count = 7
     reports_max: Count = 2  # in 30 days
     report_bar_days: Count = 90  # no automatic holds for this long after a rejected report
     # Waits
-    wait_h: Hours = 48
-    wait_inside_risk_minor: Amount = 2_000_00
-    wait_outside_risk_minor: Amount = 3_000_00
+    wait_h: Hours = 72
+    wait_inside_risk_minor: Amount = 600_00
+    wait_outside_risk_minor: Amount = 200_00
     wait_from_minor: Amount = 100_000_00
     # Cooling-off. It ends before a payee who was first paid during it can become established.
     cooling_days: Annotated[int, Meta(ge=0, le=6)] = 3
@@ -62,7 +64,7 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     # Customers' own limits
     own_limit_raise_h: Hours = 0  # the wait for a higher limit
     # Identity checks
-    id_check_risk_minor: Amount = 700_00
+    id_check_risk_minor: Amount = 200_00
     id_check_from_minor: Amount = 100_000_00
     # Scam warnings, from the thresholds of waits
     warns_of_scams: bool = True
@@ -127,9 +129,12 @@ class Obstacles(NamedTuple):
 NO_OBSTACLES = Obstacles()
 
 
-def risk_of(probability: Any, amount_minor: Any) -> Any:
-    """Return the expected loss in minor units, of one payment or of arrays."""
-    return probability * amount_minor
+def risk_of(settings: Protection, probability: Any, amount_minor: Any) -> Any:
+    """Return the expected loss in minor units, of one payment or of arrays.
+
+    The amount is capped, because delaying a larger payment also harms an honest customer more.
+    """
+    return probability * np.minimum(amount_minor, settings.risk_amount_max_minor or amount_minor)
 
 
 def cooling_ends_ns(settings: Protection, event_ns: int) -> int:
@@ -173,9 +178,11 @@ def obstacles(settings: Protection, facts: Facts) -> Obstacles:
     if found.refuses or facts.exit is Exit.AIRTIME:
         return found
     if facts.exit is Exit.CASH:
-        return found._replace(checks_id=_is_unusual(facts, settings.id_check_risk_minor, settings.id_check_from_minor))
+        return found._replace(
+            checks_id=_is_unusual(settings, facts, settings.id_check_risk_minor, settings.id_check_from_minor)
+        )
     risk_minor = settings.wait_outside_risk_minor if facts.exit is Exit.PARTNER else settings.wait_inside_risk_minor
-    is_unusual = _is_unusual(facts, risk_minor, settings.wait_from_minor)
+    is_unusual = _is_unusual(settings, facts, risk_minor, settings.wait_from_minor)
     wait_h = settings.wait_h if is_unusual else 0
     reporters_min = settings.business_reporters_min if facts.exit is Exit.BUSINESS else settings.reporters_min
     if 0 < reporters_min <= facts.reporters:
@@ -183,10 +190,10 @@ def obstacles(settings: Protection, facts: Facts) -> Obstacles:
     return found._replace(waits_ns=wait_h * HOUR_NS, warns=is_unusual and settings.warns_of_scams)
 
 
-def _is_unusual(facts: Facts, risk_minor: int, from_minor: int) -> bool:
+def _is_unusual(settings: Protection, facts: Facts, risk_minor: int, from_minor: int) -> bool:
     if facts.probability is None:
         return 0 < from_minor <= facts.amount_minor + facts.new_today_minor
-    return bool(0 < risk_minor <= risk_of(facts.probability, facts.amount_minor))
+    return bool(0 < risk_minor <= risk_of(settings, facts.probability, facts.amount_minor))
 
 
 def may_concern(settings: Protection, payers: Any, amounts_minor: Any, probabilities: Any, now_ns: int) -> Any:
@@ -201,7 +208,7 @@ def may_concern(settings: Protection, payers: Any, amounts_minor: Any, probabili
         most_minor = amounts_minor + UNFADED_MAX * payers[:, f.OUT + f.SUM_1D]
         return mask | (most_minor >= _lowest(settings.wait_from_minor, settings.id_check_from_minor))
     lowest = _lowest(settings.wait_inside_risk_minor, settings.wait_outside_risk_minor, settings.id_check_risk_minor)
-    return mask | (risk_of(probabilities, amounts_minor) >= lowest)
+    return mask | (risk_of(settings, probabilities, amounts_minor) >= lowest)
 
 
 def _lowest(*thresholds: float) -> float:

@@ -25,6 +25,7 @@ pages = Pages()
 _KIND = "protection"
 _TYPES = {one.name: inspect.type_info(one.type) for one in fields(Protection)}
 LABELS = {
+    "risk_amount_max_minor": N_("Largest amount that counts towards the risk"),
     "report_hold_h": N_("Hours for which a report holds money"),
     "report_within_days": N_("Days within which a payment can be reported"),
     "reports_max": N_("Reports by one customer in 30 days"),
