@@ -139,7 +139,7 @@ class RiskCheck:
         found = set[int]()
         if not context.protections or not len(rows):
             return found
-        payers, scores = self.view.store.columns[rows[:, PAYER]], scored and scored.scores
+        payers, scores = self.view.store.columns[rows[:, PAYER]], None if scored is None else scored.scores
         probabilities = None if scores is None or self.thresholds().is_watching else _ppm(scores) / 1e6
         for ledger, settings in context.protections.items():
             mask = may_concern(settings, payers, rows[:, AMOUNT], probabilities, context.now_ns)
