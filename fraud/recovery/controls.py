@@ -14,7 +14,7 @@ from fraud.simulate.proofs import Proof
 from fraud.trial import Stage
 from node import protection
 from node.ledger import features as f
-from node.ledger import relations
+from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountKind
 from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import FraudDecision
@@ -41,7 +41,7 @@ class Controls(Defences):
         self._settings, self._learns = settings, learns
         self._has_sim_cool_down = not (settings.cooling_days and settings.swap_allowance_minor)
         self._has_pin_cool_down = not (settings.cooling_days and settings.reset_allowance_minor)
-        self._paid: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)  # times and amounts, unless exempt
+        self._paid: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)  # see `note_payment`
         self._reports: defaultdict[int, set[int]] = defaultdict(set)  # the `paid_ns` of each, by reporter
         self._reported: defaultdict[Recipient, dict[int, int]] = defaultdict(dict)  # times, by reporter
         self._barred_until_ns: dict[int, int] = {}
@@ -63,10 +63,10 @@ class Controls(Defences):
         sim_ns, reset_ns = swapped_ns(payer), payer.item(f.PIN_SET)
         reset_ns *= reset_ns > payer.item(f.CREATED) + f.FIRST_PIN_NS
         today_minor = swap_minor = reset_minor = 0
-        for paid_ns, paid_minor in self._paid.get(account, ()):
+        for paid_ns, paid_minor, carried_until_ns in self._paid.get(account, ()):
             today_minor += paid_minor * (paid_ns > now_ns - p.DAY_NS)
-            swap_minor += paid_minor * (0 < sim_ns <= paid_ns)
-            reset_minor += paid_minor * (0 < reset_ns <= paid_ns)
+            swap_minor += paid_minor * (sim_ns > 0 and (sim_ns <= paid_ns or now_ns < carried_until_ns))
+            reset_minor += paid_minor * (reset_ns > 0 and (reset_ns <= paid_ns or now_ns < carried_until_ns))
         return Facts(
             now_ns, amount_minor, way, bool(is_known), sim_ns, reset_ns, today_minor, swap_minor, reset_minor,
             reporters, probability, is_own_bank=kind == p.BANK and destination == p.OWN,
@@ -103,9 +103,20 @@ class Controls(Defences):
             payment[p.IS_KNOWN] = protection.is_exempt(self._settings, self.facts(columns, payment))
         return super()._decide(columns, payment, row, proof)
 
+    def note_refusal(self, columns: Ints, payment: Ints) -> None:
+        """A node counts only the fraud check's refusals as stops, not those of an allowance or an own limit."""
+        has_cool_down = self._has_sim_cool_down or columns[payment[p.PAYER], f.KIND] != ledger.CUSTOMER
+        if cool_down(columns, payment, after_swap=has_cool_down, after_reset=self._has_pin_cool_down) != NO_OBSTACLES:
+            super().note_refusal(columns, payment)
+
     def note_payment(self, columns: Ints, payment: Ints, obstacles: Obstacles) -> None:
-        if not protection.is_exempt(self._settings, facts := self.facts(columns, payment)):
-            self._paid[payment.item(p.PAYER)].append((facts.now_ns, facts.amount_minor))
+        settings, payer, facts = self._settings, payment.item(p.PAYER), self.facts(columns, payment)
+        if obstacles.warns:  # On a node, the answer to a warning clears earlier stops.
+            fraud_stops.note_answer(columns[payer], False, True, facts.now_ns)
+        if not protection.is_exempt(settings, facts):
+            is_cooling = protection.allowances(settings, facts)
+            carried_until_ns = protection.cooling_ends_ns(settings, facts.now_ns) if is_cooling else 0
+            self._paid[payer].append((facts.now_ns, facts.amount_minor, carried_until_ns))
 
     def report(self, complaint: Complaint) -> Reach:
         """Take a report. The block and the reversals of 0.3.0 remain for whatever a report does not achieve."""

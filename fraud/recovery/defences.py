@@ -14,6 +14,7 @@ from fraud.simulate.population import AMOUNT, COOL_DOWN_NS, DAY_NS, PAYER, TIME,
 from fraud.simulate.proofs import Proof
 from fraud.trial import Stage
 from node.ledger import features as f
+from node.ledger import fraud_stops
 from node.protection import NO_OBSTACLES, Obstacles, Reach
 
 SIM_COOL_DOWN_FROM_MINOR = 1_000_00
@@ -55,6 +56,9 @@ class Defences(FraudCheck):
         if self._model or not found.challenges or self._proofs.of(columns[payment[PAYER]], payment) is Proof.SECRET:
             return found
         return Obstacles(refuses=True, until_ns=found.until_ns)
+
+    def note_refusal(self, columns: Ints, payment: Ints) -> None:
+        fraud_stops.note_stop(columns[payment[PAYER]], False, payment[TIME])
 
     def note_payment(self, columns: Ints, payment: Ints, obstacles: Obstacles) -> None:
         """Record a payment that is about to be posted. The rules of 0.3.0 need only the ledger's rows."""

@@ -13,7 +13,6 @@ from fraud.simulate.population import DAY_NS, HOUR_NS, MODE, PAYER, PIN_RESET, T
 from fraud.simulate.replay import SimulationRun
 from fraud.trial import Stage
 from node.ledger import features as f
-from node.ledger import fraud_stops
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT, TIER
 from node.protection import NO_OBSTACLES, Obstacles
@@ -85,7 +84,7 @@ class TrialMonth(SimulationRun):
         if self.defences:
             obstacles = self.defences.obstacles(self.columns, payment, row)
             if obstacles.refuses:
-                fraud_stops.note_stop(self.columns[payment[PAYER]], False, payment[TIME])
+                self.defences.note_refusal(self.columns, payment)
                 return Result.STOPPED, obstacles
             result = self._meet(self.defences, payment, row, obstacles, actor, luck)
             if result is not Result.PAID:
