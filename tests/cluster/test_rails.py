@@ -134,8 +134,10 @@ def test_every_payment_is_delivered_once_or_refunded_despite_crashes(demo: Layou
 
 
 @pytest.mark.long
-def test_prometheus_has_data_for_every_rule_about_outgoing_payments(demo: Layout) -> None:
+def test_prometheus_has_data_for_every_rule_about_outgoing_payments(demo: Layout, tmp_path: Path) -> None:
     kibubu(demo, "up")  # adds Prometheus
+    (document := tmp_path / "protection.toml").write_text('currency = "KES"\neffective = 2020-01-01T00:00:00Z\n')
+    kibubu(demo, "document", "put", "protection", str(document), "--yes")
     checked = [rule for rule in rules() if needs_a_connector(rule)]
     assert checked
     buy(demo, DELIVERED, 50)
