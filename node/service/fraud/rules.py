@@ -46,6 +46,7 @@ class Rule(IntEnum):
     REPORTED_PAYEE = 10
 
 
+WHILE_COOLING = RULE_REASON_FIRST + Rule.COOLING_OFF  # the second reason of every payment made during cooling-off
 _VERDICTS = {"allow": Rule.ALLOW_LIST, "hold": Rule.HOLD_LIST, "refuse": Rule.REFUSE_LIST}
 _STRICTNESS = {
     FraudDecision.ALLOW: 0, FraudDecision.ALLOW_UNSCORED: 0, FraudDecision.ALLOW_ANSWERED: 0,

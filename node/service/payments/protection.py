@@ -6,40 +6,37 @@ contains all earlier payments, and concurrent payments cannot each use the same 
 
 from __future__ import annotations
 
-from collections import defaultdict
 from functools import cached_property
-from itertools import islice
+from operator import attrgetter
 
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
 from node import protection
 from node.ledger import features as f
-from node.ledger import layout, relations
+from node.ledger import relations
 from node.ledger.columns import AccountKind
-from node.ledger.statuses import COUNTED_CODES, Answer, FraudDecision, PaymentKind, PaymentStatus, Question
+from node.ledger.statuses import Answer, FraudDecision, PaymentKind, PaymentStatus, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT, TIER
-from node.payments.kinds import MERCHANTS, KindTerms, terms_of
+from node.payments.kinds import MERCHANTS
 from node.protection import DAY_NS, NO_OBSTACLES, Exit, Facts, Obstacles, Protection
 from node.service.accounts.pin_origin import last_reset_ns
-from node.service.fraud.rules import RULE_REASON_FIRST, Rule
+from node.service.fraud.rules import RULE_REASON_FIRST, WHILE_COOLING, Rule
 from node.service.fraud.thresholds import Thresholds
-from node.service.limits import RECENT_WALK_MAX
 from node.service.payments import destinations, id_checks, scam_warnings
 from node.service.payments.challenges import ChallengePolicy
 from node.service.payments.fraud_labels import is_labelled_fraud
-from node.service.payments.history import id_of, reference_text
-from node.service.payments.order import OK, Order, Promise
-from node.service.payments.outside import outside_party
+from node.service.payments.order import OK, Order
 from node.service.payments.own_limits import OWN_LIMIT
+from node.service.payments.payer_history import PayerHistory, takes_money_out
 from node.service.payments.rules import StagedPayment
 from node.service.payments.view import LedgerView
-from node.storage.books.ledger_store import StoredPayment
+from node.storage.books.payments_made import PaymentMade
 
 EXCEEDED = PaymentStatus.COOLING_OFF_LIMIT_EXCEEDED
 OVER_OWN_LIMIT = PaymentStatus.OWN_LIMIT_EXCEEDED
-_GONE = (layout.VOIDED, layout.EXPIRED)
+_AMOUNT = attrgetter("amount_minor")
 _D = FraudDecision
 _MILD = (_D.NOT_SCORED, _D.ALLOW, _D.ALLOW_UNSCORED, _D.ALLOW_ANSWERED, _D.CHALLENGE)
 
@@ -50,13 +47,19 @@ def apply(
     """Set the payment's obstacles, and return its refusal or OK. The fraud check's decision is never made milder."""
     order, risk = payment.order, payment.risk
     is_customer = view.parties.kind_of(order.payer_account) == AccountKind.CUSTOMER
-    if not is_customer or not _takes_money_out(order.terms) or risk.decision in (_D.REFUSE, _D.REFUSE_ANSWERED):
+    if not is_customer or not takes_money_out(order.terms) or risk.decision in (_D.REFUSE, _D.REFUSE_ANSWERED):
         return OK
     probability = risk.score_ppm / 1e6 if risk.model_version and not thresholds.is_watching else None
     payer = Payer(view, settings, order.payer_account, now_ns)
-    if protection.obstacles(settings, payer.worst_facts(order, payment.reporters, probability)) == NO_OBSTACLES:
+    payment.is_cooling = payer.is_cooling
+    facts = payer.worst_facts(order, payment.reporters, probability)
+    if (worst := protection.obstacles(settings, facts)) == NO_OBSTACLES:
         return OK
-    facts = payer.facts(order, payment.reporters, probability)
+    if protection.is_exempt(settings, facts := payer.with_payee(facts, order)):
+        return OK
+    best = facts._replace(new_today_minor=0, new_since_swap_minor=0, new_since_reset_minor=0)
+    if protection.obstacles(settings, best) != worst:
+        facts = payer.with_sums(facts)
     found = payment.obstacles = protection.obstacles(settings, facts)
     if found.refuses:
         return refused(payment, OVER_OWN_LIMIT if protection.exceeds_own_limit(settings, facts) else EXCEEDED)
@@ -85,7 +88,8 @@ def is_to_own_bank(view: LedgerView, order: Order, now_ns: int, reporters: int) 
     """Return whether the payee is the customer's own bank account, and is therefore exempt from the model too."""
     if not destinations.is_own_bank(view, order, ()) or (settings := view.protection(order.ledger, now_ns)) is None:
         return False
-    return protection.is_exempt(settings, Payer(view, settings, order.payer_account, now_ns).facts(order, reporters))
+    payer = Payer(view, settings, order.payer_account, now_ns)
+    return protection.is_exempt(settings, payer.with_payee(payer.events._replace(reporters=reporters), order))
 
 
 def add_allowance(view: LedgerView, outcome: payments_pb2.Outcome, order: Order) -> None:
@@ -136,43 +140,60 @@ class Payer:
             new_since_reset_minor=week_minor,
         )  # fmt: skip
 
-    def facts(self, order: Order, reporters: int = 0, probability: float | None = None) -> Facts:
-        """Return a new payment's facts. The sums are exact unless the payee is exempt, when they do not matter."""
-        facts = self._with_payee(self.worst_facts(order, reporters, probability), order, is_made=False)
-        return facts if protection.is_exempt(self._settings, facts) else self.with_sums(facts)
-
     def with_sums(self, facts: Facts) -> Facts:
         now_ns, settings = self._now_ns, self._settings
+        carried_from_ns = now_ns - settings.cooling_days * DAY_NS
         swap_minor, reset_minor = (
-            self._new_minor(event_ns, f.SUM_7D) if now_ns < protection.cooling_ends_ns(settings, event_ns) else 0
+            self._new_minor(event_ns, carried_from_ns, f.SUM_7D) if event_ns > carried_from_ns else 0
             for event_ns in (facts.swapped_ns, facts.reset_ns)
         )
         return facts._replace(
-            new_today_minor=self._new_minor(now_ns - DAY_NS, f.SUM_1D), new_since_swap_minor=swap_minor,
+            new_today_minor=self._new_minor(now_ns - DAY_NS, now_ns, f.SUM_1D), new_since_swap_minor=swap_minor,
             new_since_reset_minor=reset_minor,
         )  # fmt: skip
 
-    def _new_minor(self, since_ns: int, bound: int) -> int:
-        """Sum the payments since then that are not exempt. If they are too many to read, the row's sum bounds them."""
-        by_payee, read_from_ns = self._history
-        if since_ns <= read_from_ns:
+    def _new_minor(self, since_ns: int, carried_from_ns: int, bound: int) -> int:
+        """Sum the payments since then that are not exempt. If they are too many to read, the row's sum bounds them.
+
+        Those of an earlier cooling-off count from `carried_from_ns`, so that a thief gains nothing by starting another.
+        """
+        history, total_minor = self._history, 0
+        if since_ns <= history.unseen_until_ns:
             return self._most_minor(bound)
-        total_minor, past = 0, self._view.past
-        for made in by_payee.values():
-            recent = [order for order, one in made if one.timestamp_ns >= since_ns and past.end(one) not in _GONE]
+        for route, made in history.by_route.items():
+            recent = [
+                one
+                for one in made
+                if one.timestamp_ns >= since_ns
+                or (one.reason_2 == WHILE_COOLING and one.timestamp_ns > carried_from_ns)
+                if history.stands(one)
+            ]
             if recent:
-                largest = max(recent, key=lambda one: one.amount_minor)
-                if not protection.is_exempt(self._settings, self._with_payee(self.events, largest, is_made=True)):
-                    total_minor += sum(one.amount_minor for one in recent)
+                total_minor += sum(one.amount_minor for one in recent) - self._exempt_minor(route, recent)
         return total_minor
+
+    def _exempt_minor(self, route: int, made: list[PaymentMade]) -> int:
+        history = self._history
+        if route > 0 and relations.is_new(relations.find(self._row, route), 0, self._now_ns):
+            return 0
+        if route > 0 and not (self.is_cooling and history.is_shared(route)):
+            largest = history.order(max(made, key=_AMOUNT))
+            return sum(map(_AMOUNT, made)) if self._was_exempt(largest) else 0
+        ids = {one.payment_id for one in made}
+        payees = ([one for one, _ in read if one.payment_id in ids] for read in history.read(route).by_payee.values())
+        return sum(sum(map(_AMOUNT, own)) for own in payees if own and self._was_exempt(max(own, key=_AMOUNT)))
+
+    def _was_exempt(self, order: Order) -> bool:
+        return protection.is_exempt(self._settings, self.with_payee(self.events, order, is_made=True))
 
     def _most_minor(self, which: int) -> int:
         return int(protection.UNFADED_MAX * self._row.item(f.OUT + which))
 
-    def _with_payee(self, facts: Facts, order: Order, *, is_made: bool) -> Facts:
+    def with_payee(self, facts: Facts, order: Order, *, is_made: bool = False) -> Facts:
         view, now_ns, way = self._view, self._now_ns, self._exit(order)
         if way in (Exit.PARTNER, Exit.AIRTIME):
-            earlier, further = self._earlier(order), replace(order, amount_minor=0) if is_made else order
+            earlier, unread_minor = self._history.earlier(order)
+            further = replace(order, amount_minor=unread_minor + (0 if is_made else order.amount_minor))
             return facts._replace(
                 is_established=destinations.is_known(view, further, now_ns, earlier),
                 is_own_bank=destinations.is_own_bank(view, order, earlier),
@@ -188,22 +209,13 @@ class Payer:
 
         A thief could raise the row's relation in steps of eight times, or pay another account at the victim's paybill.
         """
-        old_ns, earlier = self._now_ns - relations.YOUNG_H * f.HOUR_NS, self._earlier(order)
+        old_ns, earlier = self._now_ns - relations.YOUNG_H * f.HOUR_NS, self._history.earlier(order)[0]
         return any(
             one.timestamp_ns <= old_ns
             and order.amount_minor <= int(one.record["amount_minor"]) << relations.OUTGROWN_OCTAVES
             and destinations.was_delivered(self._view, one)
             for one in earlier
         ) and not any(is_labelled_fraud(self._view.store, one) for one in earlier)
-
-    def _earlier(self, order: Order) -> list[StoredPayment]:
-        return [stored for _, stored in self._history[0].get(self._payee(order), ())]
-
-    def _payee(self, order: Order) -> tuple[object, ...]:
-        if order.terms.reference_is_payee:
-            return order.terms.kind, *destinations.identity(order.promise.outside, order.reference.decode())
-        is_bill = self._view.parties.kind_of(order.payee_account) == AccountKind.PAYBILL
-        return order.payee_account, order.reference if is_bill else b""
 
     def _exit(self, order: Order) -> Exit:
         if order.terms.kind is PaymentKind.BUY_AIRTIME:
@@ -214,25 +226,5 @@ class Payer:
         return Exit.CASH if kind == AccountKind.AGENT else Exit.BUSINESS if kind in MERCHANTS else Exit.PERSON
 
     @cached_property
-    def _history(self) -> tuple[dict[tuple[object, ...], list[tuple[Order, StoredPayment]]], int]:
-        """The recent payments by payee, and the time of the oldest transfer that was read, or 0 if all were."""
-        view, account, by_payee = self._view, self._account, defaultdict(list)
-        transfers = [*islice(view.past.transfers(account), RECENT_WALK_MAX)]
-        for leg in transfers:
-            is_counted = int(leg.record["debit_account"]) == account and int(leg.record["code"]) in COUNTED_CODES
-            if not is_counted or (stored := view.past.payment_of(leg)) is None:
-                continue
-            record = stored.record
-            if _takes_money_out(terms := terms_of(int(record["kind"]), int(record["signer"]))):
-                order = Order(
-                    id_of(stored), terms, int(record["ledger"]), 0, account, account, int(record["payee_account"]),
-                    amount_minor=int(record["amount_minor"]), reference=reference_text(stored).encode(),
-                    promise=Promise(outside=outside_party(view.store, stored)),
-                )  # fmt: skip
-                by_payee[self._payee(order)].append((order, stored))
-        return by_payee, transfers[-1].timestamp_ns if len(transfers) == RECENT_WALK_MAX else 0
-
-
-def _takes_money_out(terms: KindTerms) -> bool:
-    """The other kinds move a customer's money between own accounts, or return it to its payer or lender."""
-    return bool(terms.scored_as) and not terms.moves_to_payer
+    def _history(self) -> PayerHistory:
+        return PayerHistory(self._view, self._account, self._now_ns)

@@ -84,6 +84,7 @@ class StagedPayment(Struct, gc=False):
     model_asks: bool = False  # The model prefers a step-up challenge to its own decision.
     has_challenge_history: bool = False
     reporters: int = 0  # The customers who have reported the recipient.
+    is_cooling: bool = False  # The payer is cooling off.
     obstacles: Obstacles = NO_OBSTACLES
     wait_s: int = 0  # For how long the money must wait before the payee can use it.
     # Posting

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from functools import partial
 from itertools import islice
 from typing import TypeVar
@@ -39,7 +39,7 @@ from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key
-from node.storage.books.payments_made import Batches, PaymentMade, payments_made
+from node.storage.books.payments_made import PRINCIPALS, Batches, PaymentMade, payments_made
 from node.storage.books.personal_data import CONVERTERS, PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import COURT, NOBODY, reserved_for_in
@@ -404,11 +404,11 @@ class LedgerReader:
             count -= len(steps) or 1
 
     def payments_made(
-        self, accounts: Sequence[int], references: Sequence[int], transfers_max: int
-    ) -> list[tuple[list[PaymentMade], bool]]:
+        self, accounts: Sequence[int], references: Sequence[int], transfers_max: int, codes: Set[int] = PRINCIPALS
+    ) -> list[tuple[list[PaymentMade], int]]:
         """Return each account's payments among at most `transfers_max` transfers from its reference backwards.
 
-        Each result also says whether the account's history ends there.
+        Each result also has the reference of the next unread transfer, or 0 if the history ends there.
         """
         memtables = self._memtables()  # read first: their batches are on disk before they are dropped
         with self._db.stored_batches() as stored:
@@ -420,7 +420,9 @@ class LedgerReader:
                 return stored(position)
 
             batches = Batches(read)
-            return [payments_made(batches, *one, transfers_max) for one in zip(accounts, references, strict=True)]
+            return [
+                payments_made(batches, *one, transfers_max, codes) for one in zip(accounts, references, strict=True)
+            ]
 
     def behind(self, reference: int, account_number: int) -> int:
         """Return the reference of the account's previous transfer, or 0.

@@ -6,7 +6,7 @@ Every USSD dial does this, so it reads single words from stored batches instead 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from typing import Any
 
 from msgspec import Struct
@@ -17,10 +17,10 @@ from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, TRANSFER, Transfe
 from node.ledger.statuses import TransferCode
 
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
-_PRINCIPAL, _PENDING = int(TransferCode.PRINCIPAL), int(TransferFlag.PENDING)
+PRINCIPALS, _PENDING = frozenset({int(TransferCode.PRINCIPAL)}), int(TransferFlag.PENDING)
 _LEG = struct.Struct("<16xQQ24x16s16xHH")  # from TRANSFER: debit_account, credit_account, group ID, code, flags
 _LINKS = struct.Struct("<40xQQQ")  # from OUTCOME: debit_previous, credit_previous, original
-_RECORD = struct.Struct("<QQ16xq24xIH")  # from PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind
+_RECORD = struct.Struct("<QQ16xq24xIH15xB")  # from PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind, reason_2
 _LEG_BYTES, _LINKS_BYTES, _RECORD_BYTES = TRANSFER.itemsize, OUTCOME.itemsize, PAYMENT.itemsize
 
 
@@ -32,6 +32,7 @@ class PaymentMade(Struct, frozen=True, gc=False):
     timestamp_ns: int
     reference: int  # the reference of its principal leg
     was_reserved: bool
+    reason_2: int
 
 
 class Batches(dict[int, tuple[AppliedBatch, int, int]]):
@@ -48,8 +49,10 @@ class Batches(dict[int, tuple[AppliedBatch, int, int]]):
         return found
 
 
-def payments_made(batches: Batches, account: int, reference: int, transfers_max: int) -> tuple[list[PaymentMade], bool]:
-    """Return the account's payments from this transfer back, newest first, and whether the walk reached the end."""
+def payments_made(
+    batches: Batches, account: int, reference: int, transfers_max: int, codes: Set[int]
+) -> tuple[list[PaymentMade], int]:
+    """Return the account's payments from this transfer back, newest first, and the next unread transfer or 0."""
     made = []
     for _ in range(transfers_max):
         if not reference:
@@ -60,18 +63,25 @@ def payments_made(batches: Batches, account: int, reference: int, transfers_max:
         debit_previous, credit_previous, original = _LINKS.unpack_from(outcomes.data, offset * _LINKS_BYTES)
         if not debit:  # a post or void takes its accounts from the pending transfer
             debit = _debit_account(batches, original)
-        elif debit == account and code == _PRINCIPAL:
+        elif debit == account and code in codes:
             record = _record(batch.entry[payments_at:transfers_at], group, offset)
             if record is not None:
-                low, high, amount_minor, _, kind = record
+                low, high, amount_minor, _, kind, reason = record
                 was_reserved = bool(flags & _PENDING)
                 made.append(
                     PaymentMade(
-                        high << 64 | low, kind, credit, amount_minor, batch.timestamp_ns, reference, was_reserved
+                        high << 64 | low,
+                        kind,
+                        credit,
+                        amount_minor,
+                        batch.timestamp_ns,
+                        reference,
+                        was_reserved,
+                        reason,
                     )
                 )
         reference = debit_previous if debit == account else credit_previous
-    return made, not reference
+    return made, reference
 
 
 def _debit_account(batches: Batches, reference: int) -> int:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.raft.v1.raft_pb2 import Command
@@ -9,6 +11,7 @@ from kibubu.rails.v1 import rails_pb2
 from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
+from node.ledger import fraud_stops
 from node.ledger.columns import Column
 from node.ledger.statuses import FraudDecision
 from node.payments.kinds import KINDS
@@ -16,7 +19,7 @@ from node.protection import DAY_NS
 from node.service.accounts.customer_records import PIN_CHANGE
 from node.service.accounts.pin_origin import note_of_change
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments import protection
+from node.service.payments import payer_history, protection
 from node.service.payments.calls import unpacked
 from node.service.payments.order import Request, Signing
 from node.service.payments.pipeline import PaymentPipeline
@@ -109,7 +112,7 @@ async def test_all_exits_share_one_allowance_after_a_swap(she, mode):
 
 def test_every_kind_that_a_customer_can_pay_is_covered_or_known_to_be_harmless():
     uncovered = {
-        one.kind.name for one in KINDS.values() if not one.payer_kinds and not protection._takes_money_out(one)
+        one.kind.name for one in KINDS.values() if not one.payer_kinds and not payer_history.takes_money_out(one)
     }
     assert uncovered == {
         "SAVE", "LOCK_SAVINGS", "WITHDRAW_SAVINGS", "REVERSAL", "REFUND", "OVERDRAFT_REPAYMENT", "RECEIVE_FROM_PARTNER",
@@ -184,7 +187,7 @@ async def test_failed_payment_gives_the_allowance_back(she):
 
 
 async def test_incoming_payments_cannot_push_spending_out_of_sight(she, monkeypatch):
-    monkeypatch.setattr(protection, "RECENT_WALK_MAX", 3)
+    monkeypatch.setattr(payer_history, "RECENT_WALK_MAX", 3)
     await she.swap()
     assert await she.pay({}, 90_000) == OK
     for _ in range(3):
@@ -192,10 +195,39 @@ async def test_incoming_payments_cannot_push_spending_out_of_sight(she, monkeypa
     assert await she.pay({}, 20_000) == EXCEEDED
 
 
+@pytest.mark.parametrize(("event", "allowance_minor"), [("swap", 100_000), ("reset", 200_000)])
+async def test_further_swap_or_reset_does_not_renew_the_allowance(she, event, allowance_minor):
+    she.scoring("off")
+    assert await she.pay({}, 300_000) == OK
+    for days, status in ((0, OK), (0, EXCEEDED), (3, OK)):
+        she.days_pass(days)
+        await she.swap() if event == "swap" else she.reset()
+        assert await she.pay({}, allowance_minor) == status
+
+
+async def test_long_history_is_counted_exactly_with_few_reads(she, monkeypatch):
+    await she.swap()
+    for rail in [{}, AIRTIME] * 20:
+        await she.pay(rail, 1_000)
+    view = she.leader.view
+    monkeypatch.setattr(view.past, "payment", read := Mock(wraps=view.past.payment))
+    assert protection.allowance_of(view, 404, she.account, view.time_ns()).left_minor == 60_000
+    assert read.call_count == payer_history.SHARED_ROUTE_READS_MAX
+
+
+async def test_unread_payments_count_against_a_known_destination(she, monkeypatch):
+    monkeypatch.setattr(payer_history, "SHARED_ROUTE_READS_MAX", 1)
+    await she.pays_with_outcomes(BANK, rails_pb2.OUTCOME_SETTLED, amount_minor=150_000)
+    she.days_pass(8)
+    await she.swap()
+    assert [await she.pay(BANK, 110_000) for _ in range(3)] == [RESERVED, RESERVED, EXCEEDED]
+
+
 async def test_refusal_opens_no_challenge(she):
     await she.swap()
     she.check.would_ask = True
     assert await she.pay({}, 100_100) == EXCEEDED
+    assert not fraud_stops.stops(she.node.store.columns[she.account], she.leader.now_ns)
     she.check.would_ask = False
     assert await she.pay({}) == OK
 

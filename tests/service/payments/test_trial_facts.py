@@ -41,7 +41,8 @@ async def test_the_trial_and_the_node_gather_equal_facts(node):
         )
         payment[IS_KNOWN] = kind in RAILS and ledger.is_known(columns[she.account], payment)
         columns[she.account, [PIN_SET, TIER]] = store.columns[she.account][[PIN_SET, TIER]]
-        of_node = Payer(view, settings, she.account, now_ns).facts(order, payments[0].reporters)
+        payer = Payer(view, settings, she.account, now_ns)
+        of_node = payer.with_sums(payer.with_payee(payer.worst_facts(order, payments[0].reporters, None), order))
         both = of_node, controls.facts(columns, payment, controls.reporters(payment))
         gathered.append([one._replace(**SUMS) if is_exempt(settings, one) else one for one in both])
         controls.note_payment(columns, payment, NO_OBSTACLES)
@@ -65,6 +66,8 @@ async def test_the_trial_and_the_node_gather_equal_facts(node):
     await she.swap()
     await pay_everybody()
     she.reset()
+    await pay_everybody()
+    await she.swap()
     await pay_everybody()
     for of_node, of_trial in gathered:
         assert of_node == of_trial

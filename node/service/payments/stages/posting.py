@@ -20,6 +20,7 @@ from node.payments.tariffs import Fee
 from node.protection import REPORTERS_MAX, REPORTERS_REASON
 from node.service.accounts.notices import notice_command
 from node.service.accounts.pin_origin import note_of_change
+from node.service.fraud.rules import WHILE_COOLING
 from node.service.payments import challenges, waits
 from node.service.payments.extensions import AllMerchantNotes
 from node.service.payments.order import OK, Order
@@ -76,6 +77,8 @@ def record_of(payment: StagedPayment) -> bytes:
     order, fee, risk, legs, status = payment.order, payment.fee, payment.risk, payment.legs, payment.status
     id_lo, id_hi = split_id(order.payment_id)
     reason_1, reason_2, reason_3 = (*risk.reasons, 0, 0, 0)[:3]
+    if payment.is_cooling and payment.transfers:
+        reason_2, reason_3 = WHILE_COOLING, reason_2
     if payment.reporters:
         reason_3 = REPORTERS_REASON + min(payment.reporters, REPORTERS_MAX)
     return _PAYMENT.pack(

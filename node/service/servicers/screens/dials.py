@@ -76,13 +76,13 @@ class Dials:
         return parties.account(ledger, "msisdn", number) == send.payee
 
 
-def _last_sends(history: tuple[list[PaymentMade], bool]) -> list[PaymentMade] | None:
+def _last_sends(history: tuple[list[PaymentMade], int]) -> list[PaymentMade] | None:
     """Return the newest send to each recent payee, or None if the scanned history is too short to tell."""
-    payments, is_whole = history
+    payments, unread = history
     seen, sends = set(), []
     for one in payments:
         if one.kind in REPEATABLE and one.payee not in seen:
             seen.add(one.payee)
             if one.kind == _SEND:
                 sends.append(one)
-    return sends[:LAST_PAYEES_MAX] if is_whole or len(sends) >= LAST_PAYEES_MAX else None
+    return sends[:LAST_PAYEES_MAX] if not unread or len(sends) >= LAST_PAYEES_MAX else None
