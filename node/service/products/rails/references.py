@@ -12,6 +12,7 @@ import hashlib
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from itertools import product
+from math import ceil
 
 from node.ledger.tiers import DAY_S, NS
 from node.service.payments.view import LedgerView
@@ -97,7 +98,12 @@ class SettledSearch:
     def _pages(self, wanted: set[tuple[str, str]]) -> Iterator[list[Outgoing]]:
         view, today = self._view, datetime.fromtimestamp(self._view.time_ns() // 10**9, UTC)
         partners = sorted({name for name, _ in wanted})
-        for ago, partner, currency in product(range(SEARCHED_DAYS), partners, view.store.currencies):
+        # A payment's key has the day on which it was made, which precedes its wait.
+        settings = view.protection.by_ledger(view.time_ns()).values()
+        wait_h = max((max(one.wait_h, one.reported_wait_h) for one in settings), default=0)
+        for ago, partner, currency in product(
+            range(SEARCHED_DAYS + ceil(wait_h / 24)), partners, view.store.currencies
+        ):
             account = routes.partner_account(view.store, currency.letters, partner)
             after_key = prefix = states.day_prefix(account, today - timedelta(days=ago))
             while account and wanted and (page := PROGRESS.page(view.store, after_key, PAGE_MAX, f"{prefix}g")):

@@ -98,6 +98,17 @@ async def test_payment_of_a_wallet_that_was_blocked_meanwhile_is_refunded(hub):
     assert hub.available("wanjiku") == FUNDS_MINOR
 
 
+async def test_reversal_is_found_by_the_partners_reference_two_days_after_the_wait(hub):
+    await hub.wait(WAIT_S)
+    assert await hub.claim("hub") == SENT
+    await hub.report(1, pb.OUTCOME_SETTLED, partner="hub", provider_reference="B-1")
+    await hub.wait(2 * 86_400)
+    query = {"partner": "hub", "provider_reference": "B-1", "denies_delivery": True}
+    await hub.call("RequestQueries", "connector/a", queries=[query])
+    await hub.wait(1)
+    assert await hub.claim("hub") == [(1, pb.ACTION_QUERY)]
+
+
 async def test_approval_sends_it_early(hub):
     request = ProposeWaitReleaseRequest(request_id=raw(9), payment_id=raw(1), reason="Hospital bill")
     proposed = await HoldingsServicer(hub.parts).ProposeWaitRelease(request, Context("care/neema"))
