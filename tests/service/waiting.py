@@ -5,11 +5,11 @@ from dataclasses import replace
 from node.service.settings.protection import TERMS
 
 WAIT_S = 48 * 3_600
-WAITS = 'currency = "KES"\neffective = 2020-01-01T00:00:00Z\nwait_h = 48\nwarns_of_scams = {}\nwait_from_minor = {}\n'
+WAITS = 'currency = "KES"\neffective = 2020-01-01T00:00:00Z\nwait_h = {}\nwarns_of_scams = {}\nwait_from_minor = {}\n'
 
 
-def make_payments_wait(node, from_minor=50_000, *, warns=False):
-    body = WAITS.format(str(warns).lower(), from_minor).encode()
+def make_payments_wait(node, from_minor=50_000, *, warns=False, wait_h=48):
+    body = WAITS.format(wait_h, str(warns).lower(), from_minor).encode()
     node.command(
         put_document={"kind": "protection", "key": TERMS.check_document("", body), "body": body, "author": "a"}
     )

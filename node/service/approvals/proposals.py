@@ -249,7 +249,7 @@ class Proposals:
         if decision.approve and policy.complete is not None:
             completed = policy.complete(self._store, stored.proposed)
             commands, transfers = completed.commands, completed.transfers
-            if all(one.HasField("put_document") for one in commands):  # A group cannot change accounts.
+            if commands and all(one.HasField("put_document") for one in commands):  # A group cannot change accounts.
                 groups = [(1, 0), (len(commands), len(transfers) // TRANSFER.itemsize)]  # The decision stands alone.
         if decision.approve:
             policy.check_approval(self._store, stored.proposed, self._time_ns())

@@ -18,7 +18,7 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.records import TRANSFER, Records, TransferFlag
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus, TransferCode
-from node.ledger.tiers import NS
+from node.ledger.tiers import DAY_S, NS
 from node.payments.kinds import Agent
 from node.payments.limits import available_minor
 from node.payments.plan import Leg, derived_id, pack_chain
@@ -31,6 +31,7 @@ from node.service.payments.view import LedgerView
 from node.service.records.codecs import ID_KEY, TEXT
 from node.service.records.record_type import RecordType, always
 from node.service.rpc.admission import Admission
+from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 ACCOUNT, CODE = "waits", TransferCode.PROTECTION_WAIT
@@ -77,11 +78,18 @@ async def mark(store: LedgerStore, admission: Admission, payment: StagedPayment)
     if not payment.transfers or not can_wait(payment.order):
         payment.wait_s = 0
         return
+    if payment.status is PaymentStatus.VOUCHER_WAITS:  # It must not expire before it can be redeemed.
+        payment.wait_s = min(payment.wait_s, payment.order.posting.waits_s - DAY_S)
     legs = np.frombuffer(bytearray(payment.transfers), TRANSFER)
     legs["reference"][0] = MARK << 32 | payment.wait_s
     payment.transfers = legs.tobytes()
     if payment.status not in _WITH_PAYER:
         await suspense_account(store, admission, int(_arrival(legs)["ledger"]), ACCOUNT, "Waiting money")
+
+
+def check_closing(store: LedgerStore, account: int) -> None:
+    if account == find_system_account(store, store.columns.item(account, Column.LEDGER), ACCOUNT):
+        raise InvalidRequestError(f"account_number: account {account} cannot be closed, because waits need it")
 
 
 def wait_s_of(legs: Records) -> int:
@@ -159,20 +167,19 @@ def freeing(
     return Freed(_linked(packed), freed_minor)
 
 
-def with_waits_resumed(view: LedgerView, chain_id: int, voids: bytes) -> bytes:
+def with_waits_resumed(store: LedgerStore, chain_id: int, voids: bytes, now_ns: int) -> bytes:
     """Extend the voids of a rejected recovery, so that the money which `freeing` gave it waits again."""
-    store = view.store
     for number in range(FREED_MAX):
         freed = store.lookup_transfer(derived_id(chain_id, "wait-freed", number))
         if freed is None or int(freed.outcome["status"]) or not is_of_wait(store, freed):
             break
         wait = _wait(store.transfer_at(int(freed.outcome["original"])))
-        transfer_id, now_ns = derived_id(chain_id, "wait-resumed", number), view.time_ns()
+        transfer_id, from_ns = derived_id(chain_id, "wait-resumed", number), now_ns
         if (first := store.lookup_transfer(transfer_id)) is not None and is_of_wait(store, first):
-            now_ns = wait.until_ns - int(first.record["timeout_s"]) * NS  # A retry must repeat the same chain.
+            from_ns = wait.until_ns - int(first.record["timeout_s"]) * NS  # A retry must repeat the same chain.
         elif RELEASE.version(store, wait.payment_id):
             continue
-        if again := wait.again(transfer_id, int(freed.record["reference"]), now_ns):
+        if again := wait.again(transfer_id, int(freed.record["reference"]), from_ns):
             voids = _linked(voids) + again
     return voids
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from kibubu.payments.v1 import payments_pb2 as pb
+from kibubu.rails.v1.rails_pb2 import GetOutgoingPaymentResponse
 from kibubu.review.v1 import review_pb2
 
 from cluster.operations import payments
@@ -19,6 +20,20 @@ def test_yes_alone_does_not_say_again(monkeypatch: pytest.MonkeyPatch) -> None:
     assert not caller.asked["MakePayment"].payment.again
     said(monkeypatch, caller, *command, "--again")
     assert caller.asked["MakePayment"].payment.again
+
+
+@pytest.mark.parametrize("kind", [pb.PAYMENT_KIND_SEND_MONEY, pb.PAYMENT_KIND_SEND_TO_BANK])
+def test_pay_shows_the_wait_and_offers_to_cancel_only_an_outgoing_payment(kind) -> None:
+    caller = ScriptedCaller(MakePayment=pb.MakePaymentResponse(outcome={"wait_until_ns": 86_400 * 10**9}))
+    shown = " ".join(drawn(payments.pay(caller, pb.Payment(kind=kind, currency="KES"), "2468", "", "", str)).split())
+    assert "the money waits until 1970-01-02 03:00:00" in shown
+    assert ("stop-payment" in shown) == (kind == pb.PAYMENT_KIND_SEND_TO_BANK)
+
+
+def test_rails_show_gives_the_end_of_a_wait(monkeypatch) -> None:
+    found = GetOutgoingPaymentResponse(payment={"currency": "KES", "state": 1, "not_before_time_ns": 86_400 * 10**9})
+    shown = said(monkeypatch, ScriptedCaller(GetOutgoingPayment=found), "rails", "show", "UK55F7AQHX")
+    assert "not sent before: 1970-01-02 00:00" in shown
 
 
 def test_a_rule_is_set_in_minutes(monkeypatch: pytest.MonkeyPatch) -> None:

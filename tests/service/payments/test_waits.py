@@ -138,6 +138,29 @@ async def test_court_takes_free_money_first_and_then_waiting_money(bank):
     assert ((await bank.reverse(bank.friend, paid.receipt)).status, bank.has()) == (0, (0, 0))
 
 
+@pytest.mark.parametrize(("pays_out", "left"), [(False, (10_000, 50_000)), (True, (0, 20_000))])
+async def test_money_waits_again_if_the_court_releases_it(bank, pays_out, left):
+    await bank.pay()
+    hold = {"request_id": bank.new_id(), "account_number": bank.friend.account, "reference": "HC 1"}
+    for minor in (25_000, 40_000):
+        await bank.call("PlaceCourtHold", AMINA, amount_minor=minor, **hold)
+    bank.wait(WAIT_S - 60)
+    proposed = await bank.call("ProposeCourtHoldEnd", "care/neema", pays_out=pays_out, **hold)
+    assert (await bank.lending.approve(proposed.proposal_id), bank.has()) == ("ok", left)
+    await bank.lending.days_pass(0.01)
+    await bank.pay(bank.other, payee=bank.me.phone, amount_minor=100)
+    assert bank.has() == (sum(left), 0)
+
+
+async def test_waits_cannot_be_turned_off_by_closing_their_account(bank):
+    paid = await bank.pay()
+    (wait,) = waits.of_account(bank.store, bank.friend.account)
+    await bank.reverse(bank.friend, paid.receipt)
+    closing = {"account_number": wait.suspense, "change_flags": {"add": AccountFlag.CLOSED}}
+    with pytest.raises(AbortedError, match="waits need"):
+        await bank.call("UpdateAccounts", AMINA, updates=[{"request_id": bank.new_id(), **closing}])
+
+
 async def test_lender_is_repaid_only_after_the_wait(bank):
     assert (await bank.lending.pay(bank.friend, 30_000)).borrowed_minor
     paid = await bank.pay()
@@ -187,6 +210,14 @@ async def test_voucher_is_not_paid_out_until_its_wait_ends(bank):
     redeem = {"kind": Kind.REDEEM_VOUCHER, "original_receipt": paid.receipt, "secret": paid.voucher_secret}
     assert (await bank.pay(bank.agent, **redeem)).status_name == "original_may_still_be_stopped"
     await bank.lending.approve(await bank.propose_release(paid))
+    assert (await bank.pay(bank.agent, **redeem)).status_name == "ok"
+
+
+async def test_longest_wait_leaves_a_day_to_redeem_a_voucher(bank):
+    make_payments_wait(bank.node, wait_h=7 * 24)
+    paid = await bank.pay(kind=Kind.SEND_TO_UNREGISTERED, payee="254799000001")
+    bank.wait(6 * 86_400 + 1)
+    redeem = {"kind": Kind.REDEEM_VOUCHER, "original_receipt": paid.receipt, "secret": paid.voucher_secret}
     assert (await bank.pay(bank.agent, **redeem)).status_name == "ok"
 
 

@@ -24,6 +24,8 @@ from node.service.accounts.suspense import suspense_account
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.reservations import letters_of
 from node.service.approvals.summaries import Summary, account_text, money_text
+from node.service.payments import waits
+from node.service.payments.history import payment_id_of
 from node.service.payments.holdings import fund_accounts, recovery_of
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
@@ -124,7 +126,7 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
         "The money is on hold.\n",
         f"The money moves to {letters_of(ledger)}/{ACCOUNT}.\n"
         if pays_out
-        else "The holder can use the money again.\n",
+        else "The holder can use the money again, unless it is still in a wait.\n",
     )
 
 
@@ -134,4 +136,12 @@ def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int
         raise InvalidRequestError("proposal_id: another proposal has already ended this hold; reject this one")
 
 
-END = ProposalPolicy("court-hold", _summarise, APPROVERS, _check_approval)
+def _complete(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
+    """Released money that was waiting before the hold waits again."""
+    (_, legs, pays_out), transfers = _proposed(store, proposed), proposed.transfers
+    for chain_id in () if pays_out else dict.fromkeys(map(payment_id_of, legs)):
+        transfers = waits.with_waits_resumed(store, chain_id, transfers, store.last_timestamp_ns)
+    return raft_pb2.Proposed(transfers=transfers)
+
+
+END = ProposalPolicy("court-hold", _summarise, APPROVERS, _check_approval, _complete)

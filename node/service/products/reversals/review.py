@@ -126,7 +126,7 @@ class ReversalDecisions:
         verb, end = (b"approve:", TransferFlag.POST) if decision.approve else (b"refuse:", TransferFlag.VOID)
         packed = self._view.past.pack_end(stored, verb + decision.person.encode(), end, TransferCode.REVERSAL_END)
         if not decision.approve:
-            packed = waits.with_waits_resumed(self._view, id_of(stored), packed)
+            packed = waits.with_waits_resumed(self._store, id_of(stored), packed, self._view.time_ns())
         return await end_reservation(self._store, self._admission, packed)
 
 
