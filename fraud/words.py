@@ -86,7 +86,7 @@ WORDS = {
     "rule_sim_cool_down": "the SIM was swapped within the cool-down, and the amount is not small",
     "rule_unproven": "an earlier question to the payer is open, or was answered wrongly",
     "rule_known_destination": "the payer has paid this outside number as much before, so it passes",
-    "rule_cooling_off": "the amount exceeds the allowance after a PIN reset",
+    "rule_cooling_off": "the payer has an allowance after a SIM swap or a PIN reset",
     "rule_scam_warning": "the payer was warned of a scam",
     "rule_reported_payee": "other customers have reported the payee",
     "rule_cap": "the amount is above the cap",

@@ -24,8 +24,10 @@ from fraud.recovery.thieves import ThievesMonth, Way
 from fraud.simulate.check import ASSUMED
 from fraud.simulate.ledger import WATCH
 from fraud.simulate.population import AMOUNT, BANK, DAY_NS, HOUR_NS, KIND, WALLET
+from node.ledger import fraud_stops
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.statuses import FraudDecision
+from node.ledger.usage import SIM_SHIFT, TIER
 from node.protection import Obstacles, Protection, Reach
 from node.service.fraud.rules import FraudRules
 
@@ -174,6 +176,17 @@ def test_a_report_reaches_later_payments_until_it_is_rejected_and_thieves_cannot
     controls.reject(1, (recipient,), now_ns)
     controls.report(complaint)
     assert controls.obstacles(columns, payment, row) == Obstacles()
+
+
+@pytest.mark.parametrize(("cooling_days", "stops"), [(3, 0), (0, 1)])
+def test_stops_are_counted_and_cleared_as_on_a_node(trial, cooling_days, stops):
+    controls, now_ns = protected(None, Protection(cooling_days=cooling_days))(trial.stage), trial.stage.from_ns
+    columns = ThievesMonth(trial.stage, 1, BEHAVIOUR, controls).columns
+    columns[2, TIER] |= now_ns // 10**9 << SIM_SHIFT
+    controls.note_refusal(columns, payment := np.array([now_ns, 2, 3, 1, 0, 50_000_00, 0, 0, 0, 0]))
+    assert fraud_stops.stops(columns[2], now_ns) == stops
+    controls.note_payment(columns, payment, Obstacles(warns=True))
+    assert not fraud_stops.stops(columns[2], now_ns)
 
 
 def test_targets_for_losses_are_relative_and_those_for_costs_absolute():

@@ -88,7 +88,8 @@ class PayerHistory:
             for one in young[:count] + [one for one in made if one.timestamp_ns <= self._old_ns][:count]:
                 self._reads_left -= 1
                 if (stored := self._view.past.payment(one.payment_id)) is not None:
-                    by_payee[self._payee(order := self.order(one, stored))].append((order, stored))
+                    order = self.order(one, stored)
+                    by_payee[self._payee(order)].append((order, stored))
             self._read[route] = Read(by_payee, sum(one.amount_minor for one in young[count:]))
         return self._read[route]
 
