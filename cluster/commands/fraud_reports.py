@@ -84,12 +84,15 @@ def show(number: int) -> None:
 @AS
 @YES
 def uphold(number: int, spare: tuple[str, ...], comment: str, person: str, *, yes: bool) -> None:
-    """Decide that a report is true, and renew its holds."""
+    """Decide that a report is true, and renew its holds.
+
+    Without --spare, the recipients who were spared before remain spared."""
     from cluster.operations.accounts import AccountNameError, find_account
 
     with caller_as(person, AccountNameError) as caller:
-        fields = {"comment": comment, "spared_accounts": [find_account(caller, one).account_number for one in spare]}
-        confirm_at_terminal(f"This upholds {_line(_get(caller, number))}.", yes=yes)
+        before, spared = _get(caller, number), [find_account(caller, one).account_number for one in spare]
+        fields = {"comment": comment, "spared_accounts": spared or before.spared_accounts}
+        confirm_at_terminal(f"This upholds {_line(before)}.", yes=yes)
         _print(_ask(caller, "DecideFraudReport", number=number, state="REPORT_STATE_UPHELD", **fields).report)
 
 

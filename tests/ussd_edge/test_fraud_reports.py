@@ -91,10 +91,11 @@ async def test_id_number_replaces_a_locked_pin(edge):
     assert (await phone.type(edge, "23456789")).text == BLOCKED
 
 
-async def test_report_beyond_the_limit_says_that_it_only_blocked(edge):
+async def test_report_beyond_the_limit_says_that_it_only_blocked(streets, edge):
     for amount in "50", "60":
         await dial(edge, "2", "123456", amount, PIN)
-        await dial(edge, *SCAM, "1", "1", PIN)
+        await dial(edge, *TAKEOVER, "1", "1", PIN)
+        streets.town.node.set_pin(next(reports_since(streets.town.node.store, 0)).account, PIN)
     last = await dial(edge, *TAKEOVER, WANJIKU, "2", PIN, msisdn=BORROWED)
     assert last == "The report was NOT made. You have made too many reports. The account is blocked. Call us: 234."
 

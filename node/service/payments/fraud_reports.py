@@ -8,9 +8,10 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.service.payments.history import id_of
 from node.service.records.codecs import NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, never
-from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.personal_data import Fields
 
 
@@ -22,6 +23,7 @@ class ReportHold(Struct, frozen=True, array_like=True):
     through: str  # the payment that brought the money to the holder
     holder: int
     amount_minor: int
+    wait_end_ns: int = 0  # of the wait that this hold has replaced
 
 
 class FraudReport(JsonRecord, frozen=True, kw_only=True):
@@ -56,6 +58,10 @@ class ReportRegister(JsonRecord, frozen=True, kw_only=True):
     changed: int = 0  # the report that this version opened or decided
 
 
+class OwnReports(JsonRecord, frozen=True):
+    numbers: tuple[int, ...] = ()  # newest first
+
+
 def _personal(fields: Fields, key: str, report: FraudReport) -> FraudReport:
     caller, comment = (fields.of_account(report.account, text) for text in (report.caller, report.comment))
     return replace(report, caller=caller, comment=comment)
@@ -67,6 +73,7 @@ REPORT = RecordType(
 )  # fmt: skip
 REGISTER = RecordType("fraud-report-register", TEXT_KEY, versioned_json(ReportRegister), is_finished=never)
 REGISTER_KEY = "all"
+REPORTER = RecordType("fraud-reporter", NUMBER_KEY, versioned_json(OwnReports), is_finished=never)  # by account
 
 
 def reports_since(store: LedgerStore, since_ns: int) -> Iterator[FraudReport]:
@@ -75,3 +82,10 @@ def reports_since(store: LedgerStore, since_ns: int) -> Iterator[FraudReport]:
         if (report := REPORT.read_or_empty(store, number)).time_ns < since_ns:
             return
         yield report
+
+
+def report_disputing(store: LedgerStore, stored: StoredPayment) -> int:
+    """Return the number of the open or upheld report that disputes this payment, or 0."""
+    key, numbers = f"{id_of(stored):032x}", REPORTER.read_or_empty(store, int(stored.record["payer_account"])).numbers
+    found = (one for one in REPORT.read_each(store, numbers) if key in one.payments)
+    return next((one.number for one in found if one.state != pb.REPORT_STATE_REJECTED), 0)

@@ -12,27 +12,26 @@ from node.ledger.records import asked_id
 from node.protection import DAY_NS
 from node.service.approvals.proposals import EXPIRY_DAYS
 from node.service.payments.fraud_labels import LABEL
-from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport, ReportRegister
+from node.service.payments.fraud_reports import (
+    REGISTER,
+    REGISTER_KEY,
+    REPORT,
+    REPORTER,
+    FraudReport,
+    OwnReports,
+    ReportRegister,
+)
 from node.service.payments.view import LedgerView
 from node.service.products.fraud_reports.holds import HoldPlan, cancel
 from node.service.products.fraud_reports.notices import notify
 from node.service.products.fraud_reports.tracing import amount_of, key_of, payment_at
 from node.service.products.rails.public import waiting_payments
-from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
-from node.service.records.record_type import RecordType, never
 from node.service.records.transaction import Transaction
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 PAYMENTS_MAX = 50  # in one report, which takes the largest
-
-
-class OwnReports(JsonRecord, frozen=True):
-    numbers: tuple[int, ...] = ()  # newest first
-
-
-REPORTER = RecordType("fraud-reporter", NUMBER_KEY, versioned_json(OwnReports), is_finished=never)  # by account
 
 
 def made_by(store: LedgerStore, account: int) -> list[FraudReport]:
@@ -61,7 +60,7 @@ def cancel_waiting(view: LedgerView, transaction: Transaction, report: FraudRepo
     cancelled_minor = sum(amount_of(one) for one in payments if cancel(view, transaction, one))
     if cancelled_minor:  # Transfers need a write beside them.
         transaction.put(REPORTER, report.account, transaction.read_or_empty(REPORTER, report.account))
-    return replace(report, cancelled_minor=cancelled_minor)
+    return replace(report, cancelled_minor=report.cancelled_minor + cancelled_minor)
 
 
 def open_case(view: LedgerView, transaction: Transaction, report: FraudReport, hold_ns: int) -> FraudReport:
@@ -70,6 +69,18 @@ def open_case(view: LedgerView, transaction: Transaction, report: FraudReport, h
     earlier = transaction.read_or_empty(REPORTER, report.account)
     transaction.put(REPORTER, report.account, OwnReports((number, *earlier.numbers)))
     notify(transaction, report, report.account, pb.REPORT_OCCASION_REPORTED)
+    _write(view.store, transaction, report)
+    return report
+
+
+def extend(
+    view: LedgerView, transaction: Transaction, number: int, late: Sequence[StoredPayment], hold_ns: int
+) -> FraudReport:
+    """Add payments to a report that was just opened."""
+    before = transaction.read_or_empty(REPORT, number)
+    keys, disputed_minor = (*before.payments, *map(key_of, late)), before.disputed_minor + sum(map(amount_of, late))
+    report = cancel_waiting(view, transaction, replace(before, payments=keys, disputed_minor=disputed_minor))
+    report = HoldPlan(view, transaction, report).place(0 if report.is_limited else hold_ns)
     _write(view.store, transaction, report)
     return report
 

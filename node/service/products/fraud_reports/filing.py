@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from kibubu_client.phones import normalised
 from node.ledger.columns import Column
+from node.ledger.features import HOUR_NS
 from node.ledger.records import TRANSFER
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.plan import derived_id
@@ -19,7 +20,7 @@ from node.service.accounts import blocks
 from node.service.accounts.closings import is_closed
 from node.service.accounts.suspense import suspense_account
 from node.service.approvals.staff_rules import HOLDERS, kind_of
-from node.service.payments.fraud_reports import REPORT, FraudReport
+from node.service.payments.fraud_reports import REPORT, REPORTER, FraudReport
 from node.service.payments.order import OK
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
@@ -71,7 +72,7 @@ def _draft(view: LedgerView, request: pb.ReportFraudRequest, staff: str) -> Frau
 
 def _reach(view: LedgerView, settings: Protection, draft: FraudReport, earlier: Sequence[FraudReport]) -> Reach:
     now_ns, rejected = view.time_ns(), (one for one in earlier if one.state == pb.REPORT_STATE_REJECTED)
-    recent, row = _recent(view, earlier), view.store.columns[draft.account]
+    recent, row = _counted(view, draft, earlier), view.store.columns[draft.account]
     return reach(
         settings, knows_pin=draft.proof == _PIN, knows_id=draft.proof != _PIN, age_ns=0, earlier_reports=len(recent),
         is_by_care=draft.proof == _STAFF,
@@ -80,8 +81,10 @@ def _reach(view: LedgerView, settings: Protection, draft: FraudReport, earlier: 
     )  # fmt: skip
 
 
-def _recent(view: LedgerView, reports: Sequence[FraudReport]) -> list[FraudReport]:
-    return [one for one in reports if view.time_ns() < one.time_ns + 30 * DAY_NS]
+def _counted(view: LedgerView, draft: FraudReport, earlier: Sequence[FraudReport]) -> list[FraudReport]:
+    """Return the reports that limit this one. A thief cannot use up those that block, and still go on paying."""
+    recent = (one for one in earlier if view.time_ns() < one.time_ns + 30 * DAY_NS)
+    return [one for one in recent if one.has_blocked or not draft.has_blocked]
 
 
 def _filed(draft: FraudReport, earlier: Sequence[FraudReport]) -> FraudReport | None:
@@ -120,11 +123,14 @@ class ReportFiling:
                 await suspense_account(store, self._parts.admission, ledger, handle, name)
             for attempts_left in reversed(range(ATTEMPTS_MAX)):
                 transaction = Transaction(store, view.time_ns(), staff or "customer")
+                position = store.applied_position
                 status, report = await asyncio.to_thread(
                     self._prepare, transaction, request, settings, draft, may_hold=attempts_left > 0
                 )
                 is_duplicate = not status and not transaction.savepoint()
                 if is_duplicate or await self._commit(transaction, report):
+                    if report.has_blocked and not status and not is_duplicate:
+                        report = await self._with_late_payments(request, settings, report, position)
                     return self._response(status, draft, report, is_duplicate=is_duplicate)
         raise UnknownOutcomeError(
             "the ledger refused the report, but may have blocked the wallet; retry with the same ID"
@@ -136,7 +142,7 @@ class ReportFiling:
     ) -> tuple[int, FraudReport]:  # fmt: skip
         view, now_ns = self._view, transaction.now_ns
         # The transaction reads the list, so that it fails if an earlier call's report is still on its way.
-        earlier = REPORT.read_each(self._store, transaction.read_or_empty(cases.REPORTER, draft.account).numbers)
+        earlier = REPORT.read_each(self._store, transaction.read_or_empty(REPORTER, draft.account).numbers)
         if (filed := _filed(draft, earlier)) is not None:
             return OK, filed
         named = tracing.disputed_in(view, draft.account, request, now_ns - settings.report_within_days * DAY_NS)
@@ -145,7 +151,7 @@ class ReportFiling:
         keys, disputed_minor = (*map(tracing.key_of, payments),), sum(map(tracing.amount_of, payments))
         report = replace(draft, time_ns=now_ns, payments=keys, disputed_minor=disputed_minor)
         report = cases.cancel_waiting(view, transaction, report)
-        if draft.proof != _STAFF and len(_recent(view, earlier)) >= settings.reports_max:
+        if draft.proof != _STAFF and len(_counted(view, draft, earlier)) >= settings.reports_max:
             return CustomerStatus.TOO_MANY_REPORTS, report
         allowed = _reach(view, settings, draft, earlier)
         report = replace(report, is_limited=not allowed.steps)
@@ -165,6 +171,20 @@ class ReportFiling:
         groups = [*[(1, 0)] * len(block), (len(writes), len(transfers) // TRANSFER.itemsize)]
         applied = await self._parts.admission.submit(commands=block + writes, transfers=transfers, groups=groups)
         return not any(one.status for one in applied.commands[len(block) :])
+
+    async def _with_late_payments(
+        self, request: pb.ReportFraudRequest, settings: Protection, report: FraudReport, read_position: int
+    ) -> FraudReport:
+        """Add the payments that were applied after the report had read the wallet, but before its block."""
+        view, hold_ns = self._view, settings.report_hold_h * HOUR_NS
+        named = await asyncio.to_thread(tracing.disputed_in, view, report.account, request, report.time_ns - HOUR_NS)
+        late = cases.unreported([one for one in named if one.position > read_position], [report])
+        for _ in range(ATTEMPTS_MAX if late else 0):
+            transaction = Transaction(self._store, view.time_ns(), "customer")
+            extended = await asyncio.to_thread(cases.extend, view, transaction, report.number, late, hold_ns)
+            if await transaction.commit(self._parts.admission):
+                return extended
+        return report
 
     def _response(
         self, status: int, draft: FraudReport, report: FraudReport, *, is_duplicate: bool

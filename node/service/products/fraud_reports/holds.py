@@ -114,6 +114,7 @@ class HoldPlan:
         self._gained = totals((account, hold.amount_minor) for hold, account in self._old.items())  # by account
         self._room: dict[str, int] = {}  # by payment: how much more its recipient can be held for
         self._from_waits = Counter[tuple[int, int]]()  # by holder and payment
+        self._wait_ends = {one.through: one.wait_end_ns for one in self._old}
         self._cancelled: set[int] = set()
 
     def place(self, hold_ns: int) -> FraudReport:
@@ -127,18 +128,33 @@ class HoldPlan:
         for (holder, payment_id), minor in (+self._from_waits).items():
             transaction.transfers += waits.freeing(view, new_id(), holder, minor, payment_id, only_own=True).transfers
         ledger = self._store.columns.item(report.account, Column.LEDGER)
+        hold_ns = max([hold_ns, *(one.wait_end_ns - transaction.now_ns for one in self._new)])
         legs = [
             Leg(account, view.parties.system(ledger, ACCOUNT), hold.amount_minor, CODE, ledger, hold_ns // NS,
                 transfer_id=int(hold.transfer, 16), narrative=hold.through.encode(), reference=report.number)
             for hold, account in self._new.items()
         ]  # fmt: skip
         transaction.transfers += pack_chain(new_id(), [*map(ending, self._old), *legs])
+        transaction.transfers += b"".join(self._resumed_waits(ledger))
         report = replace(report, holds=(*self._new,), hold_end_ns=transaction.now_ns + hold_ns if legs else 0)
         old, new = (totals((one.holder, one.amount_minor) for one in holds) for holds in (self._old, self._new))
         for holder in old | new:
             occasion = pb.REPORT_OCCASION_HELD if new[holder] else pb.REPORT_OCCASION_RELEASED
             notify(transaction, report, holder, occasion, new[holder] or old[holder])
         return report
+
+    def _resumed_waits(self, ledger: int) -> Iterator[bytes]:
+        """Let released money wait again. Otherwise a thief could end a wait with a report that is rejected."""
+        kept = totals((one.through, one.amount_minor) for one in self._new)
+        waited = totals(((one.holder, one.through), one.amount_minor) for one in self._old if one.wait_end_ns)
+        for (holder, key), held_minor in waited.items():
+            number, suspense = int(key, 16), self._view.parties.system(ledger, waits.ACCOUNT)
+            minor = min(held_minor + self._from_waits[holder, number] - kept[key], self._free(holder)[holder])
+            if minor > 0:
+                self._gained[holder] -= minor
+                until_ns = waits.unless_released(self._store, number, self._wait_ends[key])
+                wait = waits.Wait(0, number, minor, until_ns, holder, suspense, ledger)
+                yield wait.again(new_id(), minor, self._transaction.now_ns)
 
     def _follow(self, disputed: StoredPayment) -> None:
         """Look for what the recipient lacks, first in its payments that still wait, and then at its later payees."""
@@ -175,12 +191,14 @@ class HoldPlan:
         waiting_minor = min(wanted_minor, self._waiting_minor(holder, through))
         self._from_waits[holder, id_of(through)] += waiting_minor
         self._gained[holder] += waiting_minor
+        key, ends = key_of(through), [one.until_ns for one in waits.of_payment(self._store, through)]
+        end_ns = max(ends, default=self._wait_ends.get(key, 0))
         for account, free_minor in self._free(holder).items():
             if minor := min(wanted_minor - held_minor, free_minor):
-                self._new[ReportHold(f"{new_id():032x}", key_of(disputed), key_of(through), holder, minor)] = account
+                self._new[ReportHold(f"{new_id():032x}", key_of(disputed), key, holder, minor, end_ns)] = account
                 self._gained[account] -= minor
                 held_minor += minor
-        self._room[key_of(through)] -= held_minor
+        self._room[key] -= held_minor
         return held_minor
 
     def _free(self, holder: int) -> dict[int, int]:

@@ -15,7 +15,7 @@ from node.ledger.records import asked_id
 from node.protection import DAY_NS
 from node.service.approvals.reservations import letters_of
 from node.service.limits import REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX
-from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport, reports_since
+from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, REPORTER, FraudReport, reports_since
 from node.service.payments.history import receipt_text
 from node.service.payments.mini_statement import counterparty
 from node.service.payments.view import LedgerView
@@ -91,7 +91,7 @@ def listed(view: LedgerView, request: pb.ListFraudReportsRequest) -> pb.ListFrau
     numbers: Sequence[int]
     if account := request.account_number:
         holding = holds.by_report(store, account) if account <= store.accounts_total else ()
-        numbers = sorted({*cases.REPORTER.read_or_empty(store, account).numbers, *holding}, reverse=True)
+        numbers = sorted({*REPORTER.read_or_empty(store, account).numbers, *holding}, reverse=True)
     elif request.unrecovered:
         numbers = [*islice(_unrecovered(view), end + 1)]
     elif request.all:

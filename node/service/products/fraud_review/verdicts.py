@@ -21,6 +21,7 @@ from node.service.approvals.maker_checker import approvers_missing
 from node.service.approvals.reservations import end_reservation
 from node.service.fraud.thresholds import Thresholds
 from node.service.payments import named_parties
+from node.service.payments.fraud_reports import report_disputing
 from node.service.payments.waits import with_reservation
 from node.service.records.codecs import ID_KEY, plain_json
 from node.service.records.record_type import RecordType
@@ -69,6 +70,9 @@ class Verdicts:
             )
         if waits and not isinstance(stored, HeldChain) and named_parties.is_blocked(self._store, stored):
             raise InvalidRequestError("payment_id: this payment cannot be decided while one of its parties is frozen")
+        releases = waits and opinion.verdict == RELEASE
+        if releases and not isinstance(stored, HeldChain) and (number := report_disputing(self._store, stored)):
+            raise InvalidRequestError(f"verdict: must be refuse, unless fraud report {number} is rejected first")
         if waits:
             needed = analysts_needed(self._thresholds(), stored)
             agreeing = [

@@ -17,6 +17,7 @@ from node.service.products.fraud_reports import cases, filing, holds
 from node.service.products.rails import routes
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN
+from tests.service.payments.test_waits import Down
 from tests.service.products.fraud_reports.hotline import ANALYST, CARE, DAY_S, SCAM, TAKEOVER, take_reports
 from tests.service.products.rails.hub import BANK, PLAN
 from tests.service.products.savings.bank import offer
@@ -86,12 +87,16 @@ async def test_limits_protect_a_merchant_but_never_prevent_a_block(bank):
         await bank.pay(amount_minor=1_000, **shop)
         answer = await bank.report()
         assert (answer.status_name, answer.held_minor) == ("ok", held_minor)
+    for _ in range(2):  # A thief could have made the two reports that did not block.
+        await bank.send(bank.me, bank.mule, 1_000)
+        assert (await bank.report(kind=TAKEOVER)).held_minor == 1_000
+        bank.node.set_pin(bank.me.account, PIN)
     await bank.send(bank.me, bank.mule, 5_000)
     assert (await bank.report(kind=TAKEOVER)).status_name == "too_many_reports"
     assert is_blocked(bank.store, bank.me.account)
     by_care = await bank.call("ReportFraud", CARE, request_id=bank.new_id(), kind=SCAM, account_number=bank.me.account)
     assert by_care.held_minor == 5_000
-    for wanted, numbers in ({}, [4, 5, 6, 3]), ({"all": True, "skip": 4}, [2, 1]), ({"account_number": 2**60}, []):
+    for wanted, numbers in ({}, [*range(4, 9), 3]), ({"all": True, "skip": 6}, [2, 1]), ({"account_number": 2**60}, []):
         assert [one.number for one in (await bank.call("ListFraudReports", ANALYST, **wanted)).reports] == numbers
 
 
@@ -120,6 +125,9 @@ async def test_an_id_number_counts_only_once_and_only_if_the_owner_may_have_lost
 
     refused = await by_id("87654321")
     assert refused == await by_id() == await by_id(msisdn=STRANGER)
+    for _ in range(2):  # The thief tries to use up the reports.
+        await bank.send(bank.me, bank.mule, 1_000)
+        await bank.report()
     bank.wait(2 * DAY_S)
     bank.node.set_pin(bank.me.account, "9753")
     guesses = [(await by_id(f"8765432{at}", from_msisdn=STRANGER)).status_name for at in range(4)]
@@ -128,7 +136,7 @@ async def test_an_id_number_counts_only_once_and_only_if_the_owner_may_have_lost
     assert not is_blocked(bank.store, bank.me.account)
     bank.wait(DAY_S)
     request_id = bank.new_id()
-    assert [(await by_id(request_id=request_id)).number for _ in range(2)] == [1, 1]
+    assert [(await by_id(request_id=request_id)).number for _ in range(2)] == [3, 3]
     assert is_blocked(bank.store, bank.me.account)
     assert await by_id() == refused
 
@@ -159,6 +167,64 @@ async def test_a_case_opens_even_if_the_money_moves_meanwhile(bank, monkeypatch,
     monkeypatch.setattr(filing.ReportFiling, "_commit", late)
     assert ((await bank.report(kind=TAKEOVER)).number, bank.held(bank.mule)) == (1, [held_minor])
     assert bank.notices(bank.me) == [(pb.REPORT_OCCASION_REPORTED, 0)]
+
+
+async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeypatch):
+    await bank.send(bank.me, bank.mule, 5_000)
+    commit = filing.ReportFiling._commit
+
+    async def late(*arguments):
+        await bank.send(bank.me, bank.other, 3_000)
+        return await commit(*arguments)
+
+    monkeypatch.setattr(filing.ReportFiling, "_commit", late)
+    answer = await bank.report(kind=TAKEOVER, since_s=600)
+    assert (answer.disputed_minor, answer.held_minor, bank.held(bank.mule, bank.other)) == (
+        8_000,
+        8_000,
+        [5_000, 3_000],
+    )
+
+
+async def test_a_report_never_shortens_a_wait(bank):
+    processor = bank.leader.pipeline.processor
+    processor.risk = replace(processor.risk, fraud=None)
+    take_reports(bank.town, "wait_from_minor = 1\nwait_h = 48\nreport_hold_h = 1\nwarns_of_scams = false")
+    for decisions in [], ["REJECTED"], ["spared"], ["UPHELD", "REJECTED"] * 2:
+        bank.new_people()
+        await bank.send(bank.me, bank.mule, 5_000)
+        bank.town.fund([(bank.mule.account, 9_000)])
+        bank.town.set_flags(bank.mule.account, AccountFlag.FROZEN)
+        assert (await bank.report()).held_minor == 5_000
+        for one in decisions:
+            await (bank.judge(spared_accounts=[bank.mule.account]) if one == "spared" else bank.judge(one))
+        for seconds, held_minor in (2 * DAY_S - 60, 5_000), (120, 0):
+            bank.wait(seconds)
+            assert bank.held(bank.mule) == [held_minor], decisions
+
+
+async def test_renewing_a_hold_on_a_part_of_a_wait_does_not_free_the_rest(bank):
+    processor = bank.leader.pipeline.processor
+    processor.risk = replace(processor.risk, fraud=None)
+    await bank.send(bank.me, bank.mule, 3_000)
+    bank.town.fund([(bank.mule.account, 2_000)])
+    take_reports(bank.town, "wait_from_minor = 1\nwarns_of_scams = false")
+    await bank.send(bank.mule, bank.other, 5_000)
+    await bank.report()
+    assert ((await bank.judge()).held_minor, bank.held(bank.other)) == (3_000, [5_000])
+
+
+async def test_a_reported_payment_is_not_released_from_review(bank):
+    processor = bank.leader.pipeline.processor
+    processor.risk = replace(processor.risk, fraud=Down(), unscored_allow_max_minor=100)
+    release = {"payment_id": bank.new_id(), "verdict": "VERDICT_RELEASE"}
+    assert (await bank.pay(payment_id=release["payment_id"])).status_name == "held_for_review"
+    await bank.report()
+    with pytest.raises(AbortedError, match="fraud report 1"):
+        await bank.call("DecideHeldPayment", ANALYST, **release)
+    await bank.judge("REJECTED")
+    await bank.call("DecideHeldPayment", ANALYST, **release)
+    assert bank.gained_minor(bank.friend) == 50_000
 
 
 async def test_a_later_payee_is_held_only_for_what_it_received_however_many_report(bank):
