@@ -15,6 +15,7 @@ import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import AccountKind, Column
+from node.ledger.layout import P_AMOUNT, P_EXPIRES_NS, P_REF
 from node.ledger.records import TRANSFER, Records, TransferFlag
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus, TransferCode
@@ -148,9 +149,13 @@ def is_of_wait(store: LedgerStore, transfer: StoredTransfer) -> bool:
 
 
 def add_waiting(store: LedgerStore, account: int, waiting: payments_pb2.WaitingMoney) -> None:
-    for one in of_account(store, account):
-        waiting.amount_minor += one.amount_minor
-        waiting.until_time_ns = max(waiting.until_time_ns, one.until_ns)
+    """Add up the account's waits without reading each, because a reported till can have thousands."""
+    rows = store.waiting_rows((CODE,), debit_account=account, timed=True)
+    while len(rows) and not is_of_wait(store, store.transfer_at(oldest := int(rows[:, P_REF].min()))):
+        rows = rows[rows[:, P_REF] > oldest]
+    if len(rows):
+        waiting.amount_minor += int(rows[:, P_AMOUNT].sum())
+        waiting.until_time_ns = max(waiting.until_time_ns, int(rows[:, P_EXPIRES_NS].max()))
 
 
 def freeing(

@@ -320,14 +320,21 @@ class LedgerReader:
     def waiting_references(
         self, codes: Sequence[int], *, debit_account: int = 0, held: bool = False, timed: bool | None = None
     ) -> list[int]:
-        """Return the references of the active pending transfers with these codes, oldest first.
+        """Return the references of `waiting_rows`, oldest first."""
+        rows = self.waiting_rows(codes, debit_account=debit_account, held=held, timed=timed)
+        return sorted(rows[:, layout.P_REF].tolist())
+
+    def waiting_rows(
+        self, codes: Sequence[int], *, debit_account: int = 0, held: bool = False, timed: bool | None = None
+    ) -> Int64s:
+        """Return the pending table's rows of the active transfers with these codes.
 
         `held` adds the raw transfers that the fraud check held. A non-zero `debit_account` selects one payer. `timed`
         selects only the transfers with a time-out (True) or only those without (False).
         """
         with self._applying:
             if debit_account and not int(self._state.columns[debit_account, Column.DEBITS_PENDING]):
-                return []  # the usual case
+                return np.empty((0, layout.P_CODE + 1), np.int64)  # the usual case
             rows = self._state.pending_rows
             # Each row is a cache line, so filter on one column first and read the others only for the few matches.
             some = rows[rows[:, layout.P_DEBIT] == debit_account] if debit_account else rows
@@ -336,7 +343,7 @@ class LedgerReader:
             waits = some[:, layout.P_STATE] == layout.ACTIVE
             if timed is not None:
                 waits &= (some[:, layout.P_EXPIRES_NS] != 0) == timed
-            return sorted(some[waits, layout.P_REF].tolist())
+            return some.compress(waits, axis=0)
 
     def count_held(self, codes: Sequence[int], ending_by_ns: int) -> tuple[int, int]:
         """Count the active pending transfers with a time-out that have these codes or were held by the fraud check.
