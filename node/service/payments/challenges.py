@@ -243,10 +243,12 @@ class ChallengePolicy:
         """Return whether only a warning was answered, although the payer could give a proof.
 
         A thief could otherwise collect warnings while the account looks quiet, and answer them all afterwards.
+        Without customer protection there are no warnings.
         """
-        signing = self._order.signing
-        is_weak = signing.answer and signing.question not in fraud_stops.PROOFS
-        return bool(is_weak and proof_for(self._view, self._order, self._now_ns).question)
+        view, order, now_ns = self._view, self._order, self._now_ns
+        if not order.signing.answer or order.signing.question in fraud_stops.PROOFS:
+            return False
+        return view.protection(order.ledger, now_ns) is not None and bool(proof_for(view, order, now_ns).question)
 
     def in_doubt(self, decision: FraudDecision) -> FraudDecision:
         """Return the decision for an account with an unanswered or failed proof.

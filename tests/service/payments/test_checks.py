@@ -81,6 +81,14 @@ async def test_three_guesses_a_day_count_for_all_agents_and_a_retry_counts_once(
     assert [await she.tries(**CASH), await she.shows()] == [NEEDED, OK]
 
 
+async def test_nobody_uses_up_the_guesses_without_the_customers_pin(she):
+    assert await she.tries(**CASH, pin="0001") == "pin_wrong"
+    assert [await she.shows(one) for one in (ID, *["11111111"] * 3)] == [NOT_ASKED] * 4
+    assert await she.tries(**CASH) == NEEDED
+    assert [await she.shows("11111111", agent="20002") for _ in range(3)] == [NOT_ASKED] * 3
+    assert await she.shows() == OK
+
+
 async def test_concurrent_guesses_get_no_extra_answers(she):
     await she.tries(**CASH)
     answers = await asyncio.gather(*(she.shows(f"1111111{at}") for at in range(8)), return_exceptions=True)
@@ -126,6 +134,13 @@ async def test_a_warning_never_replaces_a_proof(she):
     asked = await she.pay(99, question_max=5)
     assert (asked.question, asked.warning) == (p.QUESTION_ID_DIGITS, p.FRAUD_WARNING_SCAM)
     assert [await she.tries(ID_ENDING), await she.tries(ID_ENDING)] == [OK, OK]  # The first proof spares no warning.
+
+
+async def test_without_protection_the_question_that_was_asked_decides(node):
+    she = Wanjiku(node)
+    she.sidecar.decision = FraudDecision.ALLOW
+    answer = "002" if (await she.pay(1)).question == p.QUESTION_RECEIVER_DIGITS else "2"
+    assert (await she.answer(1, answer, question_max=5)).status_name == OK
 
 
 @pytest.mark.parametrize("higher", [0, 900_000])
