@@ -111,6 +111,7 @@ class Facts(NamedTuple):
     probability: float | None = None  # of fraud; None in watch mode and without a score
     is_own_bank: bool = False
     own_limit_minor: int = 0  # the customer's own limit for 24 hours, or 0 for none
+    is_voucher: bool = False
 
 
 class Obstacles(NamedTuple):
@@ -177,13 +178,13 @@ def obstacles(settings: Protection, facts: Facts) -> Obstacles:
     found = next((one for one in allowances(settings, facts) if facts.amount_minor > one.left_minor), NO_OBSTACLES)
     if found.refuses or facts.exit is Exit.AIRTIME:
         return found
+    is_cash = facts.exit is Exit.CASH or facts.is_voucher
+    needs_id = is_cash and _is_unusual(settings, facts, settings.id_check_risk_minor, settings.id_check_from_minor)
     if facts.exit is Exit.CASH:
-        return found._replace(
-            checks_id=_is_unusual(settings, facts, settings.id_check_risk_minor, settings.id_check_from_minor)
-        )
+        return found._replace(checks_id=needs_id)
     risk_minor = settings.wait_outside_risk_minor if facts.exit is Exit.PARTNER else settings.wait_inside_risk_minor
     is_unusual = _is_unusual(settings, facts, risk_minor, settings.wait_from_minor)
-    wait_h = settings.wait_h if is_unusual else 0
+    wait_h = settings.wait_h if is_unusual or needs_id else 0  # A voucher's recipient has no recorded ID to check.
     reporters_min = settings.business_reporters_min if facts.exit is Exit.BUSINESS else settings.reporters_min
     if 0 < reporters_min <= facts.reporters:
         return found._replace(waits_ns=max(wait_h, settings.reported_wait_h) * HOUR_NS, warns=True, cites_reports=True)

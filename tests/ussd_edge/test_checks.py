@@ -38,6 +38,12 @@ async def test_the_agent_checks_the_id_and_is_told_to_pay_once(streets, wire):
     assert [texts.count(one) for one in ("not withdrawn", "First check the ID", "Pay out")] == [1, 1, 1]
 
 
+async def test_a_voucher_waits_where_cash_would_need_an_id(streets, wire):
+    vouchers = [(CUSTOMERS, ("8", "0799000001", amount, PIN), "Withdrawal code") for amount in ("300", "200")]
+    texts = await walk(streets, wire, "id_check_from_minor = 50_000\nwait_h = 48", *vouchers)
+    assert {"200.00" in one for one in texts.split("\n") if "26/11" in one} == {True}
+
+
 async def test_a_warning_stays_on_the_screen_until_it_is_answered(streets, wire):
     texts = await walk(
         streets, wire, CHECKS,

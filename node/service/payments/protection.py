@@ -137,7 +137,7 @@ class Payer:
         return self.events._replace(
             amount_minor=order.amount_minor, exit=self._exit(order), reporters=reporters, probability=probability,
             new_today_minor=self._most_minor(f.SUM_1D), new_since_swap_minor=week_minor,
-            new_since_reset_minor=week_minor,
+            new_since_reset_minor=week_minor, is_voucher=order.terms.kind is PaymentKind.SEND_TO_UNREGISTERED,
         )  # fmt: skip
 
     def with_sums(self, facts: Facts) -> Facts:
