@@ -10,6 +10,7 @@ import pytest
 from kibubu_client import NotAppliedError, UnknownOutcomeError
 from node.service.payments.fraud_reports import reports_since
 from tests.service.one_node import PIN
+from tests.service.products.rails.hub import PLAN
 from tests.ussd_edge.phone import KES
 from tests.ussd_edge.test_menu_config import STANDARD
 from tests.ussd_edge.test_rails import typed
@@ -78,6 +79,38 @@ async def test_unregistered_phone_reports_a_takeover_and_sees_no_amount(streets,
     assert asked.text.startswith("Wrong PIN. 2 tries left.\nThis blocks 0712000001 ")
     assert (await typed(streets, edge, phone, PIN, dials=False)).text == BLOCKED
     assert (disputed(streets), streets.fares) == ([50_00], 0)
+
+
+async def test_block_leads_to_a_report_with_the_same_pin(streets, edge):
+    await dial(edge, "1", OTIENO, "70", PIN)
+    assert (await dial(edge, "14", WANJIKU, PIN, msisdn=BORROWED)).endswith("Dial again and enter 22.")
+    guesses = await dial(edge, *TAKEOVER, WANJIKU, "1", "1357", "1358", "1359", PIN, msisdn=OTIENO)
+    assert guesses.startswith("That PIN cannot be used.")
+    assert await dial(edge, *TAKEOVER, WANJIKU, "1", PIN, msisdn=BORROWED) == BLOCKED
+    assert disputed(streets) == [70_00]
+    assert "is blocked" in await dial(edge)
+
+
+async def test_another_phone_gets_no_more_guesses_at_a_locked_pin(edge):
+    await dial(edge, "5", "1357", "1358", "1359")
+    assert (await dial(edge, *TAKEOVER, WANJIKU, "1", PIN, msisdn=BORROWED)).startswith("That PIN cannot be used.")
+
+
+@pytest.mark.parametrize("wire", WIRES)
+async def test_another_phone_corrects_a_mistyped_payee(streets, edge, wire):
+    await dial(edge, "1", OTIENO, "70", PIN)
+    asked = await typed(streets, edge, phone := wire(BORROWED), *SCAM, WANJIKU, "0712000020", PIN)
+    assert asked.text.startswith("The account is blocked. No such payment")
+    assert (await typed(streets, edge, phone, "0712-000-002", PIN, dials=False)).text == BLOCKED
+    assert disputed(streets) == [70_00]
+
+
+@pytest.mark.parametrize("number", ["ab00014579", "0001-4579"])
+async def test_bank_account_is_reported_as_it_was_typed(streets, edge, number):
+    streets.town.client.partner.load(PLAN.replace('nuban_code = "011"', ""))
+    await typed(streets, edge, AfricasTalking(), "20", "1", number, "500", PIN)
+    await dial(edge, *SCAM, "1", number, PIN)
+    assert disputed(streets) == [500_00]
 
 
 async def test_id_number_replaces_a_locked_pin(edge):

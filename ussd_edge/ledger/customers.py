@@ -87,15 +87,13 @@ async def _change_pin(holder: PhoneReader, ids: StepIds, ask: AskChangePin) -> A
 
 async def _report_fraud(holder: PhoneReader, ids: StepIds, ask: AskReportFraud) -> Answer:
     request = fraud_reports_pb2.ReportFraudRequest(
-        request_id=ids.of(ask.step, f"report {ask.number} {ask.since_s} {ask.receipt} {ask.payee}"),
+        request_id=ids.of(ask.step, f"report {ask.number} {ask.since_s} {ask.payee}"),
         kind=fraud_reports_pb2.FRAUD_KIND_TAKEOVER if ask.since_s else fraud_reports_pb2.FRAUD_KIND_SCAM,
         msisdn=ask.number, currency=holder.currency, from_msisdn=holder.msisdn, pin=ask.proof if ask.is_pin else "",
         id_number="" if ask.is_pin else ask.proof,
     )  # fmt: skip
     if ask.since_s:
         request.since_s = ask.since_s
-    elif ask.receipt:
-        request.receipt = ask.receipt
     elif ask.payee:
         request.payee = ask.payee
     done = await holder.client.report_fraud(request)

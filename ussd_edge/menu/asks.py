@@ -174,7 +174,7 @@ class AskBlock:
 class AskReportFraud:
     """Report fraud on the account of this number. `proof` is that account's PIN, or its owner's ID number.
 
-    A takeover has `since_s`. A scam has a `receipt`, a `payee`, or neither for the last payment.
+    A takeover has `since_s`. A scam has a `payee`, which may be a receipt, or nothing for the last payment.
     """
 
     number: str
@@ -182,7 +182,6 @@ class AskReportFraud:
     is_pin: bool
     step: int
     since_s: int = 0
-    receipt: str = ""
     payee: str = ""
 
 

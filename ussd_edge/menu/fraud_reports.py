@@ -48,6 +48,14 @@ def view(at: MenuState) -> Asking[View]:
     return at.view(words.say(OR_CHOOSE, prompt=words(field.prompt)), f"{fields.USUAL} {usual}")
 
 
+def after_block(at: MenuState) -> Asking[str]:
+    """Return the line that leads from a block to a report, because a block alone recovers nothing."""
+    if journeys.REPORT_FRAUD in availability.unavailable((yield AskRails()).rails):
+        return ""
+    key = at.words.layout.keyed(at.words.layout.home)[journeys.REPORT_FRAUD]
+    return at.words.say(N_("Money missing? Dial again and enter {key}."), key=key)
+
+
 def _confirmation(at: MenuState) -> Asking[View]:
     words, which = at.words, at.place.given[1]
     names = _PERIODS if at.place.node is journeys.REPORT_TAKEOVER else {fields.USUAL: _LAST_PAYMENT}
@@ -81,18 +89,15 @@ def report(at: MenuState, proof: str) -> Asking[Mark]:
     ask = AskReportFraud(_victim(at), proof, is_pin, at.step)
     if at.place.node is journeys.REPORT_TAKEOVER:
         ask.since_s = _PERIODS_H[which] * 3_600
-    elif phones.normalised(which, words.currency.letters):
-        ask.payee = fields.payee_of(which, words.currency)
-    elif fields.RECEIPT.accepts(which, words.currency) and not which.isdigit():
-        ask.receipt = which.upper()
     elif which != fields.USUAL:
-        ask.payee = which.replace(" ", "")
+        ask.payee = which
     answer = yield ask
     if answer.status in ("pin_wrong", UNKNOWN):
         return at.failed(answer)
     if answer.status in _CORRECTABLE:
         notice, back = _CORRECTABLE[answer.status]
-        return InputResult(words(notice), at.accepted[: len(at.accepted) - back])
+        said = (_BLOCKED, notice) if answer.report.is_blocked else (notice,)
+        return InputResult(" ".join(map(words, said)), at.accepted[: len(at.accepted) - back])
     if answer.status == "ok":
         number = words.say(N_("Report {number} received."), number=answer.report.number)
         return InputResult(f"{number} {_effects(words, answer.report)}", outcome="ok", recap=number)

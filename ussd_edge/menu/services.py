@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from kibubu_client.amounts import typed_minor
+from kibubu_client.phones import normalised
 from ussd_edge.menu import (
     account_texts,
     consents,
@@ -135,7 +136,12 @@ def _refuse(at: MenuState, _: str) -> Asking[Mark]:
 
 def _lock(at: MenuState, pin: str) -> Asking[Mark]:
     ask = AskBlock(payee_of(at.place.given[0], at.words.currency), pin, at.step)
-    return _done(at, ask, LOCKED)
+    mark = yield from _done(at, ask, LOCKED)
+    is_other = normalised(ask.number, at.words.currency.letters) != at.phone.number  # A blocked phone has no menu.
+    is_blocked = isinstance(mark, InputResult) and mark.outcome == "ok"
+    if is_other and is_blocked and (hint := (yield from fraud_reports.after_block(at))):
+        return InputResult(f"{at.words.say(LOCKED)} {hint}", outcome="ok")
+    return mark
 
 
 def _ask_for_payment(at: MenuState, pin: str) -> Asking[Mark]:

@@ -95,7 +95,7 @@ def _pin(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentS
         return PaymentStatus.PIN_NOT_SET
     if not pin_rules.is_well_formed(payment.pin):
         return PaymentStatus.PIN_MALFORMED
-    if flags & _LOCKED:
+    if flags & _LOCKED and not (signing.ignores_block and signer[_TRIES] < PIN_TRIES_MAX):
         return PaymentStatus.PIN_LOCKED
     if view.key_ring.is_right(order.signer_account, payment.pin, stored):
         payment.pin_verdict = _RIGHT

@@ -146,7 +146,9 @@ class ReportFiling:
         if (filed := _filed(draft, earlier)) is not None:
             return OK, filed
         named = tracing.disputed_in(view, draft.account, request, now_ns - settings.report_within_days * DAY_NS)
-        if not (payments := cases.unreported(named, earlier)) and not draft.has_blocked:
+        # The victim of a scam must learn of a mistyped payee, even if the wallet is blocked now.
+        needs_payment = not draft.has_blocked or (draft.kind == pb.FRAUD_KIND_SCAM and draft.proof == _PIN)
+        if not (payments := cases.unreported(named, earlier)) and needs_payment:
             return CustomerStatus.NOTHING_TO_REPORT, draft
         keys, disputed_minor = (*map(tracing.key_of, payments),), sum(map(tracing.amount_of, payments))
         report = replace(draft, time_ns=now_ns, payments=keys, disputed_minor=disputed_minor)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hmac
 
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
+from msgspec.structs import replace
 
 from kibubu_client.currencies import clock_of_ledger
 from node.ledger.columns import Column
@@ -20,7 +21,7 @@ from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.identity import read_id_number
 from node.service.limits import ID_TRIES_MAX, PERMIT_S
 from node.service.payments import pin_orders
-from node.service.payments.order import OK, Order
+from node.service.payments.order import OK, Order, Signing
 from node.service.product import NodeParts
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, always
@@ -46,7 +47,10 @@ def answer(status: int, tries_left: int = 0) -> pb.ReportFraudResponse:
 async def check_pin(
     parts: NodeParts, request: pb.ReportFraudRequest, account: int, other_phone: str, *, is_filed: bool
 ) -> pb.ReportFraudResponse:
-    """Check the PIN like a payment's. Another phone's wrong PINs count against that phone, as when it blocks."""
+    """Check the PIN like a payment's. Another phone's wrong PINs count against that phone, as when it blocks.
+
+    Victims often block first, so another phone's PIN is compared even then. A right one does not end the block.
+    """
     view, purpose = parts.view, b"report %b %b" % (request.request_id, other_phone.encode())
     if not account:
         return answer(PaymentStatus.PAYER_NOT_FOUND)
@@ -55,7 +59,7 @@ async def check_pin(
     )
     order = Order(try_id, OF_OWN_ACCOUNT, view.store.columns.item(account, Column.LEDGER), 0, account, account)
     if other_phone:
-        order = pin_orders.from_other_phone(view, order, other_phone)
+        order = pin_orders.from_other_phone(view, replace(order, signing=Signing(ignores_block=True)), other_phone)
     outcome = await parts.pipeline.decide(order, request.pin)
     if other_phone and outcome.status == PaymentStatus.PIN_WRONG:
         if warnings := pin_orders.warnings_to_owner(view, order):

@@ -111,7 +111,11 @@ def disputed_in(view: LedgerView, account: int, request: pb.ReportFraudRequest, 
                 "".join(request.payee.split()),
                 letters_of(view.store.columns.item(account, Column.LEDGER)),
             )
-            numbers = {typed, typed.upper(), typed.removeprefix("+"), normalised(typed, currency)} - {""}
-            return [one for one in found if counterparty(view, account, one)[1] in numbers]
+            numbers = {typed, typed.upper().replace("-", ""), typed.removeprefix("+"), normalised(typed, currency)} - {
+                ""
+            }
+            paid = [one for one in found if counterparty(view, account, one)[1] in numbers]
+            # A phone asks for either in one field, and an outside account number can look like a receipt.
+            return paid or [one for one in found if receipt_text(view.store, one) in numbers]
     of_day = (one for one in found if one.timestamp_ns > found[0].timestamp_ns - DAY_NS)
     return [one for one in of_day if counterparty(view, account, one) == counterparty(view, account, found[0])]

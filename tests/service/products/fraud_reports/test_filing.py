@@ -248,7 +248,7 @@ async def test_a_full_report_takes_the_largest_payments(bank, monkeypatch):
 
 async def test_the_caller_and_the_comment_are_encrypted_and_an_export_names_no_staff(bank):
     bank.node.encrypt()
-    await bank.report(from_msisdn=STRANGER)
+    await bank.report(kind=TAKEOVER, from_msisdn=STRANGER)
     assert (await bank.judge(comment="Her nephew")).comment == "Her nephew"
     body = bank.store.stored_document(REPORT.name, "1").body.decode()
     assert not any(text in body for text in (STRANGER, "nephew"))

@@ -126,7 +126,7 @@ class ReportFraudRequest(_message.Message):
     """all payments of this many seconds; by phone, only for a takeover"""
     receipt: _builtins.str
     payee: _builtins.str
-    """all payments to this phone, business or outside account number"""
+    """all payments to this phone, business or outside account number; if none, it is a receipt"""
     payment_id: _builtins.bytes
     def __init__(
         self,
@@ -174,7 +174,7 @@ class ReportFraudResponse(_message.Message):
     tries_left: _builtins.int
     """after a wrong PIN or ID number"""
     is_blocked: _builtins.bool
-    """also set with too_many_reports"""
+    """also set with too_many_reports and nothing_to_report"""
     number: _builtins.int
     """of the report"""
     duplicate: _builtins.bool
