@@ -74,14 +74,16 @@ def train(
     by_payments: bool = False,
     fraud_share: float = 0.0,
     harm_minor: float = 0.0,
+    fitted: Fitted | None = None,
+    costs: Costs | None = None,
 ) -> Card:
     """Train a model, write model.cbm, card.json, metrics.json and CARD.md to `output`, and return the card.
 
     `fraud_share` is the fraud rate that the probabilities are calibrated for; 0 means the history's own.
     `harm_minor` is what a fraud costs its victim besides the amount. Raises DataError or LeakError, in which case
-    nothing is written.
+    nothing is written. A model that is already `fitted` is only calibrated and evaluated.
     """
-    split = Split(history, by_payments=by_payments)
+    split, costs = Split(history, by_payments=by_payments), costs or Costs()
     leaks = leaky_features(
         history.features[split.earlier],
         history.fraud[split.earlier],
@@ -91,13 +93,13 @@ def train(
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(f"one feature alone passes AUPRC {AUPRC_MAX}: {named}; --allow-leaky trains anyway")
-    fitted = learn(history, split.earlier, seed, budget, echo, HARM_SIZE_RANGE if harm_minor else SIZE_RANGE)
+    fitted = fitted or learn(history, split.earlier, seed, budget, echo, HARM_SIZE_RANGE if harm_minor else SIZE_RANGE)
     raw = trees_of(fitted.classifier).raw(history.features)
     slope, shift = fit_platt(raw[split.middle], history.fraud[split.middle], history.row_weights[split.middle])
     own_share = _fraud_share(history, split.middle)
     fraud_share = fraud_share or own_share
     log_odds = slope * raw[split.later] + shift
-    later = report(history.only(split.later), log_odds, own_share, fraud_share, Costs(), harm_minor)
+    later = report(history.only(split.later), log_odds, own_share, fraud_share, costs, harm_minor)
     shift += prior_shift(own_share, fraud_share)
     probabilities = platt(raw, slope, shift)
     output.mkdir(parents=True, exist_ok=True)
@@ -107,7 +109,7 @@ def train(
         "feature_names": list(features.FEATURE_NAMES),
         "platt": [slope, shift],
         "fraud_share": fraud_share,
-        "costs": asdict(Costs()),
+        "costs": asdict(costs),
         "harm_minor": harm_minor,
         "data": source
         | {

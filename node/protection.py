@@ -53,18 +53,18 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     # Waits
     wait_h: Hours = 72
     wait_inside_risk_minor: Amount = 600_00
-    wait_outside_risk_minor: Amount = 200_00
+    wait_outside_risk_minor: Amount = 250_00
     wait_from_minor: Amount = 100_000_00
     # Cooling-off. It ends before a payee who was first paid during it can become established.
-    cooling_days: Annotated[int, Meta(ge=0, le=6)] = 3
-    cooling_growth: Annotated[int, Meta(ge=1, le=5)] = 3  # each day multiplies the allowance by this
-    swap_allowance_minor: Amount = 2_000_00
+    cooling_days: Annotated[int, Meta(ge=0, le=6)] = 2
+    cooling_growth: Annotated[int, Meta(ge=1, le=5)] = 5  # each day multiplies the allowance by this
+    swap_allowance_minor: Amount = 5_000_00
     reset_allowance_minor: Amount = 30_000_00
     exempts_own_bank: bool = True
     # Customers' own limits
     own_limit_raise_h: Hours = 0  # the wait for a higher limit
     # Identity checks
-    id_check_risk_minor: Amount = 200_00
+    id_check_risk_minor: Amount = 250_00
     id_check_from_minor: Amount = 100_000_00
     # Scam warnings, from the thresholds of waits
     warns_of_scams: bool = True

@@ -11,9 +11,10 @@ from cluster.commands.shared_options import AS, AUTHOR, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
 from cluster.output import Report
-from kibubu_admin.layout import OPERATOR
+from kibubu_admin.layout import OPERATOR, PROJECT_ROOT
 
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
+_PROTECTION = PROJECT_ROOT / "fraud" / "protection_model"
 _HISTORY = click.option(
     "--history", type=click.Path(path_type=Path), default=Path("fraud-history"), show_default=True,
     help="The folder that caches the ledger's history, as for `train`.",
@@ -24,6 +25,7 @@ _HISTORY = click.option(
 @click.option(
     "--use", type=_FOLDER, help="Use the model in this folder if it is better on the newest labelled payments."
 )
+@click.option("--protection", is_flag=True, help="Use the shipped model for customer protection, as --use does.")
 @click.option("--force", is_flag=True, help="With --use: skip the comparison.")
 @click.option(
     "--challenge", type=_FOLDER, help="Run the model in this folder in shadow mode: it scores but does not decide."
@@ -32,7 +34,14 @@ _HISTORY = click.option(
 @_HISTORY
 @YES
 def change_model(
-    *, use: Path | None, force: bool, challenge: Path | None, roll_back: bool, history: Path, yes: bool
+    *,
+    use: Path | None,
+    protection: bool,
+    force: bool,
+    challenge: Path | None,
+    roll_back: bool,
+    history: Path,
+    yes: bool,
 ) -> None:
     """Show or change the model in use.
 
@@ -42,8 +51,9 @@ def change_model(
     from cluster.fraud import models
     from cluster.host.plan_state import INSTALL_BUNDLES_HINT
 
-    if (use is not None) + (challenge is not None) + roll_back > 1:
-        raise click.UsageError("give only one of --use, --challenge and --roll-back")
+    if (use is not None) + (challenge is not None) + roll_back + protection > 1:
+        raise click.UsageError("give only one of --use, --protection, --challenge and --roll-back")
+    use = _PROTECTION if protection else use
     if force and use is None:
         raise click.UsageError("--force goes with --use")
     with caller_as(OPERATOR) as caller:
@@ -57,6 +67,8 @@ def change_model(
             use_if_better(caller, layout, use, history, click.echo)
         elif folder is not None:
             models.load(caller, layout, folder, as_challenger=use is None)
+        if protection:
+            models.keep(layout, _PROTECTION, models.champion(caller, layout.fraud_address))
         if roll_back:
             models.roll_back(caller, layout)
         if use is not None or roll_back:

@@ -127,7 +127,7 @@ def try_model(
     customers the check interrupts.
     """
     from fraud.commands import try_models
-    from fraud.model import SECOND, SHIPPED
+    from fraud.model import PROTECTION, SECOND, SHIPPED
 
     if (protection is not None or no_model) and not recovery:
         raise click.UsageError("--protection and --no-model need --recovery")
@@ -142,7 +142,7 @@ def try_model(
             raise click.UsageError("--recovery cannot be combined with --beside or --curve")
         with expected(ValueError, OSError):
             settings = None if protection is None else settings_in(protection)
-            folder = None if no_model else model or SHIPPED
+            folder = None if no_model else model or (PROTECTION if settings else SHIPPED)
             tables, measured = try_recovery(folder, recovery, customers, seed, settings, ablates=ablate)
         print_tables(tables, 160)
         output.result(recovery=measured)
@@ -234,6 +234,7 @@ def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None
     help="With --data ledger: the folder that caches the history, so that the next training reads only newer "
     "payments.",
 )  # fmt: skip
+@click.option("--protection", is_flag=True, help="Rebuild the protection model, which learns from adaptive thieves.")
 def train_model(
     *,
     data: Path | None,
@@ -247,6 +248,7 @@ def train_model(
     allow_leaky: bool,
     label_maturity_days: float,
     history: Path,
+    protection: bool,
 ) -> None:
     """Train on the earlier part of a history, evaluate on the later part, and write the model and its model card.
 
@@ -256,7 +258,13 @@ def train_model(
 
     search = Search(trials, tune_minutes)
     with expected(ValueError, OSError):
-        if form == "paysim":
+        if protection:
+            from fraud.recovery import training
+
+            if data or form == "paysim" or trials or tune_minutes or allow_leaky:
+                raise click.UsageError("--protection takes only --customers, --days, --seed and --output")
+            training.make(customers, days, seed, target, click.echo)
+        elif form == "paysim":
             if data is None:
                 raise click.UsageError("--format paysim needs --data FILE")
             train_paysim(data, target, seed, click.echo, search, allow_leaky=allow_leaky)

@@ -61,7 +61,8 @@ def test_a_payment_through_a_familiar_partner_looks_like_one_to_a_new_payee(
         for debit, credit in ((payer, partner), (partner, payer), (4, partner), (partner, 5)):
             f.update(columns, debit, credit, 50_000, PRINCIPAL, NOW - days_ago * 24 * HOUR)
     assert seen(columns, payer, partner, 40_000, NOW)["relation_count"] == 3
-    assert seen(columns, payer, partner, 40_000, NOW, kind) == seen(columns, payer, stranger, 40_000, NOW, seen_as)
+    expected = seen(columns, payer, stranger, 40_000, NOW, seen_as) | {"route_recency": 4, "route_age_h": 721}
+    assert seen(columns, payer, partner, 40_000, NOW, kind) == expected
 
 
 def test_a_payment_is_seen_on_both_sides() -> None:

@@ -8,7 +8,7 @@ import pytest
 from click.testing import Result
 
 from cluster.operations import lifecycle
-from fraud.model import SHIPPED
+from fraud.model import PROTECTION, SHIPPED, sha256_of
 from kibubu_admin.calls import Caller
 from kibubu_admin.layout import FRAUD, Layout
 from kibubu_admin.nodes import processes
@@ -131,3 +131,8 @@ def test_models_change_while_the_sidecar_runs(cluster: Layout, operator: Caller,
     assert "model_dir" in bad.output
     assert fraud(cluster, "model", "--roll-back").exit_code == 0
     assert fraud(cluster, "model", "--roll-back", "--use", str(SHIPPED)).exit_code == 2
+    protection = sha256_of(PROTECTION / "model.cbm")
+    assert f"champion {protection[:8]}" in fraud(cluster, "model", "--protection").output
+    assert sha256_of(cluster.own_fraud_model / "model.cbm") == protection  # A restart loads this copy.
+    assert f"champion {first}" in fraud(cluster, "model", "--roll-back").output
+    assert not cluster.own_fraud_model.exists()
