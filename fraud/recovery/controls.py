@@ -111,8 +111,9 @@ class Controls(Defences):
 
     def note_payment(self, columns: Ints, payment: Ints, obstacles: Obstacles) -> None:
         settings, payer, facts = self._settings, payment.item(p.PAYER), self.facts(columns, payment)
-        if obstacles.warns:  # On a node, the answer to a warning clears earlier stops.
-            fraud_stops.note_answer(columns[payer], False, True, facts.now_ns)
+        row, now_ns = columns[payer], facts.now_ns
+        if obstacles.warns and fraud_stops.stops(row, now_ns) and not fraud_stops.standing(row, now_ns):
+            fraud_stops.note_stop(row, False, now_ns)  # On a node, an answered warning counts after other stops.
         if not protection.is_exempt(settings, facts):
             is_cooling = protection.allowances(settings, facts)
             carried_until_ns = protection.cooling_ends_ns(settings, facts.now_ns) if is_cooling else 0

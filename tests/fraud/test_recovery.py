@@ -179,14 +179,14 @@ def test_a_report_reaches_later_payments_until_it_is_rejected_and_thieves_cannot
 
 
 @pytest.mark.parametrize(("cooling_days", "stops"), [(3, 0), (0, 1)])
-def test_stops_are_counted_and_cleared_as_on_a_node(trial, cooling_days, stops):
+def test_stops_are_counted_as_on_a_node(trial, cooling_days, stops):
     controls, now_ns = protected(None, Protection(cooling_days=cooling_days))(trial.stage), trial.stage.from_ns
     columns = ThievesMonth(trial.stage, 1, BEHAVIOUR, controls).columns
     columns[2, TIER] |= now_ns // 10**9 << SIM_SHIFT
     controls.note_refusal(columns, payment := np.array([now_ns, 2, 3, 1, 0, 50_000_00, 0, 0, 0, 0]))
     assert fraud_stops.stops(columns[2], now_ns) == stops
     controls.note_payment(columns, payment, Obstacles(warns=True))
-    assert not fraud_stops.stops(columns[2], now_ns)
+    assert fraud_stops.stops(columns[2], now_ns) == 2 * stops
 
 
 def test_targets_for_losses_are_relative_and_those_for_costs_absolute():

@@ -8,6 +8,7 @@ import pytest
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.payments.v1 import payments_pb2 as p
 
+from node.ledger import fraud_stops
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import FraudDecision
 from node.protection import DAY_NS
@@ -122,6 +123,17 @@ async def test_a_warning_needs_no_sidecar_and_only_a_released_question(she, answ
     for outcome in (await she.pay(1), await she.pay(1)):
         assert (outcome.question, outcome.warning) == (p.QUESTION_STRANGER, p.FRAUD_WARNING_SCAM)
     assert (await she.answer(1, answer)).status_name == status
+
+
+@pytest.mark.parametrize(("is_stopped", "stops"), [(False, 0), (True, 2)])
+async def test_answering_a_warning_clears_no_other_stop(she, is_stopped, stops):
+    await she.pay(99)
+    if is_stopped:
+        plain, she.pipeline = she.pipeline, she.scoring
+        assert await she.tries(question_max=0, amount_minor=60_000) == HELD
+        she.pipeline = plain
+    assert [(await she.answer(99, "2")).status_name for _ in range(2)] == [OK, OK]
+    assert fraud_stops.stops(she.node.store.columns[she.account], she.now_ns) == stops
 
 
 async def test_a_warning_never_replaces_a_proof(she):

@@ -28,7 +28,7 @@ from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.policy import decision_without_score
 from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Rule
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments import challenges, destinations, protection
+from node.service.payments import challenges, destinations, protection, scam_warnings
 from node.service.payments.challenges import ChallengePolicy
 from node.service.payments.order import Order
 from node.service.payments.own_limits import OwnLimits
@@ -37,7 +37,7 @@ from node.service.payments.view import LedgerView
 from node.service.rpc.metrics import NodeMetrics
 
 Mask = npt.NDArray[np.bool_]
-_ALLOW, _CHALLENGE = FraudDecision.ALLOW, FraudDecision.CHALLENGE
+_ALLOW, _ANSWERED, _CHALLENGE = FraudDecision.ALLOW, FraudDecision.ALLOW_ANSWERED, FraudDecision.CHALLENGE
 _LEDGER = int(Column.LEDGER)
 _OF_RULES = [_LEDGER, int(Column.CREATED_NS), int(Column.PIN_SET_NS), int(Column.TIER)]
 _HOLDS = (FraudDecision.HOLD, FraudDecision.HOLD_UNSCORED, FraudDecision.HOLD_ANSWERED)
@@ -158,6 +158,8 @@ class RiskCheck:
                 one.refusal = protection.apply(self.view, one, settings, self.thresholds(), context.now_ns)
                 for field, label in _OBSTACLES.items():
                     self.metrics.protection_obstacles.labels(label).inc(bool(getattr(one.obstacles, field)))
+            if one.risk.decision is _ANSWERED:
+                scam_warnings.keep_earlier_stops(self.view, one, context.now_ns)
 
     def allow_fast(
         self,
