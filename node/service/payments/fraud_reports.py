@@ -42,6 +42,8 @@ class FraudReport(JsonRecord, frozen=True, kw_only=True):
     cancelled_minor: int = 0
     holds: tuple[ReportHold, ...] = ()
     hold_end_ns: int = 0
+    watched: tuple[int, ...] = ()  # the references of other reservations, whose end may free money to hold
+    watch_end_ns: int = 0
     returned: tuple[tuple[str, int], ...] = ()  # the amounts, by `ReportHold.through`
     reimbursed_minor: int = 0
     spared: tuple[int, ...] = ()  # the recipients whom the analyst found innocent

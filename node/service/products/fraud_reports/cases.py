@@ -9,6 +9,7 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from msgspec.structs import replace
 
 from node.ledger.records import asked_id
+from node.ledger.tiers import NS
 from node.protection import DAY_NS
 from node.service.approvals.proposals import EXPIRY_DAYS
 from node.service.payments.fraud_labels import LABEL
@@ -22,7 +23,7 @@ from node.service.payments.fraud_reports import (
     ReportRegister,
 )
 from node.service.payments.view import LedgerView
-from node.service.products.fraud_reports.holds import HoldPlan, cancel
+from node.service.products.fraud_reports.holds import HoldPlan, active, cancel
 from node.service.products.fraud_reports.notices import notify
 from node.service.products.fraud_reports.tracing import amount_of, key_of, payment_at
 from node.service.products.rails.public import waiting_payments
@@ -39,10 +40,12 @@ def made_by(store: LedgerStore, account: int) -> list[FraudReport]:
 
 
 def active_reports(store: LedgerStore, now_ns: int) -> Iterator[FraudReport]:
-    """Yield the reports that are open or hold money, oldest first."""
+    """Yield the reports that are open or may hold money, oldest first."""
     register = REGISTER.read_or_empty(store, REGISTER_KEY)
     reports = (REPORT.read_or_empty(store, number) for number in range(register.first_active, register.last + 1))
-    return (one for one in reports if one.state == pb.REPORT_STATE_OPEN or now_ns < one.hold_end_ns)
+    return (
+        one for one in reports if one.state == pb.REPORT_STATE_OPEN or now_ns < max(one.hold_end_ns, one.watch_end_ns)
+    )
 
 
 def unreported(payments: Sequence[StoredPayment], earlier: Sequence[FraudReport]) -> list[StoredPayment]:
@@ -55,7 +58,7 @@ def unreported(payments: Sequence[StoredPayment], earlier: Sequence[FraudReport]
 def cancel_waiting(view: LedgerView, transaction: Transaction, report: FraudReport) -> FraudReport:
     """Cancel the disputed payments that still wait. A blocked wallet's other waiting outside payments end too."""
     waiting = waiting_payments(view, report.account) if report.has_blocked else ()
-    keys = dict.fromkeys([*report.payments, *(f"{one.payment.stored_id:032x}" for one in waiting)])
+    keys = dict.fromkeys([*report.payments, *map(key_of, waiting)])
     payments = (payment_at(view.store, key) for key in keys)
     cancelled_minor = sum(amount_of(one) for one in payments if cancel(view, transaction, one))
     if cancelled_minor:  # Transfers need a write beside them.
@@ -83,6 +86,20 @@ def extend(
     report = HoldPlan(view, transaction, report).place(0 if report.is_limited else hold_ns)
     _write(view.store, transaction, report)
     return report
+
+
+def renewal(view: LedgerView, number: int) -> Transaction | None:
+    """Return the transaction that places a report's holds anew for the rest of their time, if that holds more."""
+    transaction = Transaction(view.store, view.time_ns(), "kibubu")
+    before = transaction.read_or_empty(REPORT, number)
+    if (left_ns := before.watch_end_ns - transaction.now_ns) < NS:
+        return None
+    report = HoldPlan(view, transaction, before).place(left_ns)
+    if sum(one.amount_minor for one in report.holds) <= sum(one.amount_minor for one in active(view.store, before)):
+        transaction.rollback(0)  # Otherwise two reports would renew each other for ever.
+        transaction.transfers, report = b"", replace(before, watched=report.watched)
+    transaction.put(REPORT, number, report)
+    return transaction
 
 
 def decide(

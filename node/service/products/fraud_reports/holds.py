@@ -31,13 +31,13 @@ from node.service.payments.stops import is_stoppable
 from node.service.payments.view import LedgerView
 from node.service.products.fraud_reports.notices import notify
 from node.service.products.fraud_reports.tracing import holder_of, key_of, loss_of, payment_at, payments_after
-from node.service.products.rails.public import cancel_in, waiting_payments
+from node.service.products.rails.public import cancel_in
 from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 K = TypeVar("K")
 ACCOUNT, CODE = "fraud-holds", TransferCode.FRAUD_HOLD
-HOLDS_MAX = 150  # of one report
+HOLDS_MAX, WATCHED_MAX = 150, 50  # of one report
 
 
 def new_id() -> int:
@@ -87,13 +87,12 @@ def listed(view: LedgerView, holder: int) -> Iterator[holdings_pb2.Holding]:
 
 
 def cancel(view: LedgerView, transaction: Transaction, stored: StoredPayment) -> bool:
-    """Cancel a payment that its payer could still cancel, and return whether it is one."""
+    """Cancel a payment whose money has not left yet, and return whether it is one."""
     past, number = view.past, id_of(stored)
     if past.end(stored) != layout.ACTIVE:
         return False
-    for standing in waiting_payments(view, int(stored.record["payer_account"])):
-        if standing.payment.stored_id == number:
-            return cancel_in(view, transaction, standing)
+    if int(stored.record["status"]) == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED:
+        return cancel_in(view, transaction, stored)
     if int(stored.record["status"]) == PaymentStatus.VOUCHER_WAITS:
         transaction.transfers += past.pack_end(stored, b"report", TransferFlag.VOID, TransferCode.VOUCHER_END)
     elif is_stoppable(stored):
@@ -116,6 +115,7 @@ class HoldPlan:
         self._from_waits = Counter[tuple[int, int]]()  # by holder and payment
         self._wait_ends = {one.through: one.wait_end_ns for one in self._old}
         self._cancelled: set[int] = set()
+        self._reached: set[int] = set()  # the recipients and their later payees
 
     def place(self, hold_ns: int) -> FraudReport:
         """Release the old holds, place new ones for this long if it is not 0, and return the changed report."""
@@ -128,6 +128,8 @@ class HoldPlan:
         for (holder, payment_id), minor in (+self._from_waits).items():
             transaction.transfers += waits.freeing(view, new_id(), holder, minor, payment_id, only_own=True).transfers
         ledger = self._store.columns.item(report.account, Column.LEDGER)
+        watched = self._other_reservations()
+        report = replace(report, watched=watched, watch_end_ns=transaction.now_ns + hold_ns if watched else 0)
         hold_ns = max([hold_ns, *(one.wait_end_ns - transaction.now_ns for one in self._new)])
         legs = [
             Leg(account, view.parties.system(ledger, ACCOUNT), hold.amount_minor, CODE, ledger, hold_ns // NS,
@@ -142,6 +144,22 @@ class HoldPlan:
             occasion = pb.REPORT_OCCASION_HELD if new[holder] else pb.REPORT_OCCASION_RELEASED
             notify(transaction, report, holder, occasion, new[holder] or old[holder])
         return report
+
+    def _other_reservations(self) -> tuple[int, ...]:
+        """Return the references of the largest reservations that may hide a part of the disputed money."""
+        if sum(one.amount_minor for one in self._new) >= self._report.disputed_minor:
+            return ()
+        store, codes = self._store, [one for one in TransferCode if one is not waits.CODE]
+        old = filter(None, (store.lookup_transfer(int(one.transfer, 16)) for one in self._old))
+        own = {reference_of(one.position, one.offset) for one in old}
+        found = sorted(
+            (row[layout.P_AMOUNT], row[layout.P_REF])
+            for holder in self._reached - self._spared
+            for account in fund_accounts(store, holder)
+            for row in store.waiting_rows(codes, debit_account=account, held=True).tolist()
+            if row[layout.P_REF] not in own
+        )
+        return tuple(reference for _, reference in found[-WATCHED_MAX:])
 
     def _resumed_waits(self, ledger: int) -> Iterator[bytes]:
         """Let released money wait again. Otherwise a thief could end a wait with a report that is rejected."""
@@ -184,7 +202,7 @@ class HoldPlan:
 
     def _hold(self, disputed: StoredPayment, through: StoredPayment, most_minor: int) -> int:
         """Hold money at the recipient of `through`, and return how much."""
-        holder = holder_of(self._view, through)
+        self._reached.add(holder := holder_of(self._view, through))
         if holder in self._spared or not most_minor or len(self._new) >= HOLDS_MAX:
             return 0
         wanted_minor, held_minor = min(most_minor, self._room_minor(through)), 0

@@ -7,14 +7,16 @@ from kibubu.fraud_reports.v1.fraud_reports_pb2_grpc import add_FraudReportsServi
 from node.ledger.statuses import TransferCode
 from node.service.payments.holdings import Holdings
 from node.service.product import Notification, Product, Service
-from node.service.products.fraud_reports import filing, holds, notices, payouts, reading
+from node.service.products.fraud_reports import filing, holds, notices, payouts, reading, renewals
 from node.service.products.fraud_reports.servicer import FraudReportsServicer
 from node.service.rpc.roles import ALL_METHODS, ANALYST, AUDITOR, CARE, COMPLIANCE, STAFF
+from node.service.supervision import Job
 
 PRODUCT = Product(
     holdings=Holdings(items=holds.listed, export=reading.export),
     services=[Service(add_FraudReportsServiceServicer_to_server, FraudReportsServicer)],
     notifications=[Notification(notices.NOTICE.name, notices.event_of)],
+    jobs={renewals.JOB: lambda parts, consensus, _: Job(renewals.HoldRenewals(parts, consensus).look, renewals.POLL_S)},
     approval_policies=[payouts.POLICY],
     permissions={
         "kibubu.fraud_reports.v1.FraudReportsService": {

@@ -11,7 +11,7 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2_grpc
 from node.service.approvals.proposals import Proposals
 from node.service.payments.fraud_reports import REPORT
 from node.service.product import NodeParts
-from node.service.products.fraud_reports import cases, payouts, reading
+from node.service.products.fraud_reports import cases, payouts, reading, renewals
 from node.service.products.fraud_reports.filing import ATTEMPTS_MAX, ReportFiling
 from node.service.products.fraud_reports.holds import HOLDS_MAX
 from node.service.records.transaction import Transaction
@@ -26,7 +26,7 @@ COMMENT_BYTES_MAX = 500
 class FraudReportsServicer(fraud_reports_pb2_grpc.FraudReportsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._parts, self._view, self._store, self._guard = parts, parts.view, parts.view.store, parts.guard
-        self._writing = asyncio.Lock()  # All reports and decisions write one register.
+        self._writing = parts.shared(renewals.writing_lock)
         self._filing = ReportFiling(parts, self._writing)
         self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
 

@@ -1,0 +1,67 @@
+"""A report meets money that is already reserved."""
+
+from dataclasses import replace
+
+import pytest
+from msgspec import structs
+
+from node.ledger.columns import AccountKind
+from node.service.products.fraud_reports.renewals import HoldRenewals
+from node.service.products.rails import routes, states
+from node.service.records.transaction import Transaction
+from tests.service.products.fraud_reports.hotline import DAY_S, TAKEOVER, take_reports
+from tests.service.products.rails.hub import BANK, PLAN
+
+
+async def renew(bank):
+    await (job := HoldRenewals(bank.business.parts, bank.node)).look()
+    await job.look()
+    position = bank.store.applied_position
+    await job.look()
+    assert bank.store.applied_position == position
+
+
+async def test_a_mules_own_report_shields_nothing_and_does_not_prolong_the_hold(bank):
+    await bank.send(bank.me, bank.mule, 5_000)
+    await bank.send(bank.mule, bank.other, 5_000)
+    await bank.report(msisdn=bank.mule.phone)
+    bank.wait(DAY_S)
+    assert (await bank.report()).held_minor == 0
+    await bank.judge(number=1)  # This replaces the reservation.
+    await renew(bank)
+    bank.wait(DAY_S)
+    await bank.judge("REJECTED", number=1)
+    await renew(bank)
+    assert (await bank.case()).held_minor == 5_000
+    bank.wait(2 * DAY_S + 1)
+    await renew(bank)
+    assert bank.held(bank.other) == [0]
+
+
+async def test_money_that_a_reversal_frees_is_held_unless_the_report_is_rejected(bank):
+    for state, held_minor in ("", 5_000), ("UPHELD", 5_000), ("REJECTED", 0):
+        bank.new_people()
+        await bank.propose(receipt := await bank.send(bank.me, bank.mule, 5_000))
+        assert (await bank.report()).held_minor == 0
+        if state:
+            await bank.judge(state)
+        await bank.decide(receipt, verdict="VERDICT_REFUSE")
+        await renew(bank)
+        assert bank.held(bank.mule) == [held_minor]
+
+
+@pytest.mark.parametrize("wait_h", [0, 48])
+async def test_a_reported_outside_payment_is_cancelled_only_while_it_is_unsent(bank, wait_h):
+    view, processor = bank.leader.view, bank.leader.pipeline.processor
+    processor.risk = replace(processor.risk, fraud=None)
+    bank.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
+    bank.town.document("rails", routes.check_document("", PLAN.encode()), PLAN.encode())
+    take_reports(bank.town, f"wait_from_minor = 1\nwarns_of_scams = false\nwait_h = {wait_h}")
+    await bank.pay(payment_id=(sent_id := bank.new_id()), **BANK)
+    reserved, sent = bank.held(bank.me), states.standing_of(bank.store, states.find(view, int.from_bytes(sent_id)))
+    claim = Transaction(bank.store, view.time_ns(), "connector")
+    claim.put(states.PROGRESS, sent.payment.key, structs.replace(sent.progress, send_time_ns=claim.now_ns))
+    assert await claim.commit(bank.leader.admission)
+    await bank.pay(**BANK | {"amount_minor": 20_000})
+    answer = await bank.report(kind=TAKEOVER, since_s=600)
+    assert (answer.cancelled_minor, bank.held(bank.me)) == (20_000, reserved)
