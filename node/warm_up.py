@@ -175,4 +175,5 @@ def _doubt(columns: Int64s) -> None:
     fraud_stops.standings(columns, np.ones(1, np.int64), _START_NS, np.empty(1, np.uint8))
     relations.largest_minor(relations.find(row, 2))
     relations.age_h(relations.find(row, 2), _START_NS)
+    relations.is_new(relations.find(row, 2), 0, _START_NS)
     relations.usual_minor(row, relations.OUT_WORD)
