@@ -20,7 +20,7 @@ from node.protection import REPORTS_COUNT_NS
 from node.service.payments.destinations import identity
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport
-from node.service.payments.history import reference_text
+from node.service.payments.history import PaymentHistory, reference_text
 from node.service.payments.order import Order
 from node.service.payments.outside import OutsideParty, outside_party
 from node.storage.archive.catalog import ArchiveError
@@ -47,9 +47,8 @@ class ReportedRecipients:
         return bool(self._reporters)
 
     def of_order(self, order: Order) -> int:
-        key = self._key(
-            order.terms, order.payee_account, order.promise.outside, order.reference.decode(errors="replace")
-        )
+        payee = order.promise.quote.payee_account if order.promise.quote is not None else order.payee_account
+        key = self._key(order.terms, payee, order.promise.outside, order.reference.decode(errors="replace"))
         return len(self._reporters.get(key, ()))
 
     def of_accounts(self, accounts: list[int]) -> dict[int, int]:
@@ -118,9 +117,9 @@ class ReportedRecipients:
 
     def _recipients(self, report: FraudReport) -> set[int]:
         """Return the report's keys. A paybill's negated account is added, so that `rows_in` looks at its payments."""
-        keys = set()
-        for stored in filter(None, [self._store.lookup_payment(int(one, 16)) for one in report.payments]):
-            payee, terms = int(stored.record["payee_account"]), terms_of(*map(int, stored.record[["kind", "signer"]]))
+        keys, past = set(), PaymentHistory(self._store)
+        for stored in map(past.paid_out, filter(None, [past.payment(int(one, 16)) for one in report.payments])):
+            payee, terms = past.received(stored).account, terms_of(*map(int, stored.record[["kind", "signer"]]))
             kind = self._store.columns[payee, Column.KIND]
             if kind != AccountKind.AGENT and payee not in report.spared:
                 keys.add(self._key(terms, payee, outside_party(self._store, stored), reference_text(stored)))
@@ -130,6 +129,8 @@ class ReportedRecipients:
 
     def _key(self, terms: KindTerms, payee: int, outside: OutsideParty | None, reference: str) -> int:
         """Identify the recipient. One account stands for all who are paid through a partner or at a paybill."""
+        if terms.ends_abroad:
+            return payee
         if terms.reference_is_payee:
             return hash(identity(outside, reference))
         if reference and self._store.columns[payee, Column.KIND] == AccountKind.PAYBILL:

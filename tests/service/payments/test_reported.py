@@ -7,10 +7,12 @@ from kibubu.payments.v1 import payments_pb2 as p
 from msgspec.structs import replace
 
 from fraud.ledger.replay import Replay
+from node.ledger.columns import AccountKind
 from node.ledger.features import FEATURE_NAMES
 from node.service.payments.calls import unpacked
 from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport, ReportRegister
 from node.service.payments.reported import REPORTS_IN_STEP_MAX, ReportedRecipients
+from node.service.payments.stages.intake import order_of
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.storage.archive.catalog import ArchiveError
 from tests.fraud.ledger.test_replay import entries, facts_of
@@ -19,6 +21,7 @@ from tests.service.one_node import PIN, raw
 from tests.service.payments.test_destinations import AIRTIME, BANK, OTHER_NUMBER
 from tests.service.payments.test_protection import BILL, CASH, STRANGER, VOUCHER, Protected
 from tests.service.products.fraud_reports.hotline import Hotline
+from tests.service.town import UGX, Party
 from tests.service.transfers.test_pipeline import PRINCIPAL, Sidecar, transfer
 
 COLUMNS = [FEATURE_NAMES.index(name) for name in ("payee_reporters", "destination_reporters")]
@@ -142,4 +145,36 @@ async def test_a_customers_report_counts_unless_rejected_and_is_a_label_once_uph
         reported.update(bank.store.last_timestamp_ns)
         found.append((reported.of_accounts([bank.mule.account]), any(await bank.labels())))
     assert found == [({0: 1}, False), ({}, False), ({}, False), ({0: 1}, True)]
+    bank.close()
+
+
+@pytest.mark.parametrize("is_voucher", [True, False], ids=["voucher", "remittance"])
+async def test_the_wallet_behind_a_voucher_or_a_remittance_is_reported_unless_it_is_spared(tmp_path, is_voucher):
+    bank = Hotline(tmp_path)
+    reported = ReportedRecipients(bank.store)
+    if is_voucher:
+        paid = await bank.pay(kind=p.PAYMENT_KIND_SEND_TO_UNREGISTERED, payee=(phone := bank.town.new_phone()))
+        wallet = bank.node.account("msisdn", phone)
+        redeem = {
+            "kind": p.PAYMENT_KIND_REDEEM_VOUCHER,
+            "original_receipt": paid.receipt,
+            "secret": paid.voucher_secret,
+        }
+        assert (
+            await bank.pay(Party(wallet, AccountKind.CUSTOMER, bank.me.ledger, phone), **redeem)
+        ).status_name == "ok"
+        again = {"payee": phone}
+    else:
+        (abroad,) = bank.town.parties([AccountKind.CUSTOMER], UGX)
+        wallet, again = (
+            abroad.account,
+            {"kind": p.PAYMENT_KIND_REMITTANCE, "payee": abroad.phone, "payee_currency": "UGX"},
+        )
+        again["quote"] = bank.quote(**again).quote
+        assert (await bank.pay(**again)).status_name == "ok"
+    order = order_of(bank.leader.view, 1, p.Payment(**SENT | again | {"payer_msisdn": bank.me.phone}))
+    for step, count in (bank.report, 1), (lambda: bank.judge(spared_accounts=[wallet]), 0):
+        await step()
+        reported.update(bank.store.last_timestamp_ns)
+        assert (reported.of_order(order), reported.of_accounts([wallet]).get(0, 0)) == (count, count)
     bank.close()
