@@ -202,7 +202,9 @@ class Payer:
         if way is Exit.CASH or order.terms.reference_is_payee:
             return facts
         is_old = not relations.is_new(relations.find(self._row, order.payee_account), order.amount_minor, now_ns)
-        return facts._replace(is_established=is_old and (not self.is_cooling or self._was_paid_long_ago(order)))
+        is_reported_bill = facts.reporters and view.parties.kind_of(order.payee_account) == AccountKind.PAYBILL
+        is_doubted = self.is_cooling or is_reported_bill
+        return facts._replace(is_established=is_old and (not is_doubted or self._was_paid_long_ago(order)))
 
     def _was_paid_long_ago(self, order: Order) -> bool:
         """Confirm a relation from the history.

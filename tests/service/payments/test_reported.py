@@ -68,6 +68,16 @@ async def test_a_report_marks_only_its_recipient_and_never_an_agent(she, rail, o
     assert [await she.seen(rail | other), await she.seen(rail)] == [[0, 0], features]
 
 
+async def test_a_reported_account_at_a_paybill_is_new_to_those_who_pay_another_account_there(she):
+    she.put("business_reporters_min = 1")
+    scammers = BILL | {"reference": "B2"}
+    assert [await she.pay(scammers | {"payer_msisdn": "254712000002"}), await she.pay(BILL)] == ["ok", "ok"]
+    she.days_pass(8)
+    for payment in 1, 2:
+        she.file(9, payment)
+    assert [await she.pay(BILL), await she.pay(scammers)] == ["ok", "payment_challenged"]
+
+
 async def test_training_sees_the_count_that_each_payment_met(she):
     await she.pay({})
     for step in (
