@@ -146,18 +146,24 @@ class HoldPlan:
         return report
 
     def _other_reservations(self) -> tuple[int, ...]:
-        """Return the references of the largest reservations that may hide a part of the disputed money."""
+        """Return the references of the largest reservations that may hide a part of the disputed money.
+
+        A holder with money left is held for all that it owes, and owes more only if a repayment or another hold ends.
+        """
         if sum(one.amount_minor for one in self._new) >= self._report.disputed_minor:
             return ()
         store, codes = self._store, [one for one in TransferCode if one is not waits.CODE]
         old = filter(None, (store.lookup_transfer(int(one.transfer, 16)) for one in self._old))
         own = {reference_of(one.position, one.offset) for one in old}
+        ledger = store.columns.item(self._report.account, Column.LEDGER)
+        claimants = {self._report.account, self._view.parties.system(ledger, ACCOUNT), *self._reached}
+        emptied = {holder for holder in self._reached - self._spared if not any(self._free(holder).values())}
         found = sorted(
             (row[layout.P_AMOUNT], row[layout.P_REF])
             for holder in self._reached - self._spared
             for account in fund_accounts(store, holder)
             for row in store.waiting_rows(codes, debit_account=account, held=True).tolist()
-            if row[layout.P_REF] not in own
+            if row[layout.P_REF] not in own and (holder in emptied or row[layout.P_CREDIT] in claimants)
         )
         return tuple(reference for _, reference in found[-WATCHED_MAX:])
 

@@ -6,9 +6,13 @@ import pytest
 from msgspec import structs
 
 from node.ledger.columns import AccountKind
+from node.ledger.statuses import PaymentKind
+from node.service.payments.fraud_reports import REPORT
 from node.service.products.fraud_reports.renewals import HoldRenewals
 from node.service.products.rails import routes, states
 from node.service.records.transaction import Transaction
+from tests.service.leader import tariffs_with_stop
+from tests.service.one_node import raw
 from tests.service.products.fraud_reports.hotline import DAY_S, TAKEOVER, take_reports
 from tests.service.products.rails.hub import BANK, PLAN
 
@@ -48,6 +52,38 @@ async def test_money_that_a_reversal_frees_is_held_unless_the_report_is_rejected
         await bank.decide(receipt, verdict="VERDICT_REFUSE")
         await renew(bank)
         assert bank.held(bank.mule) == [held_minor]
+
+
+async def test_the_payments_of_a_recipient_who_has_money_left_renew_nothing(bank):
+    await bank.pay(kind=PaymentKind.CASH_OUT, payee=bank.agent.number)
+    await bank.send(bank.me, bank.friend, 5_000)
+    voucher = await bank.pay(bank.friend, kind=PaymentKind.SEND_TO_UNREGISTERED, payee="254799000001")
+    assert (await bank.report(kind=TAKEOVER, since_s=600)).held_minor == 5_000
+    assert (await bank.reverse(bank.friend, voucher.receipt)).status_name == "ok"
+    await renew(bank)
+    assert REPORT.version(bank.store, bank.number) == 1
+
+
+async def test_a_recipient_who_stops_sending_the_money_back_is_held(bank):
+    bank.town.fund([(bank.mule.account, 9_000)])
+    await bank.send(bank.me, bank.mule, 5_000)
+    back = {"payer_msisdn": bank.mule.phone, "payee": bank.me.phone, "amount_minor": 5_000}
+    await bank.town.leader(tariffs=tariffs_with_stop(25)).pay(1, **back)
+    assert (await bank.report()).held_minor == 0
+    await bank.call("StopPayment", payment_id=raw(1), payer_msisdn=bank.mule.phone, currency="KES")
+    await renew(bank)
+    assert (await bank.case()).held_minor == 5_000
+
+
+async def test_money_that_the_recipients_own_payment_frees_is_held(bank):
+    bank.town.fund([(bank.mule.account, 5_000)])
+    voucher = await bank.pay(bank.mule, kind=PaymentKind.SEND_TO_UNREGISTERED, payee="254799000001", amount_minor=2_000)
+    await bank.send(bank.me, bank.mule, 5_000)
+    bank.town.fund([(bank.mule.account, -bank.town.available(bank.mule.account))])
+    assert (await bank.report()).held_minor == 0
+    await bank.reverse(bank.mule, voucher.receipt)
+    await renew(bank)
+    assert (await bank.case()).held_minor == 2_000 + voucher.fee_minor
 
 
 @pytest.mark.parametrize("wait_h", [0, 48])
