@@ -44,6 +44,12 @@ class FraudPayout(JsonRecord, frozen=True, kw_only=True):
 PAYOUT = RecordType("fraud-payout", ID_KEY, versioned_json(FraudPayout), is_finished=always)  # by request ID
 
 
+def check_closing(store: LedgerStore, account: int) -> None:
+    ledger = store.columns.item(account, Column.LEDGER)
+    if account in (find_system_account(store, ledger, handle) for handle in (holds.ACCOUNT, FUND)):
+        raise InvalidRequestError(f"account_number: account {account} cannot be closed, because fraud reports need it")
+
+
 class ReportLosses:
     """Divides a report's present loss into the part that its holds cover, and the rest."""
 

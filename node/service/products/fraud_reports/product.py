@@ -13,7 +13,7 @@ from node.service.rpc.roles import ALL_METHODS, ANALYST, AUDITOR, CARE, COMPLIAN
 from node.service.supervision import Job
 
 PRODUCT = Product(
-    holdings=Holdings(items=holds.listed, export=reading.export),
+    holdings=Holdings(items=holds.listed, export=reading.export, check_closing=payouts.check_closing),
     services=[Service(add_FraudReportsServiceServicer_to_server, FraudReportsServicer)],
     notifications=[Notification(notices.NOTICE.name, notices.event_of)],
     jobs={renewals.JOB: lambda parts, consensus, _: Job(renewals.HoldRenewals(parts, consensus).look, renewals.POLL_S)},

@@ -11,13 +11,13 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from kibubu.rails.v1 import rails_pb2
 
 from cluster.commands.fraud_reports import report
-from node.ledger.columns import AccountKind
+from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import PaymentKind
 from node.service.products.rails import booking, states
 from node.service.products.rails.connector_servicer import ConnectorServicer
 from node.service.products.rails.engine import OutgoingEngine
 from tests.cluster.scripted import ScriptedCaller, answer_commands
-from tests.service.products.fraud_reports.hotline import DAY_S
+from tests.service.products.fraud_reports.hotline import DAY_S, TAKEOVER
 from tests.service.products.rails.exchange import purchase_in_review
 from tests.service.street import AbortedError, Context
 
@@ -98,6 +98,16 @@ async def test_an_approval_checks_the_fund_legal_freezes_and_the_decision_again(
     with pytest.raises(AbortedError, match="upheld"):
         await bank.second(returning)
     assert (bank.held(bank.mule, bank.friend), await bank.labels()) == ([0, 0], [False])
+
+
+@pytest.mark.parametrize("handle", ["fraud-holds", "fraud-reimbursements"])
+async def test_the_accounts_that_reports_need_cannot_be_closed(bank, handle):
+    await bank.report(kind=TAKEOVER)
+    bank.town.fund([(bank.fund, -bank.town.balance(bank.fund))])
+    account = bank.leader.view.parties.system(bank.me.ledger, handle)
+    closing = {"request_id": bank.new_id(), "account_number": account, "change_flags": {"add": AccountFlag.CLOSED}}
+    with pytest.raises(AbortedError, match="fraud reports need"):
+        await bank.call("UpdateAccounts", "operator/amina", updates=[closing])
 
 
 @pytest.mark.parametrize("is_overtaken", [False, True])
