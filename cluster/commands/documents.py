@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,7 +17,7 @@ from cluster.json_fields import fields_of
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.money import AmountError, parse_amount_minor
 from kibubu_admin.reports import prices
-from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 from kibubu_client.currencies import CURRENCIES, Currency
 from kibubu_client.taxes import fee_text
 
@@ -98,9 +99,34 @@ def tariff() -> None:
 def load(file: Path, saved: ReadOptions, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
     """Load the tariff in FILE (TOML or a table).
 
-    It takes effect on its effective_date; until then the old one applies.
+    It takes effect on its effective_date; until then the old one applies. Open the account of a new tax first, with
+    `kibubu tariff open-tax`.
     """
     _put("tariff", "", file, saved, author, person, yes=yes, accept_unusual=accept_unusual)
+
+
+@tariff.command("open-tax")
+@click.argument("account")
+@click.argument("name")
+@IN_CURRENCY
+@AS
+def open_tax(account: str, name: str, currency: str, person: str) -> None:
+    """Open the account that receives a tax.
+
+    ACCOUNT is the tax's account in the tariff, such as tax-vat. NAME appears in the books.
+    """
+    from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, look_up
+
+    handle, ledger = f"{currency}/{account}", CURRENCIES[currency].number
+    with caller_as(person, SeedError) as caller:
+        if not re.fullmatch("tax-[a-z0-9-]{1,20}", account):
+            raise click.BadParameter('must be "tax-" and 1 to 20 of a-z, 0-9 and -', param_hint="ACCOUNT")
+        number = look_up(caller, [("system", handle)], ledger)[0].account_number
+        if is_new := not number:
+            wanted = FirstAccount(name, "system", handle, AccountKind.EXCISE_DUTY, ledger=ledger)
+            number = create_accounts(caller, [wanted])[handle]
+    text = f"Opened {name} (system:{handle})" if is_new else f"system:{handle} exists already, and was not changed"
+    output.result(text, status="ok", currency=currency, account_number=number)
 
 
 @tariff.command("show")
