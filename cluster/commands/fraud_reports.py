@@ -169,5 +169,6 @@ def _print(one: Any) -> None:
         + ("cancelled" if step.is_cancelled else f"{money(one.currency, step.held_minor)} held")
         for step in one.path
     )
-    totals = _amounts(one, "cancelled", "returned", "reimbursed", "lost")
+    recovered = _amounts(one, "cancelled", "returned", "reimbursed")
+    totals = f"{recovered}, {money(one.currency, one.lost_minor)} not recovered"  # This includes the held money.
     output.result("\n".join([_line(one), totals, *steps]), **fields_of(one))

@@ -181,4 +181,4 @@ async def test_the_command_line_takes_a_case_from_the_report_to_the_reimbursemen
     await run(f"uphold 1 --spare '#{bank.other.account}'")
     for line in "return 1", "reimburse 1 --amount 15":
         await bank.second(re.search(r"proposal (\S+)", await run(line))[1])
-    assert "KES 60.00 returned, KES 15.00 reimbursed, KES 25.00 lost" in await run("show 1")
+    assert "KES 60.00 returned, KES 15.00 reimbursed, KES 25.00 not recovered" in await run("show 1")
