@@ -54,6 +54,21 @@ def test_new_profile_is_valid_and_marked_and_pays_nobody_for_moving_money_in_a_c
     assert deposit + withdrawal < 0
 
 
+def test_menu_table_works_where_the_new_profile_suggests_it(layout):
+    init(layout, "CM")
+    FILE.write_text(re.sub(r"(?m)^# (?=\[menu]|main = )", "", FILE.read_text()))
+    assert "no mistake found" in kibubu(layout, "profile", "check")
+    assert read_profile(FILE).phone_settings["menu"]["main"][0] == "send_money"
+
+
+def test_english_defaults_are_marked_in_a_country_without_a_sample(layout):
+    init(layout, "CM")
+    assert re.findall(r"(?m)^(languages|unverified_mark) = .*PLACEHOLDER", FILE.read_text()) == [
+        "languages",
+        "unverified_mark",
+    ]
+
+
 def test_init_writes_nothing_for_a_wrong_option_and_never_overwrites(layout):
     assert "--country: must be" in init(layout, "XX", fails=True)
     assert "--reference-amount: missing" in init(layout, "ET", fails=True)
