@@ -31,6 +31,9 @@ async def test_the_trial_and_the_node_gather_equal_facts(node):
     columns = np.pad(rows, ((0, 0), (0, ledger.ROW_WIDTH - rows.shape[1])))
     controls, bands = Controls(SimpleNamespace(proofs=None, from_ns=0), None, settings), ledger.tariff_bands()
     controls.begin(columns, np.zeros(len(columns), np.int64))
+    unused = np.array([view.time_ns(), she.account, she.accounts["achieng"], 1, 0, 100, 0, 0, OWN, 0])
+    ledger.is_known(columns[she.account], unused)  # Compiling these two inside a payment could time it out.
+    ledger.post(columns.copy(), bands, unused)
 
     def pay_in_both(payments, *more):
         order, now_ns = payments[0].order, view.time_ns()
