@@ -76,10 +76,10 @@ class HonestMonth(TrialMonth):
         ):
             if happened:
                 self._interrupt(how, payer, amount_minor)
+        if is_paid and obstacles.waits_ns and payment[KIND] not in RAILS:
+            self.start(self._wait(payee, amount_minor, obstacles.waits_ns, luck), self.now_ns)
         if is_paid and self.columns.item(payee, f.KIND) in (AccountKind.CUSTOMER, AccountKind.TILL):
             self._sent[payer].append((payee, amount_minor))
-            if obstacles.waits_ns:
-                self.start(self._wait(payee, amount_minor, obstacles.waits_ns, luck), self.now_ns)
             if self._lies_left[payer]:
                 self._lies_left[payer] -= 1
                 self.start(self._dispute(payer, payee, amount_minor), self.now_ns)

@@ -34,7 +34,7 @@ _COSTS = {
 }
 _OFF: dict[str, dict[str, int]] = {
     "reports": {"report_hold_h": 0},
-    "waits": {"wait_h": 0},
+    "waits": {"wait_h": 0, "reported_wait_h": 0},
     "cooling-off": {"cooling_days": 0},
     "own limits": {"own_limit_raise_h": 0},
     "identity checks": {name: 0 for name in Protection.__struct_fields__ if name.startswith("id_check_")},
