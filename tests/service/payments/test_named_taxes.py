@@ -12,12 +12,13 @@ from kibubu.screens.v1.screens_pb2 import ReadResponse
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
-from node.payments.plan import Leg, pack_chain, pack_verdict
-from node.payments.tariffs import KIND_NAMES, DatedTariffs, tariff_of
+from node.payments.plan import Leg, pack_chain, pack_legs, pack_verdict
+from node.payments.tariffs import KIND_NAMES, DatedTariffs, Fee, tariff_of
 from node.payments.taxes import TAX_MARK
 from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX
 from node.service.outputs.feed import transfer_events
 from node.service.payments.calls import unpacked
+from node.service.payments.stages import posting
 from node.service.payments.stages.intake import order_or_result
 from node.service.products.reversals.orders import propose_reversal
 from node.service.servicers.screens.quotes import Quotes
@@ -143,6 +144,24 @@ async def test_tax_on_a_free_payment_is_returned_once(town):
     town.fund([(town.friend.account, 30_000)])
     await town.give_back(3, 30_000)
     assert (town.balance(town.levy), town.balance(town.me.account)) == (9_000, 1_000_000)
+
+
+@pytest.mark.parametrize(("customer_percent", "kept"), [(50, [1_000, 100]), (0, [2_000, 200])])
+async def test_reversal_of_a_payment_from_0_1_0_leaves_the_merchants_duty(town, monkeypatch, customer_percent, kept):
+    def with_one_duty_leg(number, code, amount_minor, fee, *rest, **options):
+        moved = fee.payee_excise_minor
+        fee = Fee(fee.fee_minor + moved, fee.excise_minor + moved, fee.payee_fee_minor - moved)
+        return pack_legs(number, code, amount_minor - moved, fee, *rest, **options)
+
+    prices = TAXED.partition("taxes = [")[0].replace("customer_percent = 50", f"{customer_percent = }")
+    town.set_prices(f"{prices}excise_percent = 10")
+    (leader := town.leader()).pipeline.fast_path_from = 99
+    with monkeypatch.context() as patched:
+        patched.setattr(posting, "pack_legs", with_one_duty_leg)
+        await leader.pay(1, **town.bill)
+    await leader.pipeline.decide(propose_reversal(leader.view, 2, 1, 0, b"amina", return_fee=True), "")
+    assert await town.end(leader, 2, TransferFlag.POST)
+    assert town.earned()[:2] == kept
 
 
 async def pay_together(leader, payments):

@@ -12,8 +12,8 @@ from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
 _REFUNDS = (
-    (TransferCode.FEE, TransferCode.FEE_RETURNED, "fee"),
-    (TransferCode.EXCISE_DUTY, TransferCode.EXCISE_RETURNED, "excise"),
+    (TransferCode.FEE, TransferCode.FEE_RETURNED, "fee", "fee_minor"),
+    (TransferCode.EXCISE_DUTY, TransferCode.EXCISE_RETURNED, "excise", "excise_minor"),
 )
 
 
@@ -26,13 +26,15 @@ def setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
 
 def legs(view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int) -> list[Leg]:
     """Return the legs that refund the payer's fee and taxes from where they went. `number` is the reversal's number."""
-    paid = view.past.paid_by(original).transfers
+    paid = view.past.paid_by(original)
+    # The record caps each refund, because release 0.1.0 put the payee's duty into the payer's excise leg.
     return [
-        Leg(int(leg["credit_account"]), order.payee_account, int(leg["amount_minor"]), returned_as, int(leg["ledger"]),
+        Leg(int(leg["credit_account"]), order.payee_account, minor, returned_as, int(leg["ledger"]),
             reserved_s, transfer_id=derived_id(id_of(original), f"{purpose}-returned{at or ''}", number),
             narrative=tax_name(leg).encode(), reference=int(leg["reference"]))
-        for code, returned_as, purpose in _REFUNDS
-        for at, leg in enumerate(paid[paid["code"] == code])
+        for code, returned_as, purpose, total in _REFUNDS
+        for at, leg in enumerate(paid.transfers[paid.transfers["code"] == code])
+        if (minor := min(int(leg["amount_minor"]), int(paid.record[total])))
     ]  # fmt: skip
 
 
