@@ -18,6 +18,7 @@ from cluster.setup.system_accounts import REIMBURSEMENTS
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import CURRENCIES
+from node.ledger.columns import AccountFlag
 
 _ESSENTIAL = ("send_money", "cash_in", "cash_out")
 _USUAL = ("pay_till", "pay_bill")
@@ -96,11 +97,19 @@ class ServiceChecks:
     def _accounts(self, tariff: config_pb2.GetTariffResponse, priced: Collection[str]) -> Iterator[Finding]:
         names = ["issuance", "fees", "excise", *(name for kind, name in _ACCOUNTS.items() if kind in priced)]
         names += ["commissions"] * any(table.is_commission for table in tariff.tables)
-        handles = sorted({f"{self._currency}/{name}" for name in names} | {tax.account for tax in tariff.taxes})
+        of_taxes = {tax.account for tax in tariff.taxes}
+        handles = sorted({f"{self._currency}/{name}" for name in names} | of_taxes)
         found = look_up(self._caller, [("system", handle) for handle in handles], self._ledger)
         remedy = _APPLY if self._profile else "finish `kibubu host begin`, or run `kibubu account open`"
         if missing := [handle for handle, one in zip(handles, found, strict=True) if not one.account_number]:
             yield Finding(PROBLEM, "payments", f"system accounts are missing: {', '.join(missing)}", remedy)
+        for handle, one in zip(handles, found, strict=True):
+            if one.flags & (AccountFlag.FROZEN | AccountFlag.CLOSED):
+                text = f"system:{handle} is frozen or closed, so the payments that use it are refused"
+                yield Finding(PROBLEM, "payments", text, "if it is frozen, run `kibubu account unfreeze`")
+            elif handle in of_taxes and one.account_number and one.kind != AccountKind.EXCISE_DUTY:
+                text = f"system:{handle} is not of kind excise_duty, so taxed payments are refused"
+                yield Finding(PROBLEM, "payments", text, "name another account for this tax in the tariff")
 
     def _terms(self, products: Collection[str]) -> Iterator[Finding]:
         for product in products:

@@ -22,6 +22,7 @@ from kibubu_admin.calls import Caller, ask_leader, operator_tls
 from kibubu_admin.layout import OPERATOR
 from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.operator import operator_of
+from node.ledger.columns import AccountFlag
 from node.service import installed  # noqa: F401
 from tests.cluster.one_node import served
 from tests.service.one_node import START_NS
@@ -87,6 +88,14 @@ def test_each_missing_step_is_named_until_it_is_taken(service, monkeypatch):
     tax = {"name": "VAT", "account": "tax-vat", "on": "fee", "included": True, "percent": 15}
     service.put("tariff", TARIFF | {"taxes": [tax]})
     service.expect("problem system accounts are missing: GHS/tax-vat")
+    vat = FirstAccount("VAT", "system", "GHS/tax-vat", AccountKind.OTHER, ledger=936)
+    create_accounts(service.caller, [vat])
+    service.expect("problem system:GHS/tax-vat is not of kind excise_duty")
+    service.put("tariff", TARIFF | {"taxes": [tax | {"account": "excise"}]})
+    excise = service.node.store.account_by_handle(936, "system", "GHS/excise")
+    service.node.set_flags(excise, AccountFlag.FROZEN)
+    service.expect("problem system:GHS/excise is frozen or closed")
+    service.node.set_flags(excise, AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
     service.put("tariff", TARIFF)
     service.expect()
     service.expect("warning airtime is charged", profile=replace(PROFILE, products=("airtime",)), routes_airtime=False)
