@@ -24,6 +24,7 @@ from node.storage.books.ledger_store import StoredPayment
 from node.storage.books.payments_made import PaymentMade
 
 READS_MAX = 40  # for one decision
+ARCHIVED_READS_MAX = 8  # The scan stops after this many archived entries, because each takes milliseconds.
 # Of a route's payments, this many of the largest are read from the last week, and as many from before.
 ROUTE_READS_MAX, SHARED_ROUTE_READS_MAX = 2, 12
 _GONE = (layout.VOIDED, layout.EXPIRED)
@@ -51,7 +52,7 @@ class PayerHistory:
         self._reads_left, store = READS_MAX, view.store
         self.by_route: defaultdict[int, list[PaymentMade]] = defaultdict(list)
         ((made, rest),) = store.payments_made(
-            [account], [store.newest_move(account)[1]], RECENT_WALK_MAX, COUNTED_CODES
+            [account], [store.newest_move(account)[1]], RECENT_WALK_MAX, COUNTED_CODES, archived_max=ARCHIVED_READS_MAX
         )
         self.unseen_until_ns = store.transfer_at(rest).timestamp_ns if rest else 0
         for one in made:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence, Set
@@ -411,11 +412,13 @@ class LedgerReader:
             count -= len(steps) or 1
 
     def payments_made(
-        self, accounts: Sequence[int], references: Sequence[int], transfers_max: int, codes: Set[int] = PRINCIPALS
-    ) -> list[tuple[list[PaymentMade], int]]:
+        self, accounts: Sequence[int], references: Sequence[int], transfers_max: int, codes: Set[int] = PRINCIPALS,
+        *, archived_max: float = math.inf,
+    ) -> list[tuple[list[PaymentMade], int]]:  # fmt: skip
         """Return each account's payments among at most `transfers_max` transfers from its reference backwards.
 
-        Each result also has the reference of the next unread transfer, or 0 if the history ends there.
+        Each result also has the reference of the next unread transfer, or 0 if the history ends there. The scan also
+        stops once it has read `archived_max` archived entries.
         """
         memtables = self._memtables()  # read first: their batches are on disk before they are dropped
         with self._db.stored_batches() as stored:
@@ -426,7 +429,7 @@ class LedgerReader:
                         return batch
                 return stored(position)
 
-            batches = Batches(read)
+            batches = Batches(read, self._db.archived_position, archived_max)
             return [
                 payments_made(batches, *one, transfers_max, codes) for one in zip(accounts, references, strict=True)
             ]

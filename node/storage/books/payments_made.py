@@ -36,13 +36,17 @@ class PaymentMade(Struct, frozen=True, gc=False):
 
 
 class Batches(dict[int, tuple[AppliedBatch, int, int]]):
-    """A cache of batches by position, each with the byte offsets of its payments and its transfers."""
+    """A cache of batches by position, each with the byte offsets of its payments and its transfers.
 
-    def __init__(self, read: Callable[[int], AppliedBatch]) -> None:
-        self._read = read
+    Positions up to `archived_position` are slow to read, so they count against `archived_left`.
+    """
+
+    def __init__(self, read: Callable[[int], AppliedBatch], archived_position: int, archived_max: float) -> None:
+        self._read, self._archived_position, self.archived_left = read, archived_position, archived_max
 
     def __missing__(self, position: int) -> tuple[AppliedBatch, int, int]:
         batch = self._read(position)
+        self.archived_left -= position <= self._archived_position
         commands_bytes, payments = HEADER.unpack_from(batch.entry)[4:6]
         payments_at = HEADER.size + commands_bytes
         found = self[position] = batch, payments_at, payments_at + payments * _RECORD_BYTES
@@ -55,7 +59,7 @@ def payments_made(
     """Return the account's payments from this transfer back, newest first, and the next unread transfer or 0."""
     made = []
     for _ in range(transfers_max):
-        if not reference:
+        if not reference or batches.archived_left <= 0:
             break
         batch, payments_at, transfers_at = batches[reference >> OFFSET_BITS]
         offset, outcomes = reference & _OFFSET_MASK, batch.outcomes

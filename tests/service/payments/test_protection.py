@@ -30,6 +30,7 @@ from node.service.settings.protection import DOCUMENT, TERMS
 from tests.service.leader import SENT, Check
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.payments.test_destinations import AIRTIME, BANK, CHALLENGED, METER, RESERVED, WALLET, Customer
+from tests.storage.archive.moved import move
 from tests.storage.stores import forged_row
 from ussd_edge.catalogues import load_words
 from ussd_edge.ledger.payments import _answer_of
@@ -213,6 +214,19 @@ async def test_long_history_is_counted_exactly_with_few_reads(she, monkeypatch):
     monkeypatch.setattr(view.past, "payment", read := Mock(wraps=view.past.payment))
     assert protection.allowance_of(view, 404, she.account, view.time_ns()).left_minor == 60_000
     assert read.call_count == payer_history.SHARED_ROUTE_READS_MAX
+
+
+async def test_few_archived_entries_are_read_and_the_rest_is_overestimated(she, monkeypatch):
+    await she.swap()
+    for _ in range(3 * payer_history.ARCHIVED_READS_MAX):
+        await she.pay({}, 1_000)
+    view, archive = she.leader.view, she.node.store.database.archive
+    exact_minor = protection.allowance_of(view, 404, she.account, view.time_ns()).left_minor
+    she.node.write(b"")
+    move(she.node.store)
+    monkeypatch.setattr(archive, "batch", read := Mock(wraps=archive.batch))
+    assert protection.allowance_of(view, 404, she.account, view.time_ns()).left_minor <= exact_minor
+    assert len({call.args[1] for call in read.call_args_list}) == payer_history.ARCHIVED_READS_MAX + 1  # for its time
 
 
 async def test_unread_payments_count_against_a_known_destination(she, monkeypatch):
