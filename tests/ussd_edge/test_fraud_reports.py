@@ -81,6 +81,18 @@ async def test_unregistered_phone_reports_a_takeover_and_sees_no_amount(streets,
     assert (disputed(streets), streets.fares) == ([50_00], 0)
 
 
+@pytest.mark.parametrize("wire", WIRES)
+async def test_phone_without_an_account_is_asked_again_at_once_for_a_malformed_number(streets, edge, wire):
+    asked = await typed(streets, edge, phone := wire(BORROWED), *TAKEOVER, "1")
+    assert asked.text.startswith("Invalid phone number.\nEnter YOUR phone number")
+    assert (await typed(streets, edge, phone, WANJIKU, "1", PIN, dials=False)).text == BLOCKED
+
+
+async def test_no_screen_before_the_pin_shows_whether_a_number_has_an_account(edge):
+    known, unknown = [await dial(edge, *SCAM, one, "1", msisdn=BORROWED) for one in (WANJIKU, "254799000003")]
+    assert known.replace("0712000001", "0799000003") == unknown
+
+
 async def test_block_leads_to_a_report_with_the_same_pin(streets, edge):
     await dial(edge, "1", OTIENO, "70", PIN)
     assert (await dial(edge, "14", WANJIKU, PIN, msisdn=BORROWED)).endswith("Dial again and enter 22.")

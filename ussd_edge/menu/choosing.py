@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from ussd_edge.menu import consents, journeys, savings, savings_menu, standing_orders, texts
+from ussd_edge.menu import consents, fields, fraud_reports, journeys, savings, savings_menu, standing_orders, texts
 from ussd_edge.menu import standing_order_journeys as orders
 from ussd_edge.menu.asks import Asking, AskPaymentRequests
 from ussd_edge.menu.marks import InputResult, Mark
@@ -23,7 +23,9 @@ _LISTED: Mapping[Journey | Menu, Callable[[MenuState], Asking[list[int]]]] = {
     **dict.fromkeys(consents.JOURNEYS, consents.numbers),
     **dict.fromkeys((orders.RESUME, orders.PAUSE, orders.CANCEL), standing_orders.numbers),
 }
-CHECKED_FIELDS = frozenset({orders.FIRST_DAY, *(one.fields[0] for one in _LISTED if isinstance(one, Journey))})
+CHECKED_FIELDS = frozenset(
+    {orders.FIRST_DAY, fields.VICTIM, *(one.fields[0] for one in _LISTED if isinstance(one, Journey))}
+)
 
 
 def take(at: MenuState, text: str) -> Asking[None]:
@@ -33,8 +35,10 @@ def take(at: MenuState, text: str) -> Asking[None]:
         yield from at.settle(text, _chosen(at, text))
     elif at.place.field is orders.FIRST_DAY:
         yield from at.settle(text, standing_orders.check(at, text))
+    elif at.place.field is fields.VICTIM and text == fields.USUAL:
+        yield from at.settle(text, fraud_reports.choose_own_number(at))
     else:
-        at.go(accepted)  # a payment's quote checks it
+        at.go(accepted)  # a payment's quote or the report checks it
     if at.accepted == accepted:
         at.path[-1] = text  # a mark would make the path look as if it had reached a PIN
 

@@ -48,6 +48,13 @@ def view(at: MenuState) -> Asking[View]:
     return at.view(words.say(OR_CHOOSE, prompt=words(field.prompt)), f"{fields.USUAL} {usual}")
 
 
+def choose_own_number(at: MenuState) -> Asking[Mark]:
+    """Accept the key for the calling phone only if that phone has an account. Otherwise the screen did not offer it."""
+    if (yield AskProfile()).profile.has_account:
+        return InputResult(accepted=(*at.accepted, fields.USUAL))
+    return InputResult(at.words.complaint(fields.VICTIM.complaint), at.accepted)
+
+
 def after_block(at: MenuState) -> Asking[str]:
     """Return the line that leads from a block to a report, because a block alone recovers nothing."""
     if journeys.REPORT_FRAUD in availability.unavailable((yield AskRails()).rails):
