@@ -70,6 +70,26 @@ async def test_scam_from_the_own_phone_holds_one_payment_and_does_not_block(stre
     assert "Your balance" in await dial(edge, "5", PIN)
 
 
+async def test_last_payment_includes_the_days_other_payments_to_the_payee(streets, edge):
+    for amount in "400", "70":
+        await dial(edge, "1", OTIENO, amount, PIN)
+    assert (await dial(edge, *SCAM, "1", "1", PIN)).startswith("Report 1 received. KES 470.00 is on hold")
+    assert disputed(streets) == [470_00]
+
+
+async def test_total_is_shown_if_only_a_part_is_held(streets, edge):
+    client, report_fraud = streets.town.client, streets.town.client.report_fraud
+
+    async def hold_less(request):
+        response = await report_fraud(request)
+        response.held_minor = 20_00
+        return response
+
+    client.report_fraud = hold_less
+    await dial(edge, "1", OTIENO, "70", PIN)
+    assert "Total KES 70.00. KES 20.00 is on hold" in await dial(edge, *SCAM, "1", "1", PIN)
+
+
 @pytest.mark.parametrize("wire", WIRES)
 async def test_unregistered_phone_reports_a_takeover_and_sees_no_amount(streets, edge, wire):
     await dial(edge, "1", OTIENO, "70", PIN)

@@ -115,6 +115,8 @@ def report(at: MenuState, proof: str) -> Asking[Mark]:
 def _effects(words: Words, result: ReportResult) -> str:
     """Say what the report did. The ledger gives amounts only to the account's own phone."""
     said, money = [words(_BLOCKED)] * result.is_blocked, words.currency.text
+    if result.disputed_minor not in (0, result.cancelled_minor + result.held_minor):  # It may cover several payments.
+        said.append(words.say(N_("Total {amount}."), amount=money(result.disputed_minor)))
     if result.cancelled_minor:
         said.append(words.say(N_("We stopped {amount}."), amount=money(result.cancelled_minor)))
     if result.held_minor:
