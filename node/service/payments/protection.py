@@ -158,7 +158,7 @@ class Payer:
         Those of an earlier cooling-off count from `carried_from_ns`, so that a thief gains nothing by starting another.
         """
         history, total_minor = self._history, 0
-        if since_ns <= history.unseen_until_ns:
+        if min(since_ns, carried_from_ns) <= history.unseen_until_ns:
             return self._most_minor(bound)
         for route, made in history.by_route.items():
             recent = [

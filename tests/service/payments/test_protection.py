@@ -206,6 +206,14 @@ async def test_further_swap_or_reset_does_not_renew_the_allowance(she, event, al
         assert await she.pay({}, allowance_minor) == status
 
 
+async def test_unread_payments_of_an_earlier_cooling_off_still_count(she, monkeypatch):
+    await she.swap()
+    assert [await she.pay({}, minor) for minor in (90_000, 1_000)] == [OK, OK]
+    await she.swap()
+    monkeypatch.setattr(payer_history, "RECENT_WALK_MAX", 1)
+    assert await she.pay({}, 90_000) == EXCEEDED
+
+
 async def test_long_history_is_counted_exactly_with_few_reads(she, monkeypatch):
     await she.swap()
     for rail in [{}, AIRTIME] * 20:
