@@ -1,6 +1,7 @@
 """Validates configuration documents without a ledger, for `kibubu profile check`.
 
-It reads a JSON object of bodies by kind, and prints a JSON object of errors by kind.
+It reads a JSON object of bodies by kind, and prints a JSON object of errors by kind. A second body of one kind
+has a name such as `tariff/sent`.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from node.service.settings.kinds import KINDS
 
 def errors_in(bodies: dict[str, str]) -> dict[str, str]:
     """Return the first error. The tiers must precede the `customers` document, which refers to them."""
-    for kind, body in bodies.items():
+    for name, body in bodies.items():
+        kind = name.partition("/")[0]
         try:
             KINDS[kind]("", body.encode())
             if kind == customer_settings.KIND:

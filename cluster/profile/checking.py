@@ -8,6 +8,7 @@ import sys
 
 import tomli_w
 
+from cluster.profile.products import for_products
 from cluster.profile.reading import Profile, ProfileError
 from kibubu_admin import extras
 from kibubu_admin.layout import PROJECT_ROOT
@@ -33,15 +34,21 @@ def check_profile(profile: Profile, say: Say = lambda _: None) -> None:
         raise profile.error_in(kind, message)
 
 
+def document_bodies(profile: Profile) -> dict[str, str]:
+    """Return the documents as written, and then the tariff as it is sent, without the disabled products."""
+    sent = {"tariff/sent": for_products(profile.products, profile.documents)["tariff"]}
+    return {name: tomli_w.dumps(content) for name, content in (profile.documents | sent).items()}
+
+
 def _document_errors(profile: Profile, say: Say) -> dict[str, str]:
     """Run the node's validators in a child process, because the command must not import a node's services."""
-    given = {kind: tomli_w.dumps(content) for kind, content in profile.documents.items()} | profile.settings("")
+    given = document_bodies(profile) | profile.settings("")
     done = subprocess.run(
         [sys.executable, "-m", "node.check_documents"], input=json.dumps(given), capture_output=True, text=True,
         cwd=PROJECT_ROOT, env=process_environment(), check=False,
     )  # fmt: skip
     if done.returncode:
         raise ProfileError(f"{profile.path}: the check of its documents failed: {done.stderr[-500:]}")
-    for line in done.stderr.splitlines():  # such as a tariff that can be exploited
+    for line in dict.fromkeys(done.stderr.splitlines()):  # such as a tariff that can be exploited
         say(f"warning: {line}")
     return dict(json.loads(done.stdout))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from kibubu_process.config import ConfigError
@@ -57,8 +57,23 @@ def for_products(
         tariff, before = _without(result["tariff"], unpriced), in_force.get("tariff", {})
         if _REDEEM in before:
             tariff.setdefault(_REDEEM, before[_REDEEM])
+        if isinstance(taxes := tariff.get("taxes"), list):
+            tariff["taxes"] = list(_taxes_without(taxes, unpriced))
         result["tariff"] = tariff
     return result
+
+
+def _taxes_without(taxes: list[Any], unpriced: Collection[str]) -> Iterator[Any]:
+    """Yield the taxes without the unpriced kinds of payment, and omit a tax that lists no other kind.
+
+    A tax that lists no kinds is unchanged. So is a malformed tax, which the tariff's validator reports.
+    """
+    for tax in taxes:
+        kinds = tax.get("kinds") if isinstance(tax, dict) else None
+        if not (isinstance(kinds, list) and kinds):
+            yield tax
+        elif priced := [kind for kind in kinds if str(kind) not in unpriced]:
+            yield tax | {"kinds": priced}
 
 
 def _without(table: dict[str, Any], keys: Collection[str]) -> dict[str, Any]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import tomllib
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -25,7 +27,7 @@ FILE = Path("profile.toml")
 @pytest.fixture
 def layout(tmp_path, monkeypatch):
     def in_this_process(profile, _say):
-        return errors_in({kind: tomli_w.dumps(content) for kind, content in profile.documents.items()})
+        return errors_in(checking.document_bodies(profile))
 
     monkeypatch.setattr(checking, "_document_errors", in_this_process)
     monkeypatch.chdir(tmp_path)
@@ -109,6 +111,36 @@ def test_wrong_profile_changes_nothing_and_names_line_field_and_rule(layout, old
     assert kibubu(layout, "profile", "check", fails=True).startswith(expected)
     assert kibubu(layout, "up", "--no-prometheus", fails=True).startswith(expected)
     assert not layout.home.exists()
+
+
+@pytest.mark.parametrize(
+    ("kinds", "taxed"), [('"send_money", "bulk_payout"', [None, ["send_money"]]), ('"bulk_payout"', [None])]
+)
+def test_disabled_product_is_removed_from_the_taxes_that_list_it(layout, kinds, taxed):
+    init(layout, "NG")
+    text = FILE.read_text().replace('kinds = ["send_money"]', f"kinds = [{kinds}]")
+    FILE.write_text(text.replace(', "bulk_payments"]', "]"))
+    assert "no mistake found" in kibubu(layout, "profile", "check")
+    sent = tomllib.loads(checking.document_bodies(read_profile(FILE))["tariff/sent"])
+    assert [tax.get("kinds") for tax in sent["taxes"]] == taxed
+
+
+def test_tariff_stays_valid_when_its_only_tax_is_removed(layout):
+    init(layout, "NG")
+    profile = replace(read_profile(FILE), products=())
+    tariff = profile.documents["tariff"]
+    tariff["taxes"] = [tariff["taxes"][1] | {"kinds": ["bulk_payout"]}]
+    assert errors_in(checking.document_bodies(profile)) == {}
+
+
+def test_tariff_is_also_checked_as_it_is_sent(layout):
+    init(layout, "NG")
+    profile = replace(read_profile(FILE), products=())
+    tariff = profile.documents["tariff"]
+    for name in [name for name, one in tariff.items() if isinstance(one, dict) and name != "bulk_payout"]:
+        del tariff[name]
+    del tariff["taxes"][1]
+    assert "has no table" in errors_in(checking.document_bodies(profile))["tariff"]
 
 
 def test_check_warns_of_commissions_above_the_fees(tmp_path):
