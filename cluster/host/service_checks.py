@@ -100,8 +100,11 @@ class ServiceChecks:
         of_taxes = {tax.account for tax in tariff.taxes}
         handles = sorted({f"{self._currency}/{name}" for name in names} | of_taxes)
         found = look_up(self._caller, [("system", handle) for handle in handles], self._ledger)
-        remedy = _APPLY if self._profile else "finish `kibubu host begin`, or run `kibubu account open`"
         if missing := [handle for handle, one in zip(handles, found, strict=True) if not one.account_number]:
+            remedy = _APPLY if self._profile else "finish `kibubu host begin`, or run `kibubu account open`"
+            if any("/tax-" in handle for handle in missing):
+                open_tax = "open each tax account with `kibubu tariff open-tax`"
+                remedy = open_tax if all("/tax-" in handle for handle in missing) else f"{remedy}; {open_tax}"
             yield Finding(PROBLEM, "payments", f"system accounts are missing: {', '.join(missing)}", remedy)
         for handle, one in zip(handles, found, strict=True):
             if one.flags & (AccountFlag.FROZEN | AccountFlag.CLOSED):

@@ -139,7 +139,7 @@ WITHOUT_A_QUESTION = {
     "sanctions": "import status",
     "savings": "open-accounts",
     "reversal": "list propose",
-    "tariff": "quote show",
+    "tariff": "open-tax quote show",
 }
 
 

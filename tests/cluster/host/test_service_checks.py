@@ -52,6 +52,7 @@ class NewService:
         for one, beginning in zip(found, beginnings, strict=True):
             assert f"{one.level} {one.text}".startswith(beginning)
             assert one.remedy
+        return found
 
 
 @pytest.fixture
@@ -87,7 +88,9 @@ def test_each_missing_step_is_named_until_it_is_taken(service, monkeypatch):
     service.expect("problem pay_till", "problem bulk_payout", profile=replace(PROFILE, products=("bulk_payments",)))
     tax = {"name": "VAT", "account": "tax-vat", "on": "fee", "included": True, "percent": 15}
     service.put("tariff", TARIFF | {"taxes": [tax]})
-    service.expect("problem system accounts are missing: GHS/tax-vat")
+    for profile in PROFILE, None:
+        (missing,) = service.expect("problem system accounts are missing: GHS/tax-vat", profile=profile)
+        assert missing.remedy == "open each tax account with `kibubu tariff open-tax`"
     vat = FirstAccount("VAT", "system", "GHS/tax-vat", AccountKind.OTHER, ledger=936)
     create_accounts(service.caller, [vat])
     service.expect("problem system:GHS/tax-vat is not of kind excise_duty")
