@@ -110,15 +110,18 @@ class DocumentChanges:
         first_ns = max(now_ns, _begins_ns(tariff))
         if first_ns - now_ns > _AHEAD_NS_MAX:
             line = f"effective_date: {tariff.effective} is more than two years ahead"
-            return Changes([line], [line])
-        if with_it.in_force(tariff.ledger, first_ns) is not tariff:
+            changes = Changes([line], [line])
+        elif with_it.in_force(tariff.ledger, first_ns) is not tariff:
             return Changes([f"no effect: a later tariff for {tariff.currency} is already in force"])
-        changes = tariff_changes(self._tariffs.in_force(tariff.ledger, first_ns), tariff)
-        for handle in sorted({f"{tariff.currency}/{tax.account}" for tax in tariff.taxes}):
-            if not usable_tax_account(self.store, self.store.account_by_handle(tariff.ledger, "system", handle)):
-                line = f"taxes: payments will be refused until system:{handle} is an open account of kind excise_duty"
-                changes.add(line, unusual=True)
-        return changes
+        else:
+            changes = tariff_changes(self._tariffs.in_force(tariff.ledger, first_ns), tariff)
+        # These warnings come first, because a refusal lists only the first few unusual changes.
+        warnings = [
+            f"taxes: payments will be refused until system:{handle} is an open account of kind excise_duty"
+            for handle in sorted({f"{tariff.currency}/{tax.account}" for tax in tariff.taxes})
+            if not usable_tax_account(self.store, self.store.account_by_handle(tariff.ledger, "system", handle))
+        ]
+        return Changes(warnings + changes.lines, warnings + changes.unusual)
 
     def _of_tiers(self, put: raft_pb2.PutDocument) -> Changes:
         changes, before = Changes(), self.store.tiers

@@ -15,6 +15,7 @@ from node.service.settings.kinds import KINDS
 from node.service.settings.tariffs import TariffsInForce
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 from tests.service.one_node import START_NS, OneNode
+from tests.service.taxed import TAXED
 
 REFUSED = b'[[lists]]\nmsisdn = "254712000009"\nverdict = "refuse"\nuntil = 2027-01-31\n'
 OVER = REFUSED.replace(b"2027-01-31", b"2025-01-31")
@@ -124,6 +125,15 @@ def test_a_year_that_is_a_slip(node: OneNode) -> None:
     node.put_rules()
     for year in (b"2206", b"9999"):
         assert "more than two years ahead" in changes(node, "tariff", sample.replace(b"2023-", year + b"-")).unusual[0]
+
+
+@pytest.mark.parametrize("year", ["2023", "2206"])
+def test_missing_tax_account_is_the_first_unusual_change(node: OneNode, year: str) -> None:
+    node.put_rules()
+    body = TAXED.replace("2023-", f"{year}-").replace("minutes = 180", "minutes = 60").encode()
+    unusual = changes(node, "tariff", body).unusual
+    assert unusual[0].startswith("taxes: payments will be refused until system:KES/")
+    assert "will be refused" not in unusual[-1]
 
 
 def test_every_kind_is_looked_at(node: OneNode) -> None:
