@@ -18,6 +18,8 @@ from http.client import HTTPException
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from kibubu_client.operator import current_operator
+
 WINDOW_S, FRESH_S = 60.0, 1.5
 _FETCH_S, _BYTES_MAX = 1.0, 8 << 20
 _STARTED = "started"  # the time of the process's first counter, which is the only start time that it exports
@@ -104,7 +106,10 @@ class Meters:
                 reading.payments_per_s += rate
             elif name in _GATEWAYS and value:
                 kind, label, errors = _GATEWAYS[name]
-                rates = reading.gateways[f"{kind} {labels.get(label, '')}".strip()]
+                gateway = labels.get(label, "")
+                if (label, gateway) == ("dialect", "kibubu"):  # Staff know the operator's own routes by its brand.
+                    gateway = current_operator().brand
+                rates = reading.gateways[f"{kind} {gateway}".strip()]
                 rates[0] += rate
                 rates[1] += rate * (labels.get("outcome") in errors)
             elif queue := labels.get("queue") or _QUEUES.get(name):

@@ -61,6 +61,12 @@ def test_rates_add_up_and_the_longest_queue_counts(clock):
     assert (reading.gateways, reading.queues) == ({"USSD at": [20, 2]}, {"payments": 7})
 
 
+def test_own_api_is_named_after_the_brand(clock, as_operator):
+    as_operator(brand="Acme Cash")
+    page = b'kibubu_api_requests_total{dialect="kibubu"} 1\nkibubu_api_requests_total{dialect="mtn"} 1\n'
+    assert set(meters_of([page], clock).read().gateways) == {"API Acme Cash", "API mtn"}
+
+
 def test_many_viewers_share_one_reading(clock):
     meters = meters_of([Process()], clock)
     first = meters.read()
