@@ -20,7 +20,7 @@ from kibubu_tables.table import AS_FOUND, ReadOptions, Table, read_table
 
 _TABLE_SUFFIXES = (".csv", ".tsv", ".txt", ".xlsx", ".xlsm", ".xls", ".ods")
 _AS_TABLE = {"tariff": (tariffs.COLUMNS, tariffs.content_of), "tiers": (tiers.COLUMNS, tiers.content_of)}
-_FIELD = re.compile(r"(?:[a-z_.]+\[[0-9]+\])+")
+_FIELD = re.compile(r"(?:[a-z_.]+\[[0-9]+\])+|\b[\w.]+(?=: is not a kind of payment)")
 _NUMBER = re.compile(r"(?:[A-Za-z]{3} ?)?[0-9][0-9., ]*(?:%|/=| ?[A-Za-z]{3})?")
 _ROUNDING = ("up", "down")
 

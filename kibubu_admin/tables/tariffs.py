@@ -78,7 +78,7 @@ COLUMNS = (_KIND, _FROM, _TO, _FEE, _BUSINESS_FEE, _RATE, _MINIMUM, _CAP, _ROUND
 
 
 def content_of(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
-    """Return the tariff document, and the line number of each band and tax. Raises TableError."""
+    """Return the tariff document, and the line number of each kind, band and tax. Raises TableError."""
     content, by_kind = _settings(table, table.lines, _OF_TARIFF), _by_kind(table)
     places: dict[str, int] = {}
     _require(table, table.lines, (CURRENCY, _DATE) if any(map(_TAX.match, by_kind)) else (CURRENCY, _DATE, _EXCISE))
@@ -95,6 +95,7 @@ def content_of(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
             content["taxes"].append(priced)
         else:
             name = kind.replace(_COMMISSION, "commission.")
+            places[name] = lines[0].number
             holder = content.setdefault("commission", {}) if kind.startswith(_COMMISSION) else content
             holder[kind.removeprefix(_COMMISSION)] = priced = ({"bearer": "shared"} if is_shared else {}) | priced
             for column in _OF_TAX:

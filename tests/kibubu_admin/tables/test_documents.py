@@ -10,7 +10,7 @@ from kibubu_admin.tables.documents import read_document
 from kibubu_process import config
 from kibubu_tables.problems import TableError
 from node.ledger.tiers import parse_tiers
-from node.payments.tariffs import tariff_of
+from node.payments.tariffs import TariffError, tariff_of
 from node.storage.tariff_files import load_tariffs
 from tests.kibubu_tables.savings import SAVINGS, saved
 
@@ -82,6 +82,14 @@ def test_every_way_of_saving(tmp_path: Path, way: str) -> None:
 def test_a_mistake_names_its_line_and_column(tmp_path: Path, kind: str, text: str, said: str) -> None:
     with pytest.raises(TableError, match=said):
         read_document(kind, saved(tmp_path, text))
+
+
+@pytest.mark.parametrize(("kind", "field"), [("Total", "total"), ("Commission dépôt", "commission.dépôt")])
+def test_unknown_kind_is_refused_with_its_line(tmp_path: Path, kind: str, field: str) -> None:
+    document = read_document("tariff", saved(tmp_path, f"{TARIFF}\n{kind},1,5000,16,,,,,"))
+    with pytest.raises(TariffError, match="is not a kind") as refusal:
+        tariff_of(document.body, "")
+    assert f"line 6, {field}: is not a kind of payment" in document.with_lines(str(refusal.value))
 
 
 class Named(config.Table, frozen=True):
