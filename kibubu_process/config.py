@@ -97,7 +97,10 @@ def _read(value: Any, annotation: Any, key: str, folder: Path) -> Any:
         if declared.check is not None:
             declared.check(value)
     except (msgspec.ValidationError, ValueError):
-        raise _mistake(key, declared.rule, value, is_secret=declared.is_secret) from None
+        mistake = _mistake(key, declared.rule, value, is_secret=declared.is_secret)
+        if declared.type in (int, float) and isinstance(value, str) and value.replace(".", "", 1).isdecimal():
+            mistake = ConfigError(f"{mistake}; remove the quotes")
+        raise mistake from None
     return converted
 
 

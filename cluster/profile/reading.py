@@ -30,6 +30,15 @@ DATE_FIELDS = {"tariff": "effective_date"} | dict.fromkeys(
 )
 _FRAUD = ("fraud_rules", "fraud_thresholds")
 _KINDS = ("customers", "statements", *_FRAUD, *DATE_FIELDS)  # The limits are stored before the prices.
+# The validators' messages that speak of Python's types and values, and their wording in a profile's errors.
+_REWORDED = {
+    r"Expected `(?:int|float)` <= ": "must be at most ",
+    r"Expected `(?:int|float)` >= ": "must be at least ",
+    r"Expected `int`, got `str`": "must be a whole number without quotes",
+    r"Expected `int`, got `\w+`": "must be a whole number",
+    r"Expected `bool`, got `\w+`": "must be true or false",
+    r"(must .*), is None\Z": r"missing, \1",
+}
 _Names = Annotated[tuple[str, ...], Meta(title="a list of texts")]
 
 
@@ -93,6 +102,8 @@ class Profile:
         message = re.sub(rf"\A(invalid.argument: )?({kind.replace('_', '.')}[:.] ?)?", "", message)
         if named := re.match(r"(.*) - at `\$\.(.*?)`", message) or re.match(r"(.* field) `(\w+)`", message):
             message = f"{named[2]}: {named[1]}"  # msgspec's form
+        for pattern, wording in _REWORDED.items():
+            message = re.sub(pattern, wording, message)
         has_field = re.match(r"\S+: ", message)
         if kind == "tiers":
             return self.error(message if has_field else f"tier: {message}")
