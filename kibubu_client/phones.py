@@ -103,8 +103,13 @@ def normalise(text: str, region: str = HOME_REGION) -> str:
 
 def example_phone(currency: str) -> str:
     """Return a mobile number of the currency's country in national form, or "" if libphonenumber has none."""
+    return national(example_msisdn(currency), currency)
+
+
+def example_msisdn(currency: str) -> str:
+    """Return the number of `example_phone` as E.164 digits."""
     found = phonenumbers.example_number_for_type(region_of(currency), phonenumbers.PhoneNumberType.MOBILE)
-    return national(f"{found.country_code}{phonenumbers.national_significant_number(found)}", currency) if found else ""
+    return f"{found.country_code}{phonenumbers.national_significant_number(found)}" if found else ""
 
 
 def masked(number: str) -> str:

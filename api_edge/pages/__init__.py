@@ -6,6 +6,7 @@ Swagger UI comes from an installed package, and the content security policy forb
 from __future__ import annotations
 
 import html
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
@@ -16,7 +17,9 @@ from swagger_ui_bundle import swagger_ui_path
 
 from api_edge.dialect_interface import JSON, Dialect, Response, json_bytes
 from api_edge.routing import prefixes_of, write
+from kibubu_client.currencies import currency_of
 from kibubu_client.operator import current_operator
+from kibubu_client.phones import example_msisdn
 
 _HERE = Path(__file__).parent
 _TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css"}
@@ -28,6 +31,7 @@ _FILES = {
     "/docs/swagger-ui-bundle.js": swagger_ui_path / "swagger-ui-bundle.js",
     "/docs/swagger-ui.css": swagger_ui_path / "swagger-ui.css",
 }
+_KENYAN_PHONE = re.compile(r"\b2547[0-9]{6}(?=[0-9]{2}\b)")  # The last two digits keep the example parties apart.
 _HEADERS = {
     "Content-Security-Policy": "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'; base-uri 'none'",
     "X-Content-Type-Options": "nosniff",
@@ -69,4 +73,20 @@ def _document(dialect: Dialect, prefixes: Sequence[str]) -> bytes:
         path: {**item, "servers": [{"url": "/"}]} if path in at_root else item
         for path, item in document["paths"].items()
     }
-    return json_bytes(document)
+    return json_bytes(_localised(document))
+
+
+def _localised(part: Any) -> Any:
+    """Return a part of a document with the operator's currency and phone numbers instead of the Kenyan examples."""
+    if isinstance(part, Mapping):
+        return {_localised(key): one if key == "enum" else _localised(one) for key, one in part.items()}
+    if isinstance(part, list | tuple):
+        return [_localised(one) for one in part]
+    if not isinstance(part, str):
+        return part
+    operator = current_operator()
+    if not currency_of(operator.currency).exponent:
+        part = re.sub(r"\A([0-9]+)\.00\Z", r"\1", part)
+    if operator.country != "KE" and _KENYAN_PHONE.search(part) and (phone := example_msisdn(operator.currency)):
+        part = _KENYAN_PHONE.sub(phone[:-2], part)
+    return re.sub(r"\bKES\b", operator.currency, part)
