@@ -23,7 +23,7 @@ from fraud.recovery.measure import BASELINE, BEHAVIOUR, SEEDS, RecoveryTrial, Se
 from fraud.recovery.thieves import ThievesMonth, Way
 from fraud.simulate.check import ASSUMED
 from fraud.simulate.ledger import WATCH
-from fraud.simulate.population import AMOUNT, BANK, DAY_NS, HOUR_NS, KIND, WALLET
+from fraud.simulate.population import AMOUNT, BANK, BILL, DAY_NS, HOUR_NS, KIND, SEND, TILL, WALLET
 from node.ledger import fraud_stops
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.statuses import FraudDecision
@@ -102,6 +102,14 @@ def test_false_reports_cost_only_what_a_report_reaches(trial, model):
     )
     assert not any(deaf.values())
     assert all(eager[name] for name in ("false_holds", "lock_outs", "cheated_money_share", "interrupted_share"))
+
+
+@pytest.mark.parametrize("kind", [SEND, TILL, BILL, BANK])
+def test_an_honest_wait_counts_at_every_kind_of_payee(trial, model, kind):
+    defend = only(model, lambda payment: Obstacles(waits_ns=int(payment[KIND] == kind)))
+    month = HonestMonth(trial.stage, 1, BEHAVIOUR, defend(trial.stage))
+    month.columns[:, WATCH] = 1
+    assert month.measure()["delayed_money_share"] > 0
 
 
 def test_honest_sim_swaps_meet_the_cool_down_only_if_recorded(trial, model):
