@@ -23,18 +23,19 @@ from node.ledger.statuses import TransferCode
 from node.service.installed import PRODUCTS
 from tests.simulation.platform import real_cluster
 from tests.simulation.platform.journal import POSTED
-from tests.simulation.platform.town import CHECKER, MAKER, Party
+from tests.simulation.platform.town import CHECKER, DATED, MAKER, Party
 from tests.simulation.platform.workloads.business_payments import API, CREDENTIAL, new_reference, phone, submit
 from tests.simulation.requests import KES, PIN
 
-MISTAKE_MINOR, PART_MINOR = 100_000, 10_000
+MISTAKE_MINOR, PART_MINOR, UNUSUAL_MINOR = 100_000, 10_000, 300_000
 # The holdings that the use of each product leaves, beside the wallet.
 LEFT = {
     "savings": ["savings", "locked_savings"], "overdraft": ["overdraft"], "standing_orders": ["standing_order"],
     "mandates": ["consent"], "pay_requests": ["request_to_pay"], "business_payments": ["request_to_pay"],
     "qr": ["request_to_pay"], "bills": [], "rails": [], "vouchers": ["payment"], "reversals": ["payment"],
     "fraud_review": ["payment"], "holdings": ["court_hold"], "airtime": ["payment"], "customers": ["wallet"],
-    "bulk": [], "compliance": [], "remittances": [], "treasury": [],
+    "bulk": [], "compliance": [], "remittances": [], "treasury": [], "fraud_reports": ["fraud_hold"],
+    "protection": ["waiting_money"],
 }  # fmt: skip
 CONTROLS = ("freeze", "reversal", "closing", "new_number", "export", "erasure", "restore")
 _SERIALS, _DAYS = count(254_725_000_001), count()
@@ -267,6 +268,30 @@ class Customer:
         ending = await town.ask("ProposeCourtHoldEnd", MAKER, pays_out=True, **hold)
         self.go_on = lambda: town.approve(ending.proposal_id)
 
+    async def receives_from_stranger(self, amount_minor):
+        town = self.town
+        stranger = await town.open("msisdn", str(next(_SERIALS)), AccountKind.CUSTOMER, 2 * amount_minor)
+        await town.pay(order := town.order("send_money", stranger, self.party, amount_minor))
+        assert order.is_accepted
+        return stranger, order.payment.payment_id
+
+    async def use_fraud_reports(self):
+        town, (victim, _) = self.town, await self.receives_from_stranger(PART_MINOR)
+        own = {"request_id": town.new_id(), "msisdn": victim.number, "currency": "KES", "pin": PIN}
+        number = (await town.ask("ReportFraud", kind="FRAUD_KIND_SCAM", **own)).number
+
+        async def return_money():
+            upheld = {"number": number, "state": "REPORT_STATE_UPHELD"}
+            await town.ask("DecideFraudReport", MAKER, request_id=town.new_id(), **upheld)
+            if proposed := await town.attempt("ProposeFraudPayout", MAKER, request_id=town.new_id(), number=number):
+                await town.approve(proposed.proposal_id)
+
+        self.go_on = return_money
+
+    async def use_protection(self):
+        _, waiting = await self.receives_from_stranger(UNUSUAL_MINOR)
+        self.go_on = lambda: self.pay("reversal", original_payment_id=waiting)
+
     # Controls
 
     async def freeze(self):
@@ -310,7 +335,9 @@ class Customer:
             return
         stranger = await town.open("msisdn", old, AccountKind.CUSTOMER)
         assert len((await town.ask("ListHoldings", MAKER, account_number=stranger.account)).holdings) == 1
-        assert await self.holdings() == self.before
+        after = await self.holdings()
+        assert [one for one in after if one in self.before] == self.before
+        assert [one.name for one in after if one not in self.before] == ["swap_cooling_off"]
 
     async def export(self):
         account, *others = self._exported()
@@ -341,6 +368,7 @@ class Crossing(real_cluster.RealPeople):
 
     async def _play(self, ops, has_kill):
         await self._town.put("fraud_mode", 'mode = "watch"')
+        await self._town.put("protection", f"{DATED}wait_from_minor = {UNUSUAL_MINOR}\nwarns_of_scams = false")
         self._customers = {control: {name: Customer(self._town, name) for name in LEFT} for control in CONTROLS}
         for control, customers in self._customers.items():
             await asyncio.gather(*(self._checked(control, one, one.begin) for one in customers.values()))
