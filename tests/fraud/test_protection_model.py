@@ -34,6 +34,7 @@ def standard():
 
 
 @pytest.mark.long
+@pytest.mark.unhurried
 def test_the_required_targets_hold_in_a_tuning_population(model, monkeypatch):
     """This guards against regressions, with two of the tactics. One population proves no target."""
     monkeypatch.setattr("fraud.recovery.measure.TACTICS", {name: TACTICS[name] for name in ("direct", "small")})
