@@ -19,7 +19,7 @@ from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_admin.access.console_users import FINANCE
-from node.protection import Protection, protection_from
+from node.protection_settings import Protection, protection_from
 
 pages = Pages()
 _KIND = "protection"

@@ -19,7 +19,7 @@ from fraud.trial import Figures
 from fraud.trial_tables import Table, in_words
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.default_amounts import KES_REFERENCE_MINOR, reference_minor
-from node.protection import Protection, protection_from
+from node.protection_settings import Protection, protection_from
 
 _COSTS = {
     "id_checks": "identity checks",

@@ -18,7 +18,8 @@ from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountKind
 from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import FraudDecision
-from node.protection import NO_OBSTACLES, Exit, Facts, Obstacles, Protection, Reach
+from node.protection import NO_OBSTACLES, Exit, Facts, Obstacles, Reach
+from node.protection_settings import Protection
 
 _EXITS: dict[int, Exit] = {
     AccountKind.CUSTOMER: Exit.PERSON, AccountKind.AGENT: Exit.CASH, AccountKind.AIRTIME: Exit.AIRTIME,

@@ -26,7 +26,8 @@ from fraud.simulate.replay import SimulatedHistory, joined
 from fraud.trial import INCIDENTS_PER_CUSTOMER, SPARE_DAYS, Stage
 from node.ledger.columns import AccountKind
 from node.ledger.features import FEATURE_NAMES
-from node.protection import NO_OBSTACLES, Obstacles, Protection
+from node.protection import NO_OBSTACLES, Obstacles
+from node.protection_settings import Protection
 
 TRIAL_PACE_MINUTES, PACES_MINUTES = 4, (1, 2, 4, 8, 15, 60)
 MIX = (

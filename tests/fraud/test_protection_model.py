@@ -20,7 +20,8 @@ from fraud.slots import Slots
 from node.ledger.features import SECOND_FEATURE_COUNT
 from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import PaymentKind
-from node.protection import Protection, add_reporters
+from node.protection import add_reporters
+from node.protection_settings import Protection
 
 
 @pytest.fixture(scope="module")

@@ -28,7 +28,8 @@ from node.ledger import fraud_stops
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.statuses import FraudDecision
 from node.ledger.usage import SIM_SHIFT, TIER
-from node.protection import Obstacles, Protection, Reach
+from node.protection import Obstacles, Reach
+from node.protection_settings import Protection
 from node.service.fraud.rules import FraudRules
 
 EXITS = ("agents", "airtime", "banks", "wallets", "savings", "overdraft")

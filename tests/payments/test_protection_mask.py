@@ -7,7 +7,8 @@ import numpy as np
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT
 from node.ledger.usage import SIM_SHIFT, TIER
-from node.protection import DAY_NS, NO_OBSTACLES, Exit, Facts, Protection, may_concern, obstacles
+from node.protection import DAY_NS, NO_OBSTACLES, Exit, Facts, may_concern, obstacles
+from node.protection_settings import Protection
 
 NOW_NS = 20_000 * DAY_NS
 

@@ -20,7 +20,8 @@ from node.ledger.statuses import Answer, FraudDecision, PaymentKind, PaymentStat
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT, TIER
 from node.payments.kinds import MERCHANTS
-from node.protection import DAY_NS, NO_OBSTACLES, Exit, Facts, Obstacles, Protection
+from node.protection import DAY_NS, NO_OBSTACLES, Exit, Facts, Obstacles
+from node.protection_settings import Protection
 from node.service.accounts.pin_origin import last_reset_ns
 from node.service.fraud.rules import RULE_REASON_FIRST, WHILE_COOLING, Rule
 from node.service.fraud.thresholds import Thresholds

@@ -20,7 +20,8 @@ from msgspec import Struct
 from node.ledger.history import Int64s
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, PinVerdict, Question
 from node.payments.tariffs import Fee
-from node.protection import NO_OBSTACLES, Obstacles, Protection
+from node.protection import NO_OBSTACLES, Obstacles
+from node.protection_settings import Protection
 from node.service.payments.order import OK, Order
 from node.service.payments.view import LedgerView
 

@@ -11,7 +11,7 @@ from msgspec.structs import asdict, fields
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.tariff_changes import Changes
-from node.protection import Protection, protection_from
+from node.protection_settings import Protection, protection_from
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.settings.changes import DocumentChanges

@@ -15,7 +15,7 @@ from console.fraud.money_path import picture_of
 from console.web.flows import BOXES_MAX, OTHERS
 from kibubu_admin.calls import _as_call_error
 from node.ledger.columns import AccountKind
-from node.protection import Protection
+from node.protection_settings import Protection
 from node.service.payments import own_limits
 from node.service.products.rails import routes
 from node.service.settings.protection import TERMS

@@ -23,7 +23,8 @@ from node.ledger.overlay import AMOUNT, FIELDS, KIND, PAYER, Payments
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
-from node.protection import Protection, add_reporters, may_concern
+from node.protection import add_reporters, may_concern
+from node.protection_settings import Protection
 from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.policy import decision_without_score
 from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Rule

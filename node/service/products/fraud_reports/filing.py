@@ -15,7 +15,8 @@ from node.ledger.features import HOUR_NS
 from node.ledger.records import TRANSFER
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.plan import derived_id
-from node.protection import DAY_NS, Protection, Reach, may_lack_pin, reach
+from node.protection import DAY_NS, Reach, may_lack_pin, reach
+from node.protection_settings import Protection
 from node.service.accounts import blocks
 from node.service.accounts.closings import is_closed
 from node.service.accounts.suspense import suspense_account
