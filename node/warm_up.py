@@ -172,6 +172,7 @@ def _doubt(columns: Int64s) -> None:
     fraud_stops.note_stop(row, True, _START_NS)
     fraud_stops.note_answer(row, True, True, fraud_stops.changed_ns(row))
     fraud_stops.standing(row, _START_NS)
+    fraud_stops.stops(row, _START_NS)
     fraud_stops.standings(columns, np.ones(1, np.int64), _START_NS, np.empty(1, np.uint8))
     relations.largest_minor(relations.find(row, 2))
     relations.age_h(relations.find(row, 2), _START_NS)
