@@ -27,7 +27,7 @@ EVENTS = {
     "float moved", "trust interest shared", "airtime posted", "airtime voided",
     "recovered from savings", "backup restored", "backup restored in a daily run", "overdraft written off",
     "credit taken back", "credit not committed", "paid while cooling off",
-    "stolen money returned", "victim reimbursed",
+    "stolen money returned", "victim reimbursed", "report rejected",
     *(f"partner reported {fate.lower()}" for fate in FATES),
 }  # fmt: skip
 

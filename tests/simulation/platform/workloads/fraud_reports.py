@@ -56,6 +56,10 @@ class FraudReports(Workload):
         town.require(not later.is_accepted, "a wallet paid after its takeover was reported")
         state = "REPORT_STATE_UPHELD" if self._is_upheld else "REPORT_STATE_REJECTED"
         await town.ask("DecideFraudReport", MAKER, request_id=town.new_id(), number=1, state=state)
+        if not self._is_upheld:  # By the final check, a forgotten hold may have expired.
+            town.count("report rejected")
+            held = [one for one in self.journal.moves if one.code == TransferCode.FRAUD_HOLD and one.state == RESERVED]
+            town.require(not held, f"a rejected report left {held}")
         town.trust.append(wage := Flow(town.issuance, mule.account, 2 * STOLEN_MINOR))
         await town.issue(wage, KES)
         for _ in range(2):
