@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, settings
 
 import node.service.installed  # noqa: F401 (tests of the lower layers use the products' payment kinds and settings)
 from kibubu_client.operator import DEFAULT_OPERATOR, current_operator, operator_of, use_operator
+from tests.fork_server import forking
 
 _ONLY_COMPUTE = (
     "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
@@ -36,6 +37,12 @@ settings.load_profile("default")
 gc.set_threshold(10_000)
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin for a while after each start of a process
 os.environ.pop("KIBUBU_CLUSTER", None)  # on a workstation it names the real cluster, which no test may reach
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _forked_services():
+    with forking():
+        yield
 
 
 @pytest.fixture(autouse=True)

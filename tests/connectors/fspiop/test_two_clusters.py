@@ -26,7 +26,7 @@ from kibubu_admin.calls import operator_caller
 from kibubu_admin.layout import Layout, free_port_base
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
+from kibubu_admin.nodes.services import process_environment, start_service
 from kibubu_client import Client, TlsFiles, id_bytes, new_id
 from tests.cluster.command import kibubu
 from tests.cluster.phone import balance_minor, wait_for
@@ -71,7 +71,8 @@ class Side:
         name = f"connector-{port}"
         command = [sys.executable, "-m", "connectors", "--config", str(self.folder / f"{port}.toml")]
         pid_file, log_file = self.layout.pid_file(name), self.layout.log_file(name)
-        processes.start(name, command, pid_file=pid_file, log_file=log_file, cwd=self.folder)
+        environment = process_environment()
+        processes.start(name, command, pid_file=pid_file, log_file=log_file, cwd=self.folder, environment=environment)
         wait_for(lambda: is_listening(port), 120)
 
     def stop_connectors(self) -> None:

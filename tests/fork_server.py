@@ -1,0 +1,128 @@
+"""Starts the services of test clusters by forking, because their imports are most of what a cluster costs.
+
+A server imports one service, and each of its children runs that service's `main` with its own arguments, environment,
+session and log. A service with a wrapper, a preloaded library or another Python is started in the usual way. So is
+every service of `kibubu` run as a process, and of the installation and host tests.
+"""
+
+import gc
+import importlib
+import json
+import os
+import runpy
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import warnings
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from types import SimpleNamespace
+
+IMPORTS = {
+    "node": "node.wiring", "fraud.serve": "fraud.serve",
+    **{one: f"{one}.__main__" for one in ("ussd_edge", "ussd_edge.sms", "console", "api_edge", "connectors")},
+    "connectors.simulator": "connectors.simulator.__main__",
+}  # fmt: skip
+START_S = 1.0  # As on a fast machine, so that a killed leader is not back before its peers have missed it.
+_READ_AT_START = ("PYTHON", "LD_", "GRPC_", "KIBUBU_CACHE", "TZ")
+
+
+def _read_at_start(environment):
+    return {name: value for name, value in environment.items() if name.startswith(_READ_AT_START)}
+
+
+class Forks:
+    """Replaces the `subprocess` module of `kibubu_admin.nodes.processes`."""
+
+    DEVNULL, STDOUT = subprocess.DEVNULL, subprocess.STDOUT
+
+    def __init__(self, environment, stack):
+        self._environment, self._stack, self._servers, self._lock = environment, stack, {}, threading.Lock()
+
+    def Popen(self, command, *, cwd, env, stdout, **options):  # noqa: N802
+        is_service = command[:2] == [sys.executable, "-m"] and command[2] in IMPORTS
+        if not is_service or _read_at_start(env or {}) != _read_at_start(self._environment):
+            return subprocess.Popen(command, cwd=cwd, env=env, stdout=stdout, **options)
+        with self._lock:
+            # Each node of a cluster has its own server, and so its own order of iterating over a set.
+            server = self._server(command[2], Path(command[-1]).name if command[2] == "node" else "")
+            print(json.dumps([command[3:], str(cwd), env, str(stdout.name)]), file=server.stdin, flush=True)
+            try:
+                return SimpleNamespace(pid=int(server.stdout.readline()))
+            except BaseException:  # After a test's time-out, the next test must not read this answer.
+                server.kill()
+                server.wait()
+                raise
+
+    def _server(self, module, name):
+        server = self._servers.get((module, name))
+        if server is None or server.poll() is not None:
+            server = subprocess.Popen(
+                [sys.executable, "-m", __name__, module], env=self._environment, cwd=Path(__file__).parents[1],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+            )  # fmt: skip
+            self._servers[module, name] = self._stack.enter_context(server)
+        return server
+
+
+@contextmanager
+def forking():
+    from kibubu_admin.nodes import processes, services
+
+    with ExitStack() as stack:
+        processes.subprocess = Forks(services.process_environment(), stack)
+        stack.callback(setattr, processes, "subprocess", subprocess)
+        yield
+
+
+def _load(module):
+    """Import the service without the collector, whose passes would also make each child copy the memory."""
+    gc.disable()
+    importlib.import_module(IMPORTS[module])
+    if module == "node":
+        importlib.import_module("node.warm_up").warm_up()
+    gc.freeze()
+    gc.enable()
+
+
+def _fork_for_each_request():
+    """Return a request in its child, and None in the server when the tests have ended."""
+    for line in sys.stdin:
+        with suppress(ChildProcessError):  # Not earlier, because the caller looks at each new process.
+            while os.waitpid(-1, os.WNOHANG)[0]:
+                pass
+        ready, is_ready = os.pipe()
+        with warnings.catch_warnings(action="ignore"):  # Other threads only tidy the memory of libraries.
+            pid = os.fork()
+        if not pid:
+            os.setsid()
+        os.close(is_ready)
+        os.read(ready, 1)  # From here on, a signal to the child's group reaches it.
+        os.close(ready)
+        if not pid:
+            return json.loads(line)
+        print(pid, flush=True)
+    return None
+
+
+def _become(module, arguments, folder, environment, log):
+    for path, flags, streams in ((os.devnull, os.O_RDONLY, [0]), (log, os.O_WRONLY | os.O_APPEND, [1, 2])):
+        descriptor = os.open(path, flags)
+        for stream in streams:
+            os.dup2(descriptor, stream)
+        os.close(descriptor)
+    os.chdir(folder)
+    os.environ.clear()
+    os.environ.update(environment)
+    tempfile.tempdir, sys.argv[1:] = None, arguments
+    time.sleep(START_S)
+    sys.modules.pop(module if module == "fraud.serve" else f"{module}.__main__", None)
+    runpy.run_module(module, run_name="__main__", alter_sys=True)
+
+
+if __name__ == "__main__":
+    _load(service := sys.argv[1])
+    if request := _fork_for_each_request():
+        _become(service, *request)
