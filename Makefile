@@ -42,9 +42,8 @@ down: setup  ## stop the local cluster
 packages:
 	@$(PYTHON) -m cluster.packages
 
-# Compile the kernels first, so that no test spends its time limit on that. Garbage collection would add a seventh.
 kernels: setup
-	@$(PY) -c 'import gc; gc.set_threshold(50_000); from node.warm_up import warm_up; warm_up()'
+	@$(PY) -m tests.kernels
 
 # `make test test-long` runs both in one pass, so that the long tests run while the others wait.
 WANTED := $(if $(filter test-long,$(MAKECMDGOALS)),long or not long,not long)

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from node.ledger.compiled import cache
 from tests.install.environments import (
     ROOT,
     WARM_UP,
@@ -20,6 +19,7 @@ from tests.install.environments import (
     wheel,
 )
 from tests.install.person import PROJECT, Person, other_pythons
+from tests.kernels import KEPT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 SERVICES = "node.wiring, ussd_edge.__main__, ussd_edge.sms.__main__, api_edge.__main__"
@@ -43,8 +43,8 @@ def python_for(source):
 
 
 def person_with(environment, python, home):
-    """The kernels of another Python are kept beside the checkout's own, for the next run."""
-    variables = {} if python == sys.executable else {"KIBUBU_CACHE": cache.folder.parent}
+    """The kernels of another Python are kept in the tests' cache, for the next run."""
+    variables = {} if python == sys.executable else {"KIBUBU_CACHE": KEPT}
     return Person(environment, home, **variables)
 
 
