@@ -17,6 +17,26 @@ from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
 TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes, and customer protection is on.
 WAITING_SEEDS = (32, 31)  # Unusual money also waits.
+RARE_SEEDS = (85,)  # A partner takes a credit back from a frozen wallet.
+# The planted faults that each seed is known to find quickly. If it stops finding one, the other seeds are searched.
+FINDS = {
+    2: {
+        "refusal_releases_hold", "largest_balance_ignored", "new_terms_reprice_debt", "contradiction_ignored",
+        "missed_days_skipped", "any_secret_redeems",
+    },
+    3: {"interest_remainder_dropped", "tax_remainder_dropped"},
+    4: {
+        "fees_and_duty_swapped", "account_seen_inside_apply", "reversal_forgets_savings", "court_hold_is_doubled",
+        "opt_out_ignored", "first_daily_fee_skipped", "write_off_keeps_limit", "repayment_leaves_a_cent",
+        "unapproved_batch_pays", "refused_airtime_is_charged", "operator_lifts_legal_freeze", "paid_code_is_free_again",
+        "bank_reference_in_other_case", "returns_exceed_payment", "maker_approves_own_batch", "id_opens_two_wallets",
+    },
+    6: {"wrong_pin_pays_on_fast_path"},
+    7: {"rejected_report_keeps_holds"},
+    14: {"quote_covers_other_amount"},
+    22: {"allowance_is_for_each_payment", "levy_booked_as_duty"},
+    32: {"wait_is_skipped_outside", "wait_is_skipped_inside", "wait_loses_its_rest"},
+}  # fmt: skip
 EVENTS = {
     "wait ended", "waiting money recovered", "waiting payment stopped", "waiting payment posted",
     "interest paid", "lock released", "overdraft drawn", "overdraft repaid", "daily fee charged", "instalment paid",
@@ -26,7 +46,7 @@ EVENTS = {
     "customer erased", "legal freeze lifted", "mandate debited", "bill paid", "code paid", "remittance ok",
     "float moved", "trust interest shared", "airtime posted", "airtime voided",
     "recovered from savings", "backup restored", "backup restored in a daily run", "overdraft written off",
-    "credit taken back", "credit not committed", "paid while cooling off",
+    "credit taken back", "credit taken from a frozen wallet", "credit not committed", "paid while cooling off",
     "stolen money returned", "victim reimbursed", "report rejected",
     *(f"partner reported {fate.lower()}" for fate in FATES),
 }  # fmt: skip
@@ -51,11 +71,12 @@ def test_every_fault_can_still_be_planted():
     for name in FAULTS:
         with ExitStack() as stack:
             plant(name, stack)
+    assert set().union(*FINDS.values()) <= FAULTS.keys()
 
 
 @pytest.mark.long
 def test_fixed_seeds_reach_every_event_and_keep_every_invariant():
-    assert EVENTS - events_without_violation([*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS]) == set()
+    assert EVENTS - events_without_violation([*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS, *RARE_SEEDS]) == set()
 
 
 @pytest.mark.long
@@ -66,8 +87,7 @@ def test_seeds_derived_from_the_source_keep_every_invariant():
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
 def test_planted_fault_is_found(name):
-    seeds = TAXED_SEEDS if name in ("levy_booked_as_duty", "allowance_is_for_each_payment") else FIXED_SEEDS
-    seeds = WAITING_SEEDS if name.startswith("wait_") else seeds
+    seeds = sorted((*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS), key=lambda seed: name not in FINDS.get(seed, ()))
     found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in seeds)), [])
     assert found
     assert not re.search("Error|logged|Traceback", found[0]), "an invariant must find the fault, not a crash"
