@@ -37,7 +37,7 @@ def takes(lane, path, marks):
     return path in named and f"--ignore={path}" not in options.split() and set(expression.split(" and ")) <= marks
 
 
-@pytest.mark.parametrize("lane", ["worksteal*", "unhurried?and?not?cluster", "--ignore=*", "loadfile*"])
+@pytest.mark.parametrize("lane", ["not?unhurried", "unhurried?and?not?cluster", "--ignore=*", "loadfile*"])
 @pytest.mark.parametrize("status", [1, 139])
 def test_a_failure_or_a_crash_fails_the_run(tmp_path, lane, status):
     assert run(tmp_path, lane, status) == 1

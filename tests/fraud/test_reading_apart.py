@@ -7,6 +7,7 @@ import json
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -103,6 +104,7 @@ def test_what_is_no_model_is_refused_and_the_old_one_goes_on(sidecar: Sidecar, t
     while not loading.done():
         assert sidecar.score() == before
         scored_meanwhile += 1
+        time.sleep(0.01)  # leaves the processors to the reader
     error = loading.exception()
     assert isinstance(error, grpc.RpcError)
     assert error.code() is grpc.StatusCode.FAILED_PRECONDITION  # type: ignore[attr-defined]
