@@ -25,7 +25,7 @@ IMPORTS = {
     **{one: f"{one}.__main__" for one in ("ussd_edge", "ussd_edge.sms", "console", "api_edge", "connectors")},
     "connectors.simulator": "connectors.simulator.__main__",
 }  # fmt: skip
-START_S = 1.0  # As on a fast machine, so that a killed leader is not back before its peers have missed it.
+START_S = 1.0  # An added delay. It exceeds the election time-out, so that a restarted leader has been missed.
 _READ_AT_START = ("PYTHON", "LD_", "GRPC_", "KIBUBU_CACHE", "TZ")
 
 
@@ -46,11 +46,13 @@ class Forks:
         if not is_service or _read_at_start(env or {}) != _read_at_start(self._environment):
             return subprocess.Popen(command, cwd=cwd, env=env, stdout=stdout, **options)
         with self._lock:
-            # Each node of a cluster has its own server, and so its own order of iterating over a set.
+            # Each node has its own server, so the nodes' hash seeds differ. A restart keeps the node's seed.
             server = self._server(command[2], Path(command[-1]).name if command[2] == "node" else "")
             print(json.dumps([command[3:], str(cwd), env, str(stdout.name)]), file=server.stdin, flush=True)
             try:
-                return SimpleNamespace(pid=int(server.stdout.readline()))
+                answer = server.stdout.readline()
+                assert answer, f"the fork server of {command[2]} has ended; its error is in the captured stderr"
+                return SimpleNamespace(pid=int(answer))
             except BaseException:  # After a test's time-out, the next test must not read this answer.
                 server.kill()
                 server.wait()
@@ -90,11 +92,12 @@ def _load(module):
 def _fork_for_each_request():
     """Return a request in its child, and None in the server when the tests have ended."""
     for line in sys.stdin:
-        with suppress(ChildProcessError):  # Not earlier, because the caller looks at each new process.
+        with suppress(ChildProcessError):  # Reap ended children only now, so that the caller finds each new one.
             while os.waitpid(-1, os.WNOHANG)[0]:
                 pass
         ready, is_ready = os.pipe()
-        with warnings.catch_warnings(action="ignore"):  # Other threads only tidy the memory of libraries.
+        # Python warns of a fork beside other threads. Here they are only libraries' threads that free memory.
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
             pid = os.fork()
         if not pid:
             os.setsid()

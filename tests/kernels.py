@@ -4,24 +4,31 @@ A copy is kept in the tests' cache, so another clone or worktree with the same k
 """
 
 import gc
+import hashlib
+import os
 import shutil
+import time
+from importlib.metadata import version
 from pathlib import Path
 
 from cluster.packages import TEST_CACHE
 
-KEPT = TEST_CACHE / "kernels"
+# The kernels' own digest covers their sources, Numba and Python. These two also affect the compiled code.
+_TOOLS = (Path(__file__).parents[1] / "kibubu_process/kernel_cache.py").read_bytes() + version("numpy").encode()
+KEPT = TEST_CACHE / "kernels" / hashlib.sha256(_TOOLS).hexdigest()[:8]
+UNUSED_S_MAX = 7 * 86_400
 
 
 def _copy_missing(source: Path, target: Path) -> None:
-    """A file that is cut short is harmless, because its checksum is wrong and the kernel is compiled again."""
     target.mkdir(mode=0o755, parents=True, exist_ok=True)
-    for path in source.glob("*.*"):
+    target.touch()
+    for path in source.glob("*.*"):  # Only a kernel's name has dots.
         if not (target / path.name).exists():
-            shutil.copy(path, target)
+            Path(shutil.copy(path, target / f"tmp{os.getpid()}")).replace(target / path.name)
 
 
 def main() -> None:
-    gc.set_threshold(50_000)  # Frequent collections would add a seventh.
+    gc.set_threshold(50_000)  # Frequent collections would add a seventh to the compile time.
     from fraud import compiled as of_fraud
     from fraud import serve
     from fraud.model import SHIPPED, load_model
@@ -36,6 +43,9 @@ def main() -> None:
     serve.warm_up(load_model(SHIPPED))
     for folder in folders:
         _copy_missing(folder, KEPT / folder.name)
+    for folder in KEPT.parent.glob("*/kernels-*"):
+        if time.time() - folder.stat().st_mtime > UNUSED_S_MAX:
+            shutil.rmtree(folder, ignore_errors=True)
 
 
 if __name__ == "__main__":

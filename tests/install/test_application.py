@@ -72,7 +72,7 @@ def installed_from(source, python):
 @pytest.mark.unhurried
 @pytest.mark.parametrize("python", [sys.executable, *other_pythons()], ids=lambda python: Path(python).name)
 def test_it_installs_and_its_kernels_compile_and_run_with_every_python(python):
-    """This takes a minute or two of idle time, which the clusters below then need not wait for."""
+    """Unless the tests' cache has these kernels, this takes minutes of idle time, before a cluster needs them."""
     for source in [source for source in SOURCES if python_for(source) == python] or ["wheel"]:
         installed_from(source, python)
 

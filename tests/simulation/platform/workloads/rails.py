@@ -91,7 +91,7 @@ class Rails(Workload):
             ours = minor * bool(holder) - sum(one.amount_minor for one in back)
             town.require(ours - theirs == shortfalls.get(credit.reference, 0), f"{what} is {ours} instead of {theirs}")
             town.require(not back or credit.reference in shortfalls, f"{what} is not in review")
-            for one in (one for one in back if one.is_from_frozen):  # Only a legal freeze stops a take-back.
+            for one in (one for one in back if one.is_from_frozen):  # `do_freeze_by_law` checks legal freezes.
                 one.is_from_frozen = False
                 town.count("credit taken from a frozen wallet")
             flows += [Flow(self._bank, holder, minor), *back] if holder else []
