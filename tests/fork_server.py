@@ -120,6 +120,7 @@ def _become(module, arguments, folder, environment, log):
     os.environ.clear()
     os.environ.update(environment)
     tempfile.tempdir, sys.argv[1:] = None, arguments
+    sys.orig_argv = [sys.executable, "-m", module, *arguments]  # A node executes this again to install a snapshot.
     time.sleep(START_S)
     sys.modules.pop(module if module == "fraud.serve" else f"{module}.__main__", None)
     runpy.run_module(module, run_name="__main__", alter_sys=True)
