@@ -143,9 +143,8 @@ def browser():
 
 
 @pytest.fixture
-def desk(browser, town, request):
-    """A page's markup does not depend on the database, so its accessibility and width are checked on one of them."""
-    made = Desk(browser, town.layout, checks_pages="postgresql" not in request.node.name)
+def desk(browser, town):
+    made = Desk(browser, town.layout)
     yield made
     browser.get("about:blank")
     made.forget()

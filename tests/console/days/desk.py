@@ -26,8 +26,7 @@ axe.run({resultTypes: ["violations"], rules: {"target-size": {enabled: true}}}).
 
 
 class Desk:
-    def __init__(self, browser, layout, url="", *, checks_pages=True):
-        self._checks_pages = checks_pages
+    def __init__(self, browser, layout, url=""):
         self.browser, self.layout, self.url = browser, layout, (url or layout.console_url).rstrip("/")
         self.resize(NARROW)
 
@@ -111,8 +110,6 @@ class Desk:
 
     def see(self, name):
         """Returns the page's text."""
-        if not self._checks_pages:
-            return self.text()
         folder = os.environ.get("KIBUBU_PICTURES")
         self.browser.execute_script(AXE.read_text(encoding="utf-8"))
         for width in (WIDE, NARROW) if folder else (NARROW,):
