@@ -6,7 +6,7 @@ listed words that have the same consonants or differ by one letter. Only names t
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, lru_cache, reduce
 from itertools import pairwise
@@ -14,7 +14,7 @@ from operator import and_, or_
 from typing import NamedTuple
 
 from console.compliance.sanctions.entries import PHONE_DIGITS_MIN, Entry, id_form
-from console.compliance.sanctions.names import UNVOWELLED, consonants, exact_forms, joined, readings_of
+from console.compliance.sanctions.names import UNVOWELLED, consonants, exact_forms, joined, readings_of, written_forms
 from console.compliance.sanctions.scoring import (
     COMMON_NAMES_MIN,
     SCORE_MIN,
@@ -70,6 +70,7 @@ class Matcher:
         self._by_word: dict[str, list[int]] = defaultdict(list)
         self._by_key: dict[str, list[str]] = defaultdict(list)
         self._splits: dict[str, Words] = {}  # two neighbouring words, by their spelling as one word
+        self._written_counts = Counter[str]()
         for number, (_, entry) in enumerate(self._listed):
             self._add(number, entry)
         for word in self._by_word:
@@ -82,12 +83,15 @@ class Matcher:
         self._repeating = _bits(at for at, name in enumerate(self._names) if len({*name.words}) < len(name.words))
         self._alike = lru_cache(_CACHED_WORDS_MAX)(self._find_alike)
         self._born = cache(self._find_born)
-        self._scorer = Scorer({word: len(names) for word, names in self._by_word.items()}, len(self._names))
+        counts = {word: len(names) for word, names in self._by_word.items()}
+        self._scorer = Scorer(counts, self._written_counts, len(self._names))
 
     def _add(self, number: int, entry: Entry) -> None:
         for id_number in entry.id_numbers:
             self._by_id[id_number].append(number)
         texts = (entry.name, *entry.aliases, *entry.weak_aliases)
+        written = frozenset(form for text in texts for form in written_forms(text).values())
+        self._written_counts.update(written)
         for phone in entry.phones:
             self._by_phone[phone[-PHONE_DIGITS_MIN:]].append((phone, number))
         for text, form in [(one, form) for one in texts for form in exact_forms(one)]:
@@ -103,7 +107,7 @@ class Matcher:
             for span in [(int(born.first[:4]), int(born.last[:4])) for born in entry.born] or [(0, 9999)]:
                 self._by_years[span].append(len(self._names))
             self._splits.update((joined(first + second), (first, second)) for first, second in pairwise(words))
-            self._names.append(ListedName(words, text, text in entry.weak_aliases, number))
+            self._names.append(ListedName(words, text, text in entry.weak_aliases, number, written))
 
     def matches(self, subject: Subject) -> list[Match]:
         """Return the entries that match the subject's name, ID number or phone number, best first."""
@@ -135,13 +139,18 @@ class Matcher:
                 birth = birth_of(self._listed[number].entry, birth_date)
                 if birth.points >= 0 or not subject.is_verified:
                     yield number, SCORE_MIN, text
-        readings = (words for name in subject.names for words in readings_of(name))
-        for words in {one for reading in readings for one in self._spellings(reading)}:
+        for text in subject.names:
+            yield from self._by_words(text, subject)
+
+    def _by_words(self, text: str, subject: Subject) -> Iterator[tuple[int, float, str]]:
+        """Yield the listed names whose words match those of one of the subject's names."""
+        birth_date, written = subject.birth_date, written_forms(text)
+        for words in {one for reading in readings_of(text) for one in self._spellings(reading)}:
             alike = [self._alike(word) for word in words]
             for name in self._candidates(alike, birth_date):
                 birth = birth_of(self._listed[name.entry].entry, birth_date)
                 score = self._scorer.score(
-                    alike, name, birth, is_dated=bool(birth_date), is_verified=subject.is_verified
+                    alike, written, name, birth, is_dated=bool(birth_date), is_verified=subject.is_verified
                 )
                 if score >= SCORE_MIN:
                     yield name.entry, score, name.text

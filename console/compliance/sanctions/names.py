@@ -55,9 +55,7 @@ def exact_forms(name: str) -> set[str]:
 
 def words_of(name: str) -> tuple[str, ...]:
     """Return a name's words in their common spelling, without titles, particles, initials and legal forms."""
-    if not name.isascii():
-        name = _SYLLABLE.sub(r" \1 ", unicodedata.normalize("NFKC", name))
-    typed = [word for word in _BETWEEN.split(_SILENT.sub("", name).lower()) if word]
+    typed = _typed_words(name)
     kept = [word for word in typed if word not in _IGNORED]
     if len(kept) < 2:  # Some particles are also names, as in Le Anh or Bin Li.
         kept = [word for word in typed if word not in _LEGAL_FORMS.split()]
@@ -70,6 +68,17 @@ def words_of(name: str) -> tuple[str, ...]:
             words.append(spelt)
         prefix = ""
     return (*words, *([spelling(prefix)] if prefix else []))[:WORDS_MAX]
+
+
+def written_forms(name: str) -> dict[str, str]:
+    """Return a name's words as they were written, in plain Latin letters, by their common spelling."""
+    return {spelling(word): word if word.isascii() else anyascii(word).lower() for word in _typed_words(name)}
+
+
+def _typed_words(name: str) -> list[str]:
+    if not name.isascii():
+        name = _SYLLABLE.sub(r" \1 ", unicodedata.normalize("NFKC", name))
+    return [word for word in _BETWEEN.split(_SILENT.sub("", name).lower()) if word]
 
 
 @lru_cache(_CACHED_WORDS_MAX)

@@ -22,30 +22,31 @@ SCORE_MIN = 85  # of 100; a lower score opens no case
 TYPO_LETTERS_MIN = 5  # in a shorter word, another consonant makes another name
 COMMON_NAMES_MIN = 20  # a word in this many listed names identifies nobody
 # The evidence that is needed with this many listed names. It falls by a bit for each halving of the lists.
-_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 11.3, 20_000
+_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 9.5, 20_000
 _UNVOWELLED_SCORE, _LOOSE_SCORE_MIN = 94.0, 50.0
 _RARE_SCORE_MIN = 60  # If the dates neither agree nor are far apart, evidence may make up the rest.
 # Points that are added to or taken from the mean similarity of the words.
 _EXTRA_WORD, _EXTRA_WORD_IF_COMMON, _OTHER_WORD, _SINGLE_WORD, _WEAK_ALIAS = -5, -17, -17, -27, -15
 _OTHER_YEAR_IF_WHOLE = -12
 # The weights in bits were fitted on the tuning half of cluster/bench/sanctions_names.py.
-_RESPELT_BITS, _PER_POINT_BITS, _PER_LETTER_BITS = 16.3, 1.2, 0.44
-_LOOSE_BITS, _PER_LOOSE_POINT_BITS, _PER_LOOSE_LETTER_BITS = 6.8, 0.44, 0.56
-_RARER_SPELLING_WEIGHT, _BOTH_COMMON_WEIGHT, _OTHER_INITIAL_BITS = 1.63, 0.3, 2.8
-_PER_WORD_BITS, _PER_RARE_LETTER_BITS, _SHUFFLED_BITS = 0.65, 0.64, 14.5
-_UNPAIRED_BITS, _AT_END_BITS = 7.3, 11.0  # People omit a middle name more often than another.
-_NEAR_YEAR_WORD_BITS = 4.65  # A near date costs this for each agreeing word after the second.
+_RESPELT_BITS, _PER_POINT_BITS, _PER_LETTER_BITS = 17.4, 0.87, 0.25
+_LOOSE_BITS, _PER_LOOSE_POINT_BITS, _PER_LOOSE_LETTER_BITS = 11.6, 0.39, 0.78
+_RARER_SPELLING_WEIGHT, _BOTH_COMMON_WEIGHT, _OTHER_INITIAL_BITS = 1.17, 0.07, 2.8
+_SAME_SOUND_BITS, _OTHER_NAME_BITS = 2.3, 8.3
+_PER_WORD_BITS, _PER_RARE_LETTER_BITS, _SHUFFLED_BITS = 1.7, 0.5, 14.5
+_UNPAIRED_BITS, _AT_END_BITS = 4.8, 11.0  # People omit a middle name more often than another.
+_NEAR_YEAR_WORD_BITS = 3.1  # A near date costs this for each agreeing word after the second.
 _UNVERIFIED_BITS = 5.0  # given back if the date that contradicts the list is only the customer's word
 
 
 class Birth(Enum):
     """How a date of birth agrees with an entry's, with the points and the bits that this is worth."""
 
-    SAME_DAY = 15, 20.0
-    SAME_YEAR = 10, 4.5  # or the listed day and month in the year beside it
+    SAME_DAY = 15, 18.2
+    SAME_YEAR = 10, 2.7  # or the listed day and month in the year beside it
     UNKNOWN = 0, 0.0
-    NEAR_YEAR = -10, -0.2
-    OTHER_YEAR = -25, -12.9
+    NEAR_YEAR = -10, -1.3
+    OTHER_YEAR = -25, -11.7
 
     def __init__(self, points: int, bits: float) -> None:
         self.points, self.bits = points, bits
@@ -65,21 +66,30 @@ class ListedName(NamedTuple):
     text: str
     is_weak: bool
     entry: int
+    written: frozenset[str]  # the words of all the entry's names, as the list writes them
 
 
 Pair = tuple[int, int, float]  # the places of a subject's word and of a listed word, and their similarity
 
 
 class Scorer:
-    def __init__(self, counts: Mapping[str, int], names_total: int) -> None:
-        """`counts` gives the number of listed names that contain each word."""
-        self._counts, self._names_total = counts, max(names_total, _LONG_LISTS_NAMES)
+    def __init__(self, counts: Mapping[str, int], written_counts: Mapping[str, int], names_total: int) -> None:
+        """`counts` gives the number of names with each word, and `written_counts` of entries with each written form."""
+        self._counts, self._written_counts = counts, written_counts
+        self._names_total = max(names_total, _LONG_LISTS_NAMES)
         self._bits_min = _EVIDENCE_BITS_MIN + math.log2(max(names_total, 1) / self._names_total)
 
     def score(
-        self, words: Sequence[Word], name: ListedName, birth: Birth, *, is_dated: bool, is_verified: bool
+        self,
+        words: Sequence[Word],
+        written: Mapping[str, str],
+        name: ListedName,
+        birth: Birth,
+        *,
+        is_dated: bool,
+        is_verified: bool,
     ) -> float:
-        """Return the score, or 0 if the agreement may well be chance.
+        """Return the score, or 0 if the agreement may well be chance. `written` has the subject's written forms.
 
         A subject without a date of birth needs no evidence, because nothing but the name could find that person.
         """
@@ -103,7 +113,7 @@ class Scorer:
         points += _WEAK_ALIAS if name.is_weak else 0
         if not is_dated or points < (_RARE_SCORE_MIN if rests_on_name and count > 1 else SCORE_MIN):
             return points
-        bits = self._bits(words, name, pairs) + birth.bits
+        bits = self._bits(words, name, pairs) + self._written_bits(words, written, name, pairs) + birth.bits
         if birth is Birth.NEAR_YEAR:
             bits -= _NEAR_YEAR_WORD_BITS * max(count - 2, 0)
         elif birth is Birth.OTHER_YEAR and not is_verified:
@@ -135,6 +145,27 @@ class Scorer:
                 bits += _RESPELT_BITS - _PER_POINT_BITS * (100 - score) + _PER_LETTER_BITS * letters
             else:
                 bits += _LOOSE_BITS - _PER_LOOSE_POINT_BITS * (100 - score) - _PER_LOOSE_LETTER_BITS * letters
+        return bits
+
+    def _written_bits(
+        self, words: Sequence[Word], written: Mapping[str, str], name: ListedName, pairs: Sequence[Pair]
+    ) -> float:
+        """Weigh the paired words that the subject writes differently from all of the entry's names.
+
+        Shen and Chen have one common spelling, but if the lists write Shen for somebody else, Shen is probably another
+        name. A long form that many entries use, such as Muhammad, is more probably a usual transliteration.
+        """
+        bits = 0.0
+        for at, place, score in pairs:
+            word, listed = words[at].text, name.words[place]
+            form = written.get(word)
+            if form is None or form in name.written or UNVOWELLED in (word[0], listed[0]):
+                continue
+            if score == 100:
+                bits += _SAME_SOUND_BITS
+            count = self._written_counts.get(form, 0)
+            if count and (count < COMMON_NAMES_MIN or min(len(word), len(listed)) < TYPO_LETTERS_MIN):
+                bits -= _OTHER_NAME_BITS
         return bits
 
 

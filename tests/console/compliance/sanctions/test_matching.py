@@ -99,11 +99,41 @@ def test_common_words_are_not_enough_evidence_against_a_registered_customer():
     people = People(TUNING, seed=3)
     persons = [people.person(is_listed=True) for _ in range(3_000)]
     matcher = Matcher(Listed("sample", make_entry("1", one.name, is_person=True)) for one in persons[:2_000])
+    listed_names = {one.name for one in persons[:2_000]}
+    others = [one for one in persons[2_000:] if one.name not in listed_names]  # A namesake needs no evidence.
     dated, undated = (
-        sum(bool(matcher.matches(Subject((one.name,), born, is_verified=True))) for one in persons[2_000:])
+        sum(bool(matcher.matches(Subject((one.name,), born, is_verified=True))) for one in others)
         for born in ("1980-01-01", "")
     )
     assert dated < 0.7 * undated
+
+
+def test_short_names_that_only_sound_alike_seldom_match_but_respelt_ones_do():
+    people = People(TUNING, seed=1)
+    persons = [one for one in (people.person(is_listed=True) for _ in range(20_000)) if one.tradition == "Chinese"]
+    listed, customers = persons[:800], persons[800:1_500]
+    matcher = Matcher(Listed("sample", make_entry(one.name, one.name, is_person=True)) for one in listed)
+
+    def found(name):
+        return {one.listed_name for one in matcher.matches(Subject((name,), "1980-01-01", is_verified=True))}
+
+    listed_names = {one.name for one in listed}
+    assert sum(bool(found(one.name)) for one in customers if one.name not in listed_names) < 75
+    assert sum(one.name in found(people.written_differently(one)) for one in listed) > 670
+
+
+def test_a_spelling_counts_against_a_match_only_if_the_list_uses_it_for_somebody_else():
+    others = [make_entry("1", name, is_person=True) for name in ("Wei Wang Ozani", "Wei Chen Ozani")] * 500
+
+    def is_found(*, own=(), other=()):
+        entry = make_entry("own", "Chen Wang", is_person=True, aliases=own)
+        entries = [entry, make_entry("other", "Dalmus Kerongwa", is_person=True, aliases=other), *others]
+        matcher = Matcher(Listed("sample", one) for one in entries)
+        return bool(matcher.matches(Subject(("Shen Wang",), "1980-01-01", is_verified=True)))
+
+    assert is_found()
+    assert not is_found(other=["Shen Kerongwa"])
+    assert is_found(own=["Shen Tolvanezi"], other=["Shen Kerongwa"])
 
 
 def test_candidate_selection_misses_nothing_that_scoring_every_name_finds(monkeypatch):
