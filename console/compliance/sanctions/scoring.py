@@ -21,8 +21,8 @@ from console.compliance.sanctions.names import UNVOWELLED, consonants
 SCORE_MIN = 85  # of 100; a lower score opens no case
 TYPO_LETTERS_MIN = 5  # in a shorter word, another consonant makes another name
 COMMON_NAMES_MIN = 20  # a word in this many listed names identifies nobody
-# The evidence that is needed with this many listed names. It falls by a bit for each halving of the lists.
-_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES = 9.5, 20_000
+# The evidence that is needed with this many listed names, and how much less for each halving of the lists.
+_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES, _PER_HALVING_BITS = 9.5, 20_000, 0.8
 _UNVOWELLED_SCORE, _LOOSE_SCORE_MIN = 94.0, 50.0
 _RARE_SCORE_MIN = 60  # If the dates neither agree nor are far apart, evidence may make up the rest.
 # Points that are added to or taken from the mean similarity of the words.
@@ -77,7 +77,7 @@ class Scorer:
         """`counts` gives the number of names with each word, and `written_counts` of entries with each written form."""
         self._counts, self._written_counts = counts, written_counts
         self._names_total = max(names_total, _LONG_LISTS_NAMES)
-        self._bits_min = _EVIDENCE_BITS_MIN + math.log2(max(names_total, 1) / self._names_total)
+        self._bits_min = _EVIDENCE_BITS_MIN + _PER_HALVING_BITS * math.log2(max(names_total, 1) / self._names_total)
 
     def score(
         self,

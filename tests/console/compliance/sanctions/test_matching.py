@@ -99,10 +99,8 @@ def test_common_words_are_not_enough_evidence_against_a_registered_customer():
     people = People(TUNING, seed=3)
     persons = [people.person(is_listed=True) for _ in range(3_000)]
     matcher = Matcher(Listed("sample", make_entry("1", one.name, is_person=True)) for one in persons[:2_000])
-    listed_names = {one.name for one in persons[:2_000]}
-    others = [one for one in persons[2_000:] if one.name not in listed_names]  # A namesake needs no evidence.
     dated, undated = (
-        sum(bool(matcher.matches(Subject((one.name,), born, is_verified=True))) for one in others)
+        sum(bool(matcher.matches(Subject((one.name,), born, is_verified=True))) for one in persons[2_000:])
         for born in ("1980-01-01", "")
     )
     assert dated < 0.7 * undated
