@@ -41,10 +41,11 @@ class Band:
 
 def band(
     p: npt.NDArray[np.float64], amounts_minor: npt.NDArray[np.int64], fraud: npt.NDArray[np.int8],
-    cases: npt.NDArray[Any], costs: Costs, harm_minor: float = 0.0,
+    cases: npt.NDArray[Any], costs: Costs, stakes_minor: npt.NDArray[Any] | None = None,
 ) -> Band:  # fmt: skip
-    decided = decisions(p, amounts_minor + harm_minor, costs)
-    challenged = challenges(p, amounts_minor + harm_minor, costs)
+    stakes_minor = amounts_minor if stakes_minor is None else stakes_minor
+    decided = decisions(p, stakes_minor, costs)
+    challenged = challenges(p, stakes_minor, costs)
     decided[challenged] = FraudDecision.CHALLENGE
     honest, met = fraud == 0, decided != FraudDecision.ALLOW
     stolen = np.where(honest, 0, amounts_minor).astype(np.float64)
@@ -72,7 +73,7 @@ def band(
 
 def bands(
     p: npt.NDArray[np.float64], amounts_minor: npt.NDArray[np.int64], fraud: npt.NDArray[np.int8],
-    cases: npt.NDArray[Any], costs: Costs, harm_minor: float = 0.0,
+    cases: npt.NDArray[Any], costs: Costs, stakes_minor: npt.NDArray[Any] | None = None,
 ) -> list[Band]:  # fmt: skip
     """Evaluate no challenges at all, then the settings in `costs`, then a grid of other settings."""
     tried = [replace(costs, challenge_from=NOBODY), costs]
@@ -81,7 +82,7 @@ def bands(
         for friction in FRICTIONS_MINOR
         for least in FROM
     ]
-    return [band(p, amounts_minor, fraud, cases, one, harm_minor) for one in tried]
+    return [band(p, amounts_minor, fraud, cases, one, stakes_minor) for one in tried]
 
 
 def rows_of(found: Sequence[Band]) -> list[list[str]]:

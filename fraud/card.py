@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE
 from fraud.simulate.check import ASSUMED
 from fraud.simulate.incident import MULE_RAILS_SHARE, RETRIES_MAX
 from fraud.simulate.incident_plans import SCAM_RAILS, THEFT_RAILS
+from fraud.stakes import Stakes, stakes_in
 from fraud.trial import TARGETS
 from fraud.trial_tables import Table, in_words
 from node.ledger.fraud_costs import Costs, challenge_probability, hold_probability
@@ -34,7 +36,7 @@ def write_card(card: Card, folder: Path) -> None:
 def card_text(card: Card) -> str:
     return _TEMPLATES.get_template("card.md.template").render(
         card, trial_tables=_markdown(_trial_tables(card)), later_tables=_markdown(later_tables(card["report"])),
-        borders=_markdown([_borders(Costs(**card["costs"]), card.get("harm_minor", 0))]), assumed=ASSUMED,
+        borders=_markdown([_borders(Costs(**card["costs"]), stakes_in(card))]), assumed=ASSUMED,
         retries=RETRIES_MAX, theft_rails=sum(THEFT_RAILS.values()), scam_rails=sum(SCAM_RAILS.values()),
         mule_rails=MULE_RAILS_SHARE, victims_target=TARGETS["victims"],
     )  # fmt: skip
@@ -66,11 +68,13 @@ def later_tables(report: Card) -> list[Table]:
     return [kinds, *([friction.rows_of(groups, report["days"])] if groups else []), rarer]
 
 
-def _borders(costs: Costs, harm_minor: float) -> Table:
+def _borders(costs: Costs, stakes: Stakes) -> Table:
     rows = [["amount in KES", "challenged from a probability of", "held from, if no challenge is possible"]]
-    for amount in (100, 1_000, 10_000, 100_000):
-        borders = (border(amount * 100 + harm_minor, costs) for border in (challenge_probability, hold_probability))
-        rows.append([f"{amount:,}", *(f"{border:.4f}" for border in borders)])
+    shares = {"": 1.0} | ({" to a wallet, till or paybill": stakes.inside_share} if stakes.inside_share < 1 else {})
+    for (payee, share), amount in product(shares.items(), (100, 1_000, 10_000, 100_000)):
+        stake_minor = share * (amount * 100 + stakes.harm_minor)
+        borders = (border(stake_minor, costs) for border in (challenge_probability, hold_probability))
+        rows.append([f"{amount:,}{payee}", *(f"{border:.4f}" for border in borders)])
     return rows
 
 

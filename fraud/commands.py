@@ -150,7 +150,7 @@ def decide(
     costs = costs_from({**asdict(Costs()), **model.card["costs"]})
     tried = bands.bands(
         model.probabilities(history.features[later]), history.amounts_minor[later], history.fraud[later],
-        history.cases[later], costs, model.harm_minor,
+        history.cases[later], costs, model.stakes.of(history.features[later]),
     )  # fmt: skip
     return bands.rows_of(tried), tried
 

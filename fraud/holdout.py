@@ -22,6 +22,7 @@ from fraud.evaluate import (
 )
 from fraud.friction import Mask
 from fraud.simulate import DAY_NS, SimulatedHistory, Typology
+from fraud.stakes import PLAIN, Stakes
 from node.ledger.columns import AccountKind
 from node.ledger.fraud_costs import Costs, challenges, decisions
 from node.ledger.statuses import FraudDecision
@@ -36,7 +37,7 @@ def report(
     own_share: float,
     fraud_share: float,
     costs: Costs,
-    harm_minor: float = 0.0,
+    stakes: Stakes = PLAIN,
 ) -> dict[str, Any]:
     """Return the model's measures on the held-out payments.
 
@@ -44,7 +45,7 @@ def report(
     transfers are left out of the fraud totals, because that money was counted when it left the victim.
     """
     scores = platt(log_odds, 1.0, prior_shift(own_share, fraud_share))
-    stakes_minor = (later.amounts_minor + harm_minor).astype(np.float64)
+    stakes_minor = stakes.of(later.features).astype(np.float64)
     held, challenged = _stops(later, scores, stakes_minor, costs)
     met, weights, honest = held | challenged, later.row_weights, later.fraud == 0
     refused = held & (decisions(scores, stakes_minor, costs) == FraudDecision.REFUSE)

@@ -19,6 +19,7 @@ from scipy.special import logit
 from fraud.currencies import costs_in_kes, rows_in_kes
 from fraud.drift import RANGES
 from fraud.evaluate import platt, prior_shift
+from fraud.stakes import Stakes, is_outside, stakes_in
 from fraud.trees import Trees, TreesError, trees_of
 from kibubu_client.default_amounts import KES_REFERENCE_MINOR
 from node.ledger import features
@@ -43,12 +44,10 @@ PROTECTION = Path(__file__).parent / "protection_model"  # for clusters that hav
 REASONS = 3
 OWN_ROWS_MAX = 256  # up to this batch size, the compiled trees beat CatBoost; `calibrate` measures it again
 CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)
-AMOUNT = features.FEATURE_NAMES.index("amount_minor")
 PASSED_ON_SHARE = 0.5  # the share of the amount that must have come from new payers
 _STOPS, _FROM_NEW, _SHARE = map(
     features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
 )
-_PAYEE_AGE, _OUTSIDE_AGE_H = features.FEATURE_NAMES.index("payee_age_h"), np.float32(features.NEVER_S / 3_600)
 _ALLOW = int(FraudDecision.ALLOW)
 _NEEDED = ("model_sha256", "feature_schema", "platt", "costs", "golden", "drift", "report")
 
@@ -76,7 +75,7 @@ class Model:
         self.feature_count = trees.features_total  # a model of an earlier release reads only the first columns
         self.card = card
         self.fraud_share = _fraud_share(card)
-        self.harm_minor = float(card.get("harm_minor", 0))  # what a fraud costs its victim besides the amount
+        self.stakes = stakes_in(card)
         data = card.get("data", {})
         # Earlier releases trained on a ledger's own amounts, and such a model must keep getting them.
         self.scales_amounts = isinstance(data, dict) and (
@@ -133,11 +132,11 @@ class Model:
             costs.alert_from, costs.challenge_from
         ):  # true for most batches, which need no cost comparison
             return Scored(probabilities, reasons, np.full(len(rows), _ALLOW, np.uint8), np.zeros(len(rows), np.bool_))
-        stakes_minor = rows[:, AMOUNT] + self.harm_minor
+        stakes_minor = self.stakes.of(rows)
         decided = decisions(probabilities, stakes_minor, costs)
         challenged = challenges(probabilities, stakes_minor, costs)
         if costs.challenge_from < 1:  # A node cannot hold an outside payment, and would refuse it instead.
-            challenged |= (decided == FraudDecision.HOLD) & (rows[:, _PAYEE_AGE] == _OUTSIDE_AGE_H)
+            challenged |= (decided == FraudDecision.HOLD) & is_outside(rows)
         if self.feature_count > _STOPS and decided.max(initial=_ALLOW) != _ALLOW:
             self._ask_owners_only(rows, costs, decided, challenged)
         alerted = np.flatnonzero((decided != FraudDecision.ALLOW) | challenged)
@@ -159,7 +158,7 @@ class Model:
         again = np.flatnonzero(is_stopped & ~is_passed_on & (rows[:, _STOPS] > 0))
         if len(again):
             plain = platt(self.raw(rows[again]), self._slope, self.shift(costs))
-            again = again[second_chances(plain, rows[again, AMOUNT] + self.harm_minor, costs)]
+            again = again[second_chances(plain, self.stakes.of(rows[again]), costs)]
             challenged[again], decided[again] = True, FraudDecision.HOLD
 
     def shift(self, costs: Costs) -> float:
@@ -290,8 +289,9 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
         raise ModelError(f"{CARD_FILE}: feature_schema: trained on other features; train again")
     if not _are_numbers(card["platt"], 2) or card["platt"][0] <= 0:
         raise ModelError(f"{CARD_FILE}: platt: must be two numbers, a slope above 0 and a shift")
-    if not _are_numbers([harm_minor := card.get("harm_minor", 0)], 1) or not 0 <= harm_minor <= COST_MAX:
-        raise ModelError(f"{CARD_FILE}: harm_minor: must be a number from 0 to {COST_MAX:,}")
+    for name, value, most in zip(Stakes._fields, stakes_in(card), (COST_MAX, 1), strict=True):
+        if not _are_numbers([value], 1) or not 0 <= value <= most:
+            raise ModelError(f"{CARD_FILE}: {name}: must be a number from 0 to {most:,}")
     rows, raw = (card["golden"].get(key) for key in ("rows", "raw")) if isinstance(card["golden"], dict) else (0, 0)
     if not isinstance(rows, list) or not rows or not all(_are_numbers(row, count) for row in rows):
         raise ModelError(f"{CARD_FILE}: golden.rows: must be rows of {count} numbers")

@@ -243,7 +243,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             feature_schema=features.FEATURE_SCHEMA,
             feature_names=features.FEATURE_NAMES,
             model_sha256=champion.sha256,
-            hold_threshold=hold_probability(100_000 + champion.harm_minor, champion.costs),
+            hold_threshold=hold_probability(100_000 + champion.stakes.harm_minor, champion.costs),
             costs=fraud_pb2.Costs(**asdict(champion.costs)),
             scales_amounts=champion.scales_amounts,
             challenger_sha256=challenger.sha256 if challenger else "",

@@ -15,6 +15,7 @@ from fraud.model import SECOND, load_model
 from fraud.simulate import DAY_NS, SimulatedHistory, Typology, simulate
 from fraud.simulate.population import CUSTOMERS_MIN, DAYS_MIN
 from fraud.simulate.replay import joined
+from fraud.stakes import Stakes
 from fraud.train import WARM_UP, Echo, train
 from fraud.trial import Trial
 
@@ -77,7 +78,7 @@ def make(customers: int, days: int, seed: int, output: Path, budget: Budget, ech
         echo,
         allow_leaky=allow_leaky,
         fraud_share=FRAUD_SHARE,
-        harm_minor=HARM_MINOR,
+        stakes=Stakes(HARM_MINOR),
     )
     echo("running the trial on another simulated population")
     trial = Trial(min(customers, TRIAL_CUSTOMERS_MAX), seed + TRIAL_SEED_STEP)

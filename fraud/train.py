@@ -22,6 +22,7 @@ from fraud.leaks import AUPRC_MAX, leaky_features
 from fraud.model import MODEL_FILE, save, sha256_of
 from fraud.paysim.errors import DataError, LeakError
 from fraud.simulate import SimulatedHistory
+from fraud.stakes import PLAIN, Stakes
 from fraud.trees import trees_of
 from node.ledger import features
 from node.ledger.fraud_costs import Costs
@@ -73,15 +74,15 @@ def train(
     allow_leaky: bool = False,
     by_payments: bool = False,
     fraud_share: float = 0.0,
-    harm_minor: float = 0.0,
+    stakes: Stakes = PLAIN,
     fitted: Fitted | None = None,
     costs: Costs | None = None,
 ) -> Card:
     """Train a model, write model.cbm, card.json, metrics.json and CARD.md to `output`, and return the card.
 
     `fraud_share` is the fraud rate that the probabilities are calibrated for; 0 means the history's own.
-    `harm_minor` is what a fraud costs its victim besides the amount. Raises DataError or LeakError, in which case
-    nothing is written. A model that is already `fitted` is only calibrated and evaluated.
+    Raises DataError or LeakError, in which case nothing is written. A model that is already `fitted` is only
+    calibrated and evaluated.
     """
     split, costs = Split(history, by_payments=by_payments), costs or Costs()
     leaks = leaky_features(
@@ -93,13 +94,14 @@ def train(
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(f"one feature alone passes AUPRC {AUPRC_MAX}: {named}; --allow-leaky trains anyway")
-    fitted = fitted or learn(history, split.earlier, seed, budget, echo, HARM_SIZE_RANGE if harm_minor else SIZE_RANGE)
+    size_range = HARM_SIZE_RANGE if stakes.harm_minor else SIZE_RANGE
+    fitted = fitted or learn(history, split.earlier, seed, budget, echo, size_range)
     raw = trees_of(fitted.classifier).raw(history.features)
     slope, shift = fit_platt(raw[split.middle], history.fraud[split.middle], history.row_weights[split.middle])
     own_share = _fraud_share(history, split.middle)
     fraud_share = fraud_share or own_share
     log_odds = slope * raw[split.later] + shift
-    later = report(history.only(split.later), log_odds, own_share, fraud_share, costs, harm_minor)
+    later = report(history.only(split.later), log_odds, own_share, fraud_share, costs, stakes)
     shift += prior_shift(own_share, fraud_share)
     probabilities = platt(raw, slope, shift)
     output.mkdir(parents=True, exist_ok=True)
@@ -110,7 +112,7 @@ def train(
         "platt": [slope, shift],
         "fraud_share": fraud_share,
         "costs": asdict(costs),
-        "harm_minor": harm_minor,
+        **stakes._asdict(),
         "data": source
         | {
             "payments": len(raw),

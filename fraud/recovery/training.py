@@ -23,17 +23,18 @@ from fraud.recovery.examples import add_savings_withdrawals, one_population
 from fraud.simulate import SimulatedHistory, Typology, simulate
 from fraud.simulate.population import CUSTOMERS_MIN
 from fraud.simulate.replay import joined
+from fraud.stakes import Stakes
 from fraud.train import Echo, train
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.fraud_costs import Costs
 
 BUDGET = replace(shipped.BUDGET, settings=((6, 0.15, 20.0, 0.3),))
 POPULATIONS, SEED_STEP = 28, 1_994  # With the default seed they begin at 2001, apart from the trial's.
-HARM_MINOR = 500_00
+STAKES = Stakes(harm_minor=500_00, inside_share=0.36)
 # Tuned on the trial's tuning seeds. With equal leaks, a challenge replaces a hold wherever a challenge is useful.
 # The amounts are the defaults, because only those are scaled to each currency in a thresholds document.
-COSTS = Costs(hold_leaks_share=0.08, challenge_leaks_share=0.08, challenge_from=0.0015, alert_from=0.1)
-FRAUD_SHARE = 1 / 1_280
+COSTS = Costs(hold_leaks_share=0.08, challenge_leaks_share=0.08, challenge_from=0.0015, alert_from=0.13)
+FRAUD_SHARE = 1 / 880
 _HONEST_ROWS, _FRAUD_ROWS = 9_000, 1_800  # sampled from each simulated month
 _FRAUD_WEIGHT, _SCRIPTED_WEIGHT = 0.3, 1.0
 _WEIGHTS = {Typology.MULE: 0.25} | {Typology[name.upper()]: 3.0 for name, one in CRIMES.items() if one.group == SCAM}
@@ -52,7 +53,7 @@ def make(customers: int, days: int, seed: int, output: Path, echo: Echo) -> Card
     return train(
         shipped.weighted(shipped.two_populations(customers, days, seed)),
         source | {"adaptive": {"customers": size, "first_seed": first, "populations": POPULATIONS}}, seed, output,
-        BUDGET, echo, fraud_share=FRAUD_SHARE, harm_minor=HARM_MINOR, fitted=fitted, costs=COSTS,
+        BUDGET, echo, fraud_share=FRAUD_SHARE, stakes=STAKES, fitted=fitted, costs=COSTS,
     )  # fmt: skip
 
 
@@ -82,7 +83,7 @@ def _worth(thefts: SimulatedHistory) -> Floats:
             saved_minor[row] += saved_minor[later] * passes[later] / 2
         saved_minor[rows[1:]] *= np.maximum(0.35, np.cumprod(passes[rows[:-1]]))
     weights = np.array([_WEIGHTS.get(kind, 1.0) for kind in Typology])[thefts.typology]
-    return np.asarray(weights * np.minimum(saved_minor / (thefts.amounts_minor + HARM_MINOR), 4))
+    return np.asarray(weights * np.minimum(saved_minor / (thefts.amounts_minor + STAKES.harm_minor), 4))
 
 
 def _fit(
@@ -96,7 +97,7 @@ def _fit(
 
 def _sample(month: SimulatedHistory, pilot: Fitted | None, rng: np.random.Generator) -> SimulatedHistory:
     """Keep mostly large payments and those that resemble fraud, weighted to stand for the others."""
-    weights = month.row_weights * np.minimum((month.amounts_minor + HARM_MINOR) / 2_000_00, 40) ** 0.8
+    weights = month.row_weights * np.minimum((month.amounts_minor + STAKES.harm_minor) / 2_000_00, 40) ** 0.8
     if month.fraud.any():
         count, chances, weights = _FRAUD_ROWS, weights, weights * _FRAUD_WEIGHT
     elif pilot:

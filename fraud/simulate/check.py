@@ -47,7 +47,7 @@ from node.ledger.usage import SIM_SHIFT, TIER
 
 SPARES_H, SPARES_ANYBODY_H = 24, 1
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
-_ROUNDING = 0.99  # the pre-filter sums in another order, so it needs a safety margin
+ROUNDING = 0.99  # the pre-filter sums in another order, so it needs a safety margin
 
 Row = npt.NDArray[np.float32]
 
@@ -72,8 +72,8 @@ def pre_filter_of(model: Model, costs: Costs, from_ns: int) -> PreFilter:
     trees, slope = model.trees, model.card["platt"][0]
     cheapest_minor = min(costs.challenge_friction_minor, costs.wrong_hold_minor, costs.wrong_refusal_minor)
     return PreFilter(
-        from_ns, _ROUNDING * min(costs.alert_from, costs.challenge_from),
-        _ROUNDING * cheapest_minor, model.harm_minor, slope * trees.bias + model.shift(costs),
+        from_ns, ROUNDING * min(costs.alert_from, costs.challenge_from),
+        ROUNDING * cheapest_minor, float(model.stakes.harm_minor), slope * trees.bias + model.shift(costs),
         trees.depths.astype(np.uint64), trees.split_features.astype(np.uint8), trees.borders,
         trees.leaf_offsets.astype(np.uint64), slope * trees.scale * trees.leaves,
     )  # fmt: skip

@@ -13,7 +13,9 @@ import pytest
 from fraud.model import SECOND, SHIPPED, ModelError, load_model, sha256_of
 from fraud.simulate import Typology, simulate
 from node.ledger import features
-from node.ledger.statuses import FraudDecision
+from node.ledger.columns import AccountKind
+from node.ledger.fraud_costs import Costs
+from node.ledger.statuses import FraudDecision, PaymentKind
 
 
 def test_the_shipped_model_is_the_cards() -> None:
@@ -68,6 +70,8 @@ DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
         ({"golden": {"rows": [[1, 2]], "raw": [1]}}, r"golden\.rows: must be rows of"),
         ({"golden": {"rows": [ROW], "raw": []}}, r"golden\.raw: must be one number a row"),
         ({"golden": {"rows": [ROW], "raw": [0.123]}}, "own trees scored the test rows differently"),
+        ({"inside_share": 1.5}, "inside_share: must be a number from 0 to 1$"),
+        ({"inside_share": "half"}, "inside_share: must be a number from 0 to 1$"),
         ({"harm_minor": -1}, "harm_minor: must be a number from 0"),
         ({"harm_minor": "much"}, "harm_minor: must be a number from 0"),
         ({"drift": {}}, "drift: must have every feature"),
@@ -94,9 +98,21 @@ def test_the_harm_stops_more_payments_at_the_same_scores(tmp_path: Path) -> None
     assert more.sum() > fewer.sum()
 
 
+def test_the_inside_share_spares_only_payments_whose_money_stays_in_the_cluster(tmp_path: Path) -> None:
+    history = simulate(1_000, 20, 99)
+    rows, costs = history.features, Costs(challenge_friction_minor=500)
+    whole, reduced = (load_model(one).score(rows, costs) for one in (SHIPPED, broken(tmp_path, inside_share=0.01)))
+    is_cash = rows[:, features.FEATURE_NAMES.index("payee_kind")] == AccountKind.AGENT
+    leaves = is_cash | np.isin(history.kinds, [PaymentKind.BUY_AIRTIME, *features.OUTSIDE_KINDS])
+    assert np.array_equal(whole.probabilities, reduced.probabilities)
+    assert whole.challenges[leaves & ~is_cash].any()
+    assert np.array_equal(whole.challenges[leaves], reduced.challenges[leaves])
+    assert reduced.challenges[~leaves].sum() < whole.challenges[~leaves].sum() / 2
+
+
 def test_the_model_of_release_0_2_0_loads_with_its_own_costs() -> None:
     model = load_model(SECOND)
-    assert (model.sha256[:8], model.harm_minor, model.costs.challenge_friction_minor) == ("0ff05fd0", 0, 15_000)
+    assert (model.sha256[:8], model.stakes.harm_minor, model.costs.challenge_friction_minor) == ("0ff05fd0", 0, 15_000)
 
 
 def test_a_damaged_model_is_refused(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from catboost import CatBoostClassifier, Pool, sum_models
 
-from fraud.model import AMOUNT, SHIPPED, Model, load_model, strongest
+from fraud.model import SHIPPED, Model, load_model, strongest
 from fraud.simulate import simulate
 from fraud.trees import DEPTH_MAX, TreesError, parse, trees_of
 from node.ledger import features
@@ -81,7 +81,7 @@ def test_each_payment_alone_is_decided_as_its_costs_say(model: Model) -> None:
         p = np.concatenate([one.probabilities for one in scored])
         decided = np.concatenate([one.decisions for one in scored])
         asked = np.concatenate([one.challenges for one in scored])
-        stakes_minor = rows[:, AMOUNT] + model.harm_minor
+        stakes_minor = model.stakes.of(rows)
         assert np.array_equal(decided, decisions(p, stakes_minor, costs))
         instead_of_hold = is_outside & (decided == FraudDecision.HOLD)  # A payment to the outside cannot be held.
         assert np.array_equal(asked, challenges(p, stakes_minor, costs) | instead_of_hold)
