@@ -121,7 +121,9 @@ def obstacles(settings: Protection, facts: Facts) -> Obstacles:
     if exceeds_own_limit(settings, facts):
         left_minor = max(facts.own_limit_minor - facts.new_today_minor, 0)
         return Obstacles(refuses=True, until_ns=facts.now_ns + DAY_NS, left_minor=left_minor)
-    found = next((one for one in allowances(settings, facts) if facts.amount_minor > one.left_minor), NO_OBSTACLES)
+    is_trusted = facts.probability is not None and facts.probability < settings.cooling_from_ppm / 1e6
+    running = [] if is_trusted else allowances(settings, facts)
+    found = next((one for one in running if facts.amount_minor > one.left_minor), NO_OBSTACLES)
     if found.refuses or facts.exit is Exit.AIRTIME:
         return found
     is_cash = facts.exit is Exit.CASH or facts.is_voucher
@@ -132,9 +134,11 @@ def obstacles(settings: Protection, facts: Facts) -> Obstacles:
     is_unusual = _is_unusual(settings, facts, risk_minor, settings.wait_from_minor)
     wait_h = settings.wait_h if is_unusual or needs_id else 0  # A voucher's recipient has no recorded ID to check.
     reporters_min = settings.business_reporters_min if facts.exit is Exit.BUSINESS else settings.reporters_min
+    warns = settings.warns_of_scams
     if 0 < reporters_min <= facts.reporters:
-        return found._replace(waits_ns=max(wait_h, settings.reported_wait_h) * HOUR_NS, warns=True, cites_reports=True)
-    return found._replace(waits_ns=wait_h * HOUR_NS, warns=is_unusual and settings.warns_of_scams)
+        wait_h = max(wait_h, settings.reported_wait_h)
+        return found._replace(waits_ns=wait_h * HOUR_NS, warns=warns, cites_reports=warns)
+    return found._replace(waits_ns=wait_h * HOUR_NS, warns=warns and is_unusual)
 
 
 def _is_unusual(settings: Protection, facts: Facts, risk_minor: int, from_minor: int) -> bool:
@@ -154,8 +158,11 @@ def may_concern(settings: Protection, payers: Any, amounts_minor: Any, probabili
     if probabilities is None:
         most_minor = amounts_minor + UNFADED_MAX * payers[:, f.OUT + f.SUM_1D]
         return mask | (most_minor >= _lowest(settings.wait_from_minor, settings.id_check_from_minor))
-    lowest = _lowest(settings.wait_inside_risk_minor, settings.wait_outside_risk_minor, settings.id_check_risk_minor)
-    return mask | (risk_of(settings, probabilities, amounts_minor) >= lowest)
+    return mask | (risk_of(settings, probabilities, amounts_minor) >= lowest_risk_minor(settings))
+
+
+def lowest_risk_minor(settings: Protection) -> float:
+    return _lowest(settings.wait_inside_risk_minor, settings.wait_outside_risk_minor, settings.id_check_risk_minor)
 
 
 def _lowest(*thresholds: float) -> float:

@@ -34,26 +34,32 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     report_bar_days: Count = 90  # no automatic holds for this long after a rejected report
     # Waits
     wait_h: Hours = 72
-    wait_inside_risk_minor: Amount = 600_00
-    wait_outside_risk_minor: Amount = 250_00
+    wait_inside_risk_minor: Amount = 1_200_00
+    wait_outside_risk_minor: Amount = 270_00
     wait_from_minor: Amount = 100_000_00
     # Cooling-off. It ends before a payee who was first paid during it can become established.
     cooling_days: Annotated[int, Meta(ge=0, le=6)] = 2
     cooling_growth: Annotated[int, Meta(ge=1, le=5)] = 5  # each day multiplies the allowance by this
     swap_allowance_minor: Amount = 5_000_00
     reset_allowance_minor: Amount = 30_000_00
+    # An allowance stops no payment that a deciding model scores below this probability, in millionths.
+    cooling_from_ppm: Annotated[int, Meta(ge=0, le=100_000)] = 0
     exempts_own_bank: bool = True
     # Customers' own limits
     own_limit_raise_h: Hours = 0  # the wait for a higher limit
     # Identity checks
-    id_check_risk_minor: Amount = 250_00
+    id_check_risk_minor: Amount = 300_00
     id_check_from_minor: Amount = 100_000_00
-    # Scam warnings, from the thresholds of waits
+    # Scam warnings, from the thresholds of waits and for reported recipients
     warns_of_scams: bool = True
     # Reported recipients
     reporters_min: Count = 1
     business_reporters_min: Count = 2
     reported_wait_h: Hours = 72
+
+
+RECOMMENDED = Protection(cooling_from_ppm=4_000)
+"""The settings for the protection model. A model that has not learned from SIM swaps must not lift an allowance."""
 
 
 def protection_from(table: Mapping[str, Any], currency: Currency, reference_amount: int = 0) -> Protection:

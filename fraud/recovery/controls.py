@@ -8,7 +8,7 @@ from fraud.model import Model
 from fraud.recovery.defences import Complaint, Defences, Defend, Recipient, cool_down
 from fraud.simulate import ledger
 from fraud.simulate import population as p
-from fraud.simulate.check import ASSUMED, Row, swapped_ns
+from fraud.simulate.check import ASSUMED, ROUNDING, Row, swapped_ns
 from fraud.simulate.population import Ints
 from fraud.simulate.proofs import Proof
 from fraud.trial import Stage
@@ -25,7 +25,6 @@ _EXITS: dict[int, Exit] = {
     AccountKind.CUSTOMER: Exit.PERSON, AccountKind.AGENT: Exit.CASH, AccountKind.AIRTIME: Exit.AIRTIME,
     AccountKind.LIQUIDITY: Exit.PARTNER,
 }  # fmt: skip
-_ODDS_MIN = 0.001
 
 
 def protected(model: Model | None, settings: Protection, costs: Costs | None = None, *, learns: bool = True) -> Defend:
@@ -46,9 +45,9 @@ class Controls(Defences):
         self._reports: defaultdict[int, set[int]] = defaultdict(set)  # the `paid_ns` of each, by reporter
         self._reported: defaultdict[Recipient, dict[int, int]] = defaultdict(dict)  # times, by reporter
         self._barred_until_ns: dict[int, int] = {}
-        if model:
-            odds_min = min(_ODDS_MIN, self.pre_filter.odds_min)
-            self.pre_filter = self.pre_filter._replace(odds_min=odds_min, stake_min_minor=0.0)
+        if model:  # A payment's risk is at most its odds times its amount.
+            stake_min_minor = min(self.pre_filter.stake_min_minor, ROUNDING * protection.lowest_risk_minor(settings))
+            self.pre_filter = self.pre_filter._replace(odds_min=0.0, stake_min_minor=stake_min_minor)
 
     def begin(self, columns: Ints, own_limits_minor: Ints) -> None:
         self._columns, self._own_limits_minor = columns, own_limits_minor * bool(self._settings.own_limit_raise_h)
@@ -81,7 +80,8 @@ class Controls(Defences):
 
     def obstacles(self, columns: Ints, payment: Ints, row: Row | None) -> Obstacles:
         """Also add the reports to `row`, as a node does before it asks for the score."""
-        reporters, probability = 0, 0.0 if self._model else None
+        # Thieves cannot see the score. They expect it to be low, but not so low that it lifts an allowance.
+        reporters, probability = 0, self._settings.cooling_from_ppm / 1e6 if self._model else None
         if row is not None:
             reporters = self.reporters(payment)
             protection.add_reporters(row, payment.item(p.KIND), reporters)

@@ -1,4 +1,4 @@
-"""The protection model with the default controls: its result, its published figures and its training."""
+"""The protection model with the recommended controls: its result, its published figures and its training."""
 
 import json
 from dataclasses import replace
@@ -21,7 +21,7 @@ from node.ledger.features import SECOND_FEATURE_COUNT
 from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import PaymentKind
 from node.protection import add_reporters
-from node.protection_settings import Protection
+from node.protection_settings import RECOMMENDED
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +40,7 @@ def test_the_required_targets_hold_in_a_tuning_population(model, monkeypatch):
     """This guards against regressions, with two of the tactics. One population proves no target."""
     monkeypatch.setattr("fraud.recovery.measure.TACTICS", {name: TACTICS[name] for name in ("direct", "small")})
     old = headline(json.loads(BASELINE.read_bytes()))
-    new = headline(summarise([RecoveryTrial(10_000, 101).run(protected(model, Protection()))]))
+    new = headline(summarise([RecoveryTrial(10_000, 101).run(protected(model, RECOMMENDED))]))
     assert new[TAKEOVER] <= old[TAKEOVER] / 4
     assert new[SCAM] <= old[SCAM] / 2
     assert new["interrupted_share"] <= 0.02
@@ -49,7 +49,7 @@ def test_the_required_targets_hold_in_a_tuning_population(model, monkeypatch):
 
 def test_the_card_is_current_and_its_auprc_is_not_lower_on_the_same_days(model, standard):
     assert card_text(model.card) == (PROTECTION / CARD_TEXT).read_text(encoding="utf-8")
-    assert (model.costs, model.fraud_share) == (training.COSTS, training.FRAUD_SHARE)
+    assert (model.costs, model.stakes, model.fraud_share) == (training.COSTS, training.STAKES, training.FRAUD_SHARE)
     new, old = model.card["report"], standard.card["report"]
     assert (new["payments"], new["frauds"]) == (old["payments"], old["frauds"])
     assert new["auprc"] >= old["auprc"]

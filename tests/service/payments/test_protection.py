@@ -111,6 +111,19 @@ async def test_all_exits_share_one_allowance_after_a_swap(she, mode):
     assert await she.pay({}, 10_000) == OK
 
 
+@pytest.mark.parametrize("mode", ["decide", "watch", "down", "off"])
+@pytest.mark.parametrize("event", ["swap", "reset"])
+async def test_only_a_deciding_models_low_score_lifts_an_allowance(she, event, mode):
+    she.scoring(mode)
+    she.put(COOLING + "cooling_from_ppm = 4_000")
+    await she.swap() if event == "swap" else she.reset()
+    she.check.probability = 0.003_999
+    assert await she.pay(CASH, 200_100) == (OK if mode == "decide" else EXCEEDED)
+    she.check.probability = 0.004
+    stopped = CHALLENGED if event == "reset" else EXCEEDED
+    assert await she.pay({}, 20_000) == (stopped if mode == "decide" else OK), "the payment used up the allowance"
+
+
 def test_every_kind_that_a_customer_can_pay_is_covered_or_known_to_be_harmless():
     uncovered = {
         one.kind.name for one in KINDS.values() if not one.payer_kinds and not payer_history.takes_money_out(one)
@@ -303,7 +316,9 @@ async def test_fixed_amount_applies_to_the_days_total_without_a_deciding_score(s
     assert she.leader.metrics.protection_obstacles.labels("wait")._value.get() == waits
 
 
-@pytest.mark.parametrize("line", ["cooling_days = 7", "wait_h = -1", "wait_from_minor = 1.5", "wait_hours = 1"])
+@pytest.mark.parametrize(
+    "line", ["cooling_days = 7", "cooling_from_ppm = 100_001", "wait_h = -1", "wait_from_minor = 1.5", "wait_hours = 1"]
+)
 def test_invalid_document_names_the_field(line):
     with pytest.raises(ValueError, match=line.split()[0]):
         TERMS.check_document("", (DATED + line).encode())

@@ -78,6 +78,15 @@ async def test_a_reported_account_at_a_paybill_is_new_to_those_who_pay_another_a
     assert [await she.pay(BILL), await she.pay(scammers)] == ["ok", "payment_challenged"]
 
 
+async def test_money_for_a_reported_recipient_waits_although_warnings_are_off(she):
+    she.put("warns_of_scams = false")
+    await she.pay({})
+    she.file(9)
+    outcome = await she.leader.pay(900)
+    assert (outcome.status_name, outcome.warning) == ("ok", p.FRAUD_WARNING_UNSPECIFIED)
+    assert outcome.wait_until_ns > outcome.timestamp_ns
+
+
 async def test_training_sees_the_count_that_each_payment_met(she):
     await she.pay({})
     for step in (
