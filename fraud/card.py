@@ -70,7 +70,9 @@ def later_tables(report: Card) -> list[Table]:
 
 def _borders(costs: Costs, stakes: Stakes) -> Table:
     rows = [["amount in KES", "challenged from a probability of", "held from, if no challenge is possible"]]
-    shares = {"": 1.0} | ({" to a wallet, till or paybill": stakes.inside_share} if stakes.inside_share < 1 else {})
+    shares = {"": 1.0}
+    if stakes.inside_share < 1:
+        shares = {" that leaves the cluster": 1.0, " to a wallet, till or paybill": stakes.inside_share}
     for (payee, share), amount in product(shares.items(), (100, 1_000, 10_000, 100_000)):
         stake_minor = share * (amount * 100 + stakes.harm_minor)
         borders = (border(stake_minor, costs) for border in (challenge_probability, hold_probability))

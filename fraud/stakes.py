@@ -19,8 +19,8 @@ _CUSTOMER, _TILL, _PAYBILL = map(int, (AccountKind.CUSTOMER, AccountKind.TILL, A
 class Stakes(NamedTuple):
     """The fields of a model card that turn an amount into a stake.
 
-    Only `inside_share` of the stake counts for a payment to a wallet, a till or a paybill. A report can still hold
-    that money, and it meets the fraud check again when it leaves.
+    Only `inside_share` of the stake counts for a payment to a wallet, a till or a paybill. That money can still be held
+    or reversed, and it meets the fraud check again when it leaves.
     """
 
     harm_minor: float = 0.0  # what a fraud costs its victim besides the amount

@@ -58,6 +58,7 @@ class Facts(NamedTuple):
     is_own_bank: bool = False
     own_limit_minor: int = 0  # the customer's own limit for 24 hours, or 0 for none
     is_voucher: bool = False
+    is_acquaintance: bool = False  # a wallet that the customer first paid over a week ago, whatever the amount
 
 
 class Obstacles(NamedTuple):
@@ -121,8 +122,9 @@ def obstacles(settings: Protection, facts: Facts) -> Obstacles:
     if exceeds_own_limit(settings, facts):
         left_minor = max(facts.own_limit_minor - facts.new_today_minor, 0)
         return Obstacles(refuses=True, until_ns=facts.now_ns + DAY_NS, left_minor=left_minor)
-    is_trusted = facts.probability is not None and facts.probability < settings.cooling_from_ppm / 1e6
-    running = [] if is_trusted else allowances(settings, facts)
+    # Nobody can make a payee long known during cooling-off, and the model still judges the amount.
+    is_spared = facts.is_acquaintance and facts.probability is not None and not facts.reporters
+    running = [] if is_spared else allowances(settings, facts)
     found = next((one for one in running if facts.amount_minor > one.left_minor), NO_OBSTACLES)
     if found.refuses or facts.exit is Exit.AIRTIME:
         return found

@@ -42,8 +42,6 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     cooling_growth: Annotated[int, Meta(ge=1, le=5)] = 5  # each day multiplies the allowance by this
     swap_allowance_minor: Amount = 5_000_00
     reset_allowance_minor: Amount = 30_000_00
-    # An allowance stops no payment that a deciding model scores below this probability, in millionths.
-    cooling_from_ppm: Annotated[int, Meta(ge=0, le=100_000)] = 0
     exempts_own_bank: bool = True
     # Customers' own limits
     own_limit_raise_h: Hours = 0  # the wait for a higher limit
@@ -56,10 +54,6 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     reporters_min: Count = 1
     business_reporters_min: Count = 2
     reported_wait_h: Hours = 72
-
-
-RECOMMENDED = Protection(cooling_from_ppm=4_000)
-"""The settings for the protection model. A model that has not learned from SIM swaps must not lift an allowance."""
 
 
 def protection_from(table: Mapping[str, Any], currency: Currency, reference_amount: int = 0) -> Protection:

@@ -112,8 +112,8 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
     help="Measure losses after recovery instead: with --seed and --customers, or in five fixed populations.",
 )
 @click.option(
-    "--protection", metavar="default|recommended|FILE",
-    help="With --recovery: add the protection controls, as named or as a `protection` document sets them.",
+    "--protection", metavar="default|FILE",
+    help="With --recovery: add the protection controls, with their defaults or as a `protection` document sets them.",
 )  # fmt: skip
 @click.option("--no-model", is_flag=True, help="With --recovery: let only the rules decide, as in watch mode.")
 @click.option("--ablate", is_flag=True, help="With --protection: also turn off each control in turn.")

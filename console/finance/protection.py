@@ -38,7 +38,6 @@ LABELS = {
     "cooling_growth": N_("Factor by which the allowance grows each day"),
     "swap_allowance_minor": N_("First allowance after a SIM swap"),
     "reset_allowance_minor": N_("First allowance after a PIN reset"),
-    "cooling_from_ppm": N_("Score from which an allowance applies, in millionths"),
     "exempts_own_bank": N_("Exempt the customer's own bank account"),
     "own_limit_raise_h": N_("Hours until a customer's raised limit applies"),
     "id_check_risk_minor": N_("Risk from which an agent checks the ID"),

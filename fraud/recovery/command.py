@@ -19,7 +19,7 @@ from fraud.trial import Figures
 from fraud.trial_tables import Table, in_words
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.default_amounts import KES_REFERENCE_MINOR, reference_minor
-from node.protection_settings import RECOMMENDED, Protection, protection_from
+from node.protection_settings import Protection, protection_from
 
 _COSTS = {
     "id_checks": "identity checks",
@@ -36,13 +36,11 @@ _OFF: dict[str, dict[str, int]] = {
     "reports": {"report_hold_h": 0},
     "waits": {"wait_h": 0, "reported_wait_h": 0},
     "cooling-off": {"cooling_days": 0},
-    "the model's lifting of allowances": {"cooling_from_ppm": 0},
     "own limits": {"own_limit_raise_h": 0},
     "identity checks": {name: 0 for name in Protection.__struct_fields__ if name.startswith("id_check_")},
     "scam warnings": {"warns_of_scams": False},
     "the own-bank exemption": {"exempts_own_bank": False},
 }
-_NAMED = {"default": Protection(), "recommended": RECOMMENDED}
 _TARGETS = {
     TAKEOVER: (0.25, 0.1),
     SCAM: (0.5, 0.25),
@@ -52,9 +50,9 @@ _TARGETS = {
 
 
 def settings_in(source: str) -> Protection:
-    """Return the named settings, or a document's with its amounts scaled to KES. Raises ValueError or OSError."""
-    if source in _NAMED:
-        return _NAMED[source]
+    """Return the default settings, or a document's with its amounts scaled to KES. Raises ValueError or OSError."""
+    if source == "default":
+        return Protection()
     try:
         table = tomllib.loads(Path(source).read_text(encoding="utf-8-sig"))
         if (currency := CURRENCIES.get(str(table.get("currency")))) is None:

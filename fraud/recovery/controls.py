@@ -58,8 +58,9 @@ class Controls(Defences):
     def facts(self, columns: Ints, payment: Ints, reporters: int = 0, probability: float | None = None) -> Facts:
         now_ns, account, payee, kind, _, amount_minor, _, _, destination, is_known = payment.tolist()
         payer, way = columns[account], _EXITS.get(columns.item(payee, f.KIND), Exit.BUSINESS)
+        relation = relations.find(payer, payee)
         if way in (Exit.PERSON, Exit.BUSINESS):
-            is_known = not relations.is_new(relations.find(payer, payee), amount_minor, now_ns)
+            is_known = not relations.is_new(relation, amount_minor, now_ns)
         sim_ns, reset_ns = swapped_ns(payer), payer.item(f.PIN_SET)
         reset_ns *= reset_ns > payer.item(f.CREATED) + f.FIRST_PIN_NS
         today_minor = swap_minor = reset_minor = 0
@@ -71,6 +72,7 @@ class Controls(Defences):
             now_ns, amount_minor, way, bool(is_known), sim_ns, reset_ns, today_minor, swap_minor, reset_minor,
             reporters, probability, is_own_bank=kind == p.BANK and destination == p.OWN,
             own_limit_minor=self._own_limits_minor.item(account),
+            is_acquaintance=way is Exit.PERSON and not relations.is_new(relation, 0, now_ns),
         )  # fmt: skip
 
     def reporters(self, payment: Ints) -> int:
@@ -80,8 +82,7 @@ class Controls(Defences):
 
     def obstacles(self, columns: Ints, payment: Ints, row: Row | None) -> Obstacles:
         """Also add the reports to `row`, as a node does before it asks for the score."""
-        # Thieves cannot see the score. They expect it to be low, but not so low that it lifts an allowance.
-        reporters, probability = 0, self._settings.cooling_from_ppm / 1e6 if self._model else None
+        reporters, probability = 0, 0.0 if self._model else None
         if row is not None:
             reporters = self.reporters(payment)
             protection.add_reporters(row, payment.item(p.KIND), reporters)

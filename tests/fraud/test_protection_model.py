@@ -1,4 +1,4 @@
-"""The protection model with the recommended controls: its result, its published figures and its training."""
+"""The protection model with the default controls: its result, its published figures and its training."""
 
 import json
 from dataclasses import replace
@@ -21,7 +21,7 @@ from node.ledger.features import SECOND_FEATURE_COUNT
 from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import PaymentKind
 from node.protection import add_reporters
-from node.protection_settings import RECOMMENDED
+from node.protection_settings import Protection
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +40,7 @@ def test_the_required_targets_hold_in_a_tuning_population(model, monkeypatch):
     """This guards against regressions, with two of the tactics. One population proves no target."""
     monkeypatch.setattr("fraud.recovery.measure.TACTICS", {name: TACTICS[name] for name in ("direct", "small")})
     old = headline(json.loads(BASELINE.read_bytes()))
-    new = headline(summarise([RecoveryTrial(10_000, 101).run(protected(model, RECOMMENDED))]))
+    new = headline(summarise([RecoveryTrial(10_000, 101).run(protected(model, Protection()))]))
     assert new[TAKEOVER] <= old[TAKEOVER] / 4
     assert new[SCAM] <= old[SCAM] / 2
     assert new["interrupted_share"] <= 0.02

@@ -29,7 +29,7 @@ from node.ledger.features import FEATURE_NAMES
 from node.ledger.statuses import FraudDecision
 from node.ledger.usage import SIM_SHIFT, TIER
 from node.protection import Obstacles, Reach
-from node.protection_settings import RECOMMENDED, Protection
+from node.protection_settings import Protection
 from node.service.fraud.rules import FraudRules
 
 EXITS = ("agents", "airtime", "banks", "wallets", "savings", "overdraft")
@@ -197,13 +197,6 @@ def test_stops_are_counted_as_on_a_node(trial, cooling_days, stops):
     assert fraud_stops.stops(columns[2], now_ns) == stops
     controls.note_payment(columns, payment, Obstacles(warns=True))
     assert fraud_stops.stops(columns[2], now_ns) == 2 * stops
-
-
-def test_thieves_plan_for_an_allowance_that_a_low_score_would_lift(trial, model):
-    controls, now_ns = protected(model, RECOMMENDED)(trial.stage), trial.stage.from_ns
-    columns = ThievesMonth(trial.stage, 1, BEHAVIOUR, controls).columns
-    columns[2, TIER] |= now_ns // 10**9 << SIM_SHIFT
-    assert controls.obstacles(columns, np.array([now_ns, 2, 3, 1, 0, 50_000_00, 0, 0, 0, 0]), None).refuses
 
 
 def test_targets_for_losses_are_relative_and_those_for_costs_absolute():

@@ -35,14 +35,13 @@ class Check:
 
     decision = FraudDecision.ALLOW
     would_ask = False
-    probability = 0.0
 
     async def score(self, rows: Any, meanwhile: Callable[[], None], ledgers=()) -> Scores:
         meanwhile()
         n = len(rows)
         return Scores(
-            np.full(n, self.probability, np.float32), np.zeros((n, 3), np.uint8), np.full(n, self.decision, np.uint8),
-            7, challenges=np.full(n, self.would_ask, np.uint8),
+            np.zeros(n, np.float32), np.zeros((n, 3), np.uint8), np.full(n, self.decision, np.uint8), 7,
+            challenges=np.full(n, self.would_ask, np.uint8),
         )  # fmt: skip
 
 

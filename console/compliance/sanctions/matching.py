@@ -90,7 +90,7 @@ class Matcher:
         for id_number in entry.id_numbers:
             self._by_id[id_number].append(number)
         texts = (entry.name, *entry.aliases, *entry.weak_aliases)
-        written = frozenset(form for text in texts for form in written_forms(text).values())
+        written = frozenset(form for text in texts for _, form in written_forms(text))
         self._written_counts.update(written)
         for phone in entry.phones:
             self._by_phone[phone[-PHONE_DIGITS_MIN:]].append((phone, number))
@@ -144,7 +144,7 @@ class Matcher:
 
     def _by_words(self, text: str, subject: Subject) -> Iterator[tuple[int, float, str]]:
         """Yield the listed names whose words match those of one of the subject's names."""
-        birth_date, written = subject.birth_date, written_forms(text)
+        birth_date, written = subject.birth_date, dict(written_forms(text))
         for words in {one for reading in readings_of(text) for one in self._spellings(reading)}:
             alike = [self._alike(word) for word in words]
             for name in self._candidates(alike, birth_date):

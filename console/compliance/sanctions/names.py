@@ -70,9 +70,9 @@ def words_of(name: str) -> tuple[str, ...]:
     return (*words, *([spelling(prefix)] if prefix else []))[:WORDS_MAX]
 
 
-def written_forms(name: str) -> dict[str, str]:
-    """Return a name's words as they were written, in plain Latin letters, by their common spelling."""
-    return {spelling(word): word if word.isascii() else anyascii(word).lower() for word in _typed_words(name)}
+def written_forms(name: str) -> list[tuple[str, str]]:
+    """Return each word of a name in its common spelling, and as it was written, in plain Latin letters."""
+    return [(spelling(word), word if word.isascii() else anyascii(word).lower()) for word in _typed_words(name)]
 
 
 def _typed_words(name: str) -> list[str]:

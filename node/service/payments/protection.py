@@ -202,20 +202,26 @@ class Payer:
         # For vouchers and remittances, one account stands for all recipients.
         if way is Exit.CASH or order.terms.reference_is_payee:
             return facts
-        is_old = not relations.is_new(relations.find(self._row, order.payee_account), order.amount_minor, now_ns)
         is_reported_bill = facts.reporters and view.parties.kind_of(order.payee_account) == AccountKind.PAYBILL
-        is_doubted = self.is_cooling or is_reported_bill
-        return facts._replace(is_established=is_old and (not is_doubted or self._was_paid_long_ago(order)))
+        is_doubted = bool(self.is_cooling or is_reported_bill)
+        return facts._replace(
+            is_established=self._was_paid_long_ago(order, order.amount_minor, is_doubted=is_doubted),
+            is_acquaintance=way is Exit.PERSON and self._was_paid_long_ago(order, 0, is_doubted=is_doubted),
+        )
 
-    def _was_paid_long_ago(self, order: Order) -> bool:
-        """Confirm a relation from the history.
+    def _was_paid_long_ago(self, order: Order, amount_minor: int, *, is_doubted: bool) -> bool:
+        """Return whether the payee is not new at this amount. If the row `is_doubted`, the history must confirm it.
 
         A thief could raise the row's relation in steps of eight times, or pay another account at the victim's paybill.
         """
+        if relations.is_new(relations.find(self._row, order.payee_account), amount_minor, self._now_ns):
+            return False
+        if not is_doubted:
+            return True
         old_ns, earlier = self._now_ns - relations.YOUNG_H * f.HOUR_NS, self._history.earlier(order)[0]
         return any(
             one.timestamp_ns <= old_ns
-            and order.amount_minor <= int(one.record["amount_minor"]) << relations.OUTGROWN_OCTAVES
+            and amount_minor <= int(one.record["amount_minor"]) << relations.OUTGROWN_OCTAVES
             and destinations.was_delivered(self._view, one)
             for one in earlier
         ) and not any(is_labelled_fraud(self._view.store, one) for one in earlier)

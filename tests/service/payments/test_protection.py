@@ -111,19 +111,6 @@ async def test_all_exits_share_one_allowance_after_a_swap(she, mode):
     assert await she.pay({}, 10_000) == OK
 
 
-@pytest.mark.parametrize("mode", ["decide", "watch", "down", "off"])
-@pytest.mark.parametrize("event", ["swap", "reset"])
-async def test_only_a_deciding_models_low_score_lifts_an_allowance(she, event, mode):
-    she.scoring(mode)
-    she.put(COOLING + "cooling_from_ppm = 4_000")
-    await she.swap() if event == "swap" else she.reset()
-    she.check.probability = 0.003_999
-    assert await she.pay(CASH, 200_100) == (OK if mode == "decide" else EXCEEDED)
-    she.check.probability = 0.004
-    stopped = CHALLENGED if event == "reset" else EXCEEDED
-    assert await she.pay({}, 20_000) == (stopped if mode == "decide" else OK), "the payment used up the allowance"
-
-
 def test_every_kind_that_a_customer_can_pay_is_covered_or_known_to_be_harmless():
     uncovered = {
         one.kind.name for one in KINDS.values() if not one.payer_kinds and not payer_history.takes_money_out(one)
@@ -187,7 +174,31 @@ async def test_established_payees_are_exempt_and_use_no_allowance(she):
     assert await she.pay(STRANGER, 100_000) == OK
 
 
+@pytest.mark.parametrize("mode", ["decide", "watch", "down", "off"])
+@pytest.mark.parametrize("event", ["swap", "reset"])
+async def test_a_deciding_model_judges_a_large_send_to_an_old_acquaintance(she, event, mode):
+    assert [await she.pay(one, 1_000) for one in ({}, BILL)] == [OK, OK]
+    she.days_pass(6)
+    assert await she.pay(STRANGER, 1_000) == OK
+    she.days_pass(2)
+    she.scoring(mode)
+    await she.swap() if event == "swap" else she.reset()
+    if event == "swap":
+        assert {await she.pay(one, 200_100) for one in (STRANGER, BILL)} == {EXCEEDED}
+    assert await she.pay({}, 200_100) == (OK if mode == "decide" else EXCEEDED)
+    assert (await she.pay(STRANGER, 20_000) == OK) == (mode != "decide"), "the send used up the allowance"
+
+
+async def test_the_model_can_still_stop_a_send_to_an_old_acquaintance(she):
+    assert await she.pay({}, 1_000) == OK
+    she.days_pass(8)
+    await she.swap()
+    she.check.decision = FraudDecision.HOLD
+    assert await she.pay({}, 200_100) == "held_for_review"
+
+
 async def test_small_relation_cannot_be_raised_in_steps(she):
+    she.scoring("watch")
     assert await she.pay({}, 10_000) == OK
     she.days_pass(8)
     await she.swap()
@@ -316,9 +327,7 @@ async def test_fixed_amount_applies_to_the_days_total_without_a_deciding_score(s
     assert she.leader.metrics.protection_obstacles.labels("wait")._value.get() == waits
 
 
-@pytest.mark.parametrize(
-    "line", ["cooling_days = 7", "cooling_from_ppm = 100_001", "wait_h = -1", "wait_from_minor = 1.5", "wait_hours = 1"]
-)
+@pytest.mark.parametrize("line", ["cooling_days = 7", "wait_h = -1", "wait_from_minor = 1.5", "wait_hours = 1"])
 def test_invalid_document_names_the_field(line):
     with pytest.raises(ValueError, match=line.split()[0]):
         TERMS.check_document("", (DATED + line).encode())

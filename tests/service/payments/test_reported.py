@@ -19,7 +19,7 @@ from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.leader import SENT
 from tests.service.one_node import PIN, raw
 from tests.service.payments.test_destinations import AIRTIME, BANK, OTHER_NUMBER
-from tests.service.payments.test_protection import BILL, CASH, STRANGER, VOUCHER, Protected
+from tests.service.payments.test_protection import BILL, CASH, EXCEEDED, STRANGER, VOUCHER, Protected
 from tests.service.products.fraud_reports.hotline import Hotline
 from tests.service.town import UGX, Party
 from tests.service.transfers.test_pipeline import PRINCIPAL, Sidecar, transfer
@@ -85,6 +85,14 @@ async def test_money_for_a_reported_recipient_waits_although_warnings_are_off(sh
     outcome = await she.leader.pay(900)
     assert (outcome.status_name, outcome.warning) == ("ok", p.FRAUD_WARNING_UNSPECIFIED)
     assert outcome.wait_until_ns > outcome.timestamp_ns
+
+
+async def test_a_reported_acquaintance_gets_no_more_than_the_allowance(she):
+    await she.pay({}, 1_000)
+    she.days_pass(8)
+    she.file(9)
+    await she.swap()
+    assert await she.pay({}, 200_100) == EXCEEDED
 
 
 async def test_training_sees_the_count_that_each_payment_met(she):
