@@ -35,7 +35,7 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     # Waits
     wait_h: Hours = 72
     wait_inside_risk_minor: Amount = 1_200_00
-    wait_outside_risk_minor: Amount = 270_00
+    wait_outside_risk_minor: Amount = 290_00
     wait_from_minor: Amount = 100_000_00
     # Cooling-off. It ends before a payee who was first paid during it can become established.
     cooling_days: Annotated[int, Meta(ge=0, le=6)] = 2
@@ -46,7 +46,7 @@ class Protection(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     # Customers' own limits
     own_limit_raise_h: Hours = 0  # the wait for a higher limit
     # Identity checks
-    id_check_risk_minor: Amount = 300_00
+    id_check_risk_minor: Amount = 240_00
     id_check_from_minor: Amount = 100_000_00
     # Scam warnings, from the thresholds of waits and for reported recipients
     warns_of_scams: bool = True
