@@ -22,6 +22,7 @@ from node.protection_settings import Protection
 
 DAY_NS = 24 * HOUR_NS
 ONWARD_HOLDS_MAX = 5
+PROTECTION_MODEL_VERSION = 0xEAC04994  # of fraud/protection_model, which has learned from fraudulent SIM swaps
 UNFADED_MAX = 2.4  # times a row's decaying sum, this bounds what was paid within one half-life
 REPORTS_COUNT_NS = 30 * DAY_NS  # for how long a report counts against its recipients
 REPORTERS_MAX = 3  # as a feature of the model, this stands for any higher number too
@@ -59,6 +60,7 @@ class Facts(NamedTuple):
     own_limit_minor: int = 0  # the customer's own limit for 24 hours, or 0 for none
     is_voucher: bool = False
     is_acquaintance: bool = False  # a wallet that the customer first paid over a week ago, whatever the amount
+    model_version: int = 0  # of the model that decides, or 0
 
 
 class Obstacles(NamedTuple):
@@ -122,8 +124,8 @@ def obstacles(settings: Protection, facts: Facts) -> Obstacles:
     if exceeds_own_limit(settings, facts):
         left_minor = max(facts.own_limit_minor - facts.new_today_minor, 0)
         return Obstacles(refuses=True, until_ns=facts.now_ns + DAY_NS, left_minor=left_minor)
-    # Nobody can make a payee long known during cooling-off, and the model still judges the amount.
-    is_spared = facts.is_acquaintance and facts.probability is not None and not facts.reporters
+    # Nobody can make a payee long known during cooling-off, and this model still judges the amount.
+    is_spared = facts.is_acquaintance and facts.model_version == PROTECTION_MODEL_VERSION and not facts.reporters
     running = [] if is_spared else allowances(settings, facts)
     found = next((one for one in running if facts.amount_minor > one.left_minor), NO_OBSTACLES)
     if found.refuses or facts.exit is Exit.AIRTIME:
@@ -152,7 +154,7 @@ def _is_unusual(settings: Protection, facts: Facts, risk_minor: int, from_minor:
 def may_concern(settings: Protection, payers: Any, amounts_minor: Any, probabilities: Any, now_ns: int) -> Any:
     """Return a mask that includes every payment with `obstacles`, except those due to reports or own limits.
 
-    `payers` has each payer's account row. `probabilities` is None in watch mode and without scores.
+    `payers` has each payer's account row. In watch mode and without scores, there are no `probabilities`.
     """
     since_ns = max(now_ns - settings.cooling_days * DAY_NS, NS)
     mask = payers[:, TIER] >= since_ns // NS << SIM_SHIFT

@@ -73,6 +73,7 @@ class Controls(Defences):
             reporters, probability, is_own_bank=kind == p.BANK and destination == p.OWN,
             own_limit_minor=self._own_limits_minor.item(account),
             is_acquaintance=way is Exit.PERSON and not relations.is_new(relation, 0, now_ns),
+            model_version=self._model.version if self._model else 0,
         )  # fmt: skip
 
     def reporters(self, payment: Ints) -> int:

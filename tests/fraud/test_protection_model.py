@@ -20,7 +20,7 @@ from fraud.slots import Slots
 from node.ledger.features import SECOND_FEATURE_COUNT
 from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import PaymentKind
-from node.protection import add_reporters
+from node.protection import PROTECTION_MODEL_VERSION, add_reporters
 from node.protection_settings import Protection
 
 
@@ -53,6 +53,10 @@ def test_the_card_is_current_and_its_auprc_is_not_lower_on_the_same_days(model, 
     new, old = model.card["report"], standard.card["report"]
     assert (new["payments"], new["frauds"]) == (old["payments"], old["frauds"])
     assert new["auprc"] >= old["auprc"]
+
+
+def test_nodes_know_this_models_version(model):
+    assert model.version == PROTECTION_MODEL_VERSION
 
 
 def test_the_costs_have_the_default_amounts_which_a_thresholds_document_scales(model):

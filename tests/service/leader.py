@@ -35,12 +35,13 @@ class Check:
 
     decision = FraudDecision.ALLOW
     would_ask = False
+    version = 7
 
     async def score(self, rows: Any, meanwhile: Callable[[], None], ledgers=()) -> Scores:
         meanwhile()
         n = len(rows)
         return Scores(
-            np.zeros(n, np.float32), np.zeros((n, 3), np.uint8), np.full(n, self.decision, np.uint8), 7,
+            np.zeros(n, np.float32), np.zeros((n, 3), np.uint8), np.full(n, self.decision, np.uint8), self.version,
             challenges=np.full(n, self.would_ask, np.uint8),
         )  # fmt: skip
 

@@ -15,7 +15,7 @@ from node.ledger import fraud_stops
 from node.ledger.columns import Column
 from node.ledger.statuses import FraudDecision
 from node.payments.kinds import KINDS
-from node.protection import DAY_NS
+from node.protection import DAY_NS, PROTECTION_MODEL_VERSION
 from node.service.accounts.customer_records import PIN_CHANGE
 from node.service.accounts.pin_origin import note_of_change
 from node.service.fraud.thresholds import Thresholds
@@ -176,7 +176,8 @@ async def test_established_payees_are_exempt_and_use_no_allowance(she):
 
 @pytest.mark.parametrize("mode", ["decide", "watch", "down", "off"])
 @pytest.mark.parametrize("event", ["swap", "reset"])
-async def test_a_deciding_model_judges_a_large_send_to_an_old_acquaintance(she, event, mode):
+async def test_the_protection_model_judges_a_large_send_to_an_old_acquaintance(she, event, mode):
+    she.check.version = PROTECTION_MODEL_VERSION
     assert [await she.pay(one, 1_000) for one in ({}, BILL)] == [OK, OK]
     she.days_pass(6)
     assert await she.pay(STRANGER, 1_000) == OK
@@ -190,6 +191,7 @@ async def test_a_deciding_model_judges_a_large_send_to_an_old_acquaintance(she, 
 
 
 async def test_the_model_can_still_stop_a_send_to_an_old_acquaintance(she):
+    she.check.version = PROTECTION_MODEL_VERSION
     assert await she.pay({}, 1_000) == OK
     she.days_pass(8)
     await she.swap()
@@ -198,7 +200,6 @@ async def test_the_model_can_still_stop_a_send_to_an_old_acquaintance(she):
 
 
 async def test_small_relation_cannot_be_raised_in_steps(she):
-    she.scoring("watch")
     assert await she.pay({}, 10_000) == OK
     she.days_pass(8)
     await she.swap()

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from fraud.ledger.replay import Replay
 from node.ledger.columns import AccountKind
 from node.ledger.features import FEATURE_NAMES
+from node.protection import PROTECTION_MODEL_VERSION
 from node.service.payments.calls import unpacked
 from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport, ReportRegister
 from node.service.payments.reported import REPORTS_IN_STEP_MAX, ReportedRecipients
@@ -88,6 +89,7 @@ async def test_money_for_a_reported_recipient_waits_although_warnings_are_off(sh
 
 
 async def test_a_reported_acquaintance_gets_no_more_than_the_allowance(she):
+    she.check.version = PROTECTION_MODEL_VERSION
     await she.pay({}, 1_000)
     she.days_pass(8)
     she.file(9)
