@@ -48,6 +48,7 @@ from tests.simulation.plan import make_plan
 from tests.simulation.platform import planted
 from tests.simulation.platform.people import HOUR_NS, People
 from tests.simulation.platform.town import MAKER
+from tests.simulation.platform.workloads.savings import Savings
 from tests.simulation.profiles import PLATFORM
 from tests.simulation.trace import Trace
 
@@ -156,6 +157,10 @@ class RealPeople(People):
             await self._poll()
         await self._set_up()
         self._serve(asyncio.create_task)
+        # Real timing decides the order of the later operations, which may leave no deposit to earn interest.
+        savings = next(one for one in self._workloads if isinstance(one, Savings))
+        await savings.do_save(self._world.rng("first deposit"))
+        self._pass_time(24)
 
     async def _play(self, ops, has_kill):
         world = self._world
