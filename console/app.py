@@ -51,7 +51,7 @@ from console.finance import (
     trust,
 )
 from console.finance import savings as finance_savings
-from console.fraud import findings, held, reports
+from console.fraud import findings, held, reports, waiting
 from console.index.follower import Follower
 from console.limits import LOGIN_S
 from console.login import login_pages, profile_pages, sso
@@ -75,7 +75,7 @@ _MODULES = (
     suspense, partners, reconciliation, bank_accounts, overdraft_pages,
     statements, findings, listing, overview, users, log_pages,
     statement_import, standing_orders, case_pages, goaml_pages, settings_pages, threshold_pages,
-    care_savings, court_holds, finance_savings, list_pages, reports, care_protection, protection,
+    care_savings, court_holds, finance_savings, list_pages, reports, care_protection, protection, waiting,
 )  # fmt: skip
 VIEWS[SANCTIONS] = alert_view.VIEW
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}

@@ -188,6 +188,7 @@ _SUBJECTS = {
     "payments": N_("Held payment {id}"),
     "fraud-reports": N_("Fraud report {id}"),
     "outgoing": N_("Payment {id}"),
+    "waiting-payments": N_("Payment {id}"),
     "proposals": N_("Approval request {id}"),
     "reversals": N_("Reversal {id}"),
     "bulk": N_("Bulk payment {id}"),

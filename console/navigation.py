@@ -19,8 +19,8 @@ _RETURNS, _INCIDENTS = ("/returns", N_("Regulatory returns")), ("/incidents", N_
 MENUS = {
     CARE: (_SEARCH, _PAYMENTS, ("/complaints", N_("Complaints")), _APPROVALS, _OUTGOING),
     ANALYST: (
-        _HELD, ("/fraud-reports", N_("Fraud reports")), ("/decisions", N_("Past decisions")),
-        ("/lists", N_("Fraud lists")), _APPROVALS, _PAYMENTS, _SEARCH,
+        _HELD, ("/waiting-payments", N_("Waiting payments")), ("/fraud-reports", N_("Fraud reports")),
+        ("/decisions", N_("Past decisions")), ("/lists", N_("Fraud lists")), _APPROVALS, _PAYMENTS, _SEARCH,
     ),
     AUDITOR: (_TRAIL, _PAYMENTS, _USERS, _SEARCH),
     COMPLIANCE: (

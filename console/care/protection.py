@@ -30,36 +30,44 @@ _REFUSALS = {
 
 @pages.post("/accounts/{number}/fraud-report", (CARE,), back=account_page)
 def _report(ctx: RequestContext) -> Response:
-    account, reason = account_in_path(ctx), ctx.needed("reported_fraud_reason")
-    kinds = {str(one): one for one in FRAUD_KINDS}
-    number, kind = account.account_number, kinds[ctx.choice("fraud_kind", kinds)]
+    account = account_in_path(ctx)
     if len(given := [*filter(ctx.text, _DISPUTED)]) != 1:
         raise RefusedError(N_("Fill in exactly one of the receipt, the number and the hours."), field="receipt")
-    request = pb.ReportFraudRequest(request_id=ctx.request_id, kind=kind, account_number=number)
+    request = pb.ReportFraudRequest(account_number=account.account_number)
     if (field := given[0]) == "hours":
         request.since_s = ctx.number(field, low=1, high=_HOURS_MAX) * 3_600
     else:
         setattr(request, field, ctx.short(field))
-    facts = [
-        (N_("Account"), f"{account.name} {handle_of(account)}"), (N_("Type"), ctx.say(FRAUD_KINDS[kind])),
-        (_DISPUTED[field], ctx.text(field)), (N_("Reason"), reason),
-    ]  # fmt: skip
+    facts = [(N_("Account"), f"{account.name} {handle_of(account)}"), (_DISPUTED[field], ctx.text(field))]
+    return report(ctx, request, facts, f"/accounts/{account.account_number}", field)
+
+
+def report(
+    ctx: RequestContext, request: pb.ReportFraudRequest, facts: list[tuple[str, str]], back: str, field: str
+) -> Response:
+    """Complete the request from the form, and file it once the user has confirmed. A refusal is shown at `field`."""
+    kinds, reason = {str(one): one for one in FRAUD_KINDS}, ctx.needed("reported_fraud_reason")
+    request.request_id, request.kind = ctx.request_id, kinds[ctx.choice("fraud_kind", kinds)]
+    facts = [*facts, (N_("Type"), ctx.say(FRAUD_KINDS[request.kind])), (N_("Reason"), reason)]
     remark = N_("The disputed money is put on hold now. A takeover also blocks the wallet.")
-    ctx.confirm(N_("Report fraud"), facts, f"/accounts/{number}", remark=remark)
+    ctx.confirm(N_("Report fraud"), facts, back, remark=remark)
     answer = ctx.ask(request)
     if answer.status_name in _REFUSALS:
         raise RefusedError(_REFUSALS[answer.status_name], field=field)
     if answer.status:
         raise refused_by_ledger(answer.status_name)
-    ctx.record("reported_fraud", there := f"/fraud-reports/{answer.number}", reason, about=[number])
+    ctx.record("reported_fraud", there := f"/fraud-reports/{answer.number}", reason, about=[request.account_number])
     return ctx.done(there, N_("Give the caller the report's number: {number}."), number=answer.number)
 
 
 @pages.post("/accounts/{number}/waits/{id}", COURT_HOLD_ROLES, back=account_page)
 def _propose_release(ctx: RequestContext) -> Response:
-    number, payment_id = account_in_path(ctx).account_number, ctx.id_in_path()
+    return propose_release(ctx, ctx.id_in_path(), [account_in_path(ctx).account_number])
+
+
+def propose_release(ctx: RequestContext, payment_id: bytes, accounts: list[int]) -> Response:
     reason = ctx.needed(f"{payment_id.hex()}_reason")
     request = holdings_pb2.ProposeWaitReleaseRequest(request_id=ctx.request_id, payment_id=payment_id, reason=reason)
     proposal = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", proposal, reason, about=[number])
+    ctx.record("proposed", proposal, reason, about=accounts)
     return ctx.done(proposal, N_("The request is pending approval."))

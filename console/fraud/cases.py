@@ -1,4 +1,4 @@
-"""This module records which analyst is working on a held payment, so that two do not call the same customer."""
+"""This module records which analyst is working on a payment, so that two do not call the same customer."""
 
 from __future__ import annotations
 
@@ -27,14 +27,24 @@ def require_free(ctx: RequestContext, payment_id: bytes, *, but_for: str = "") -
         raise RefusedError(N_("{name} has taken this case. Nothing was changed."), name=owner)
 
 
-def take(ctx: RequestContext, payment_id: bytes, seen_owner: str) -> None:
+def take_or_return(ctx: RequestContext, payment_id: bytes, page: str) -> None:
+    """Apply the form with which an analyst takes a case or returns it to the queue."""
+    if ctx.choice("case", ("take", "return")) == "take":
+        take(ctx, payment_id, ctx.text("owner"), page)
+    else:
+        require_free(ctx, payment_id)
+        release(ctx, payment_id)
+        ctx.record("released_case", page)
+
+
+def take(ctx: RequestContext, payment_id: bytes, seen_owner: str, page: str) -> None:
     """Give the case to the user. It is taken from another analyst only if the form showed that analyst's name."""
     now_ns = ctx.parts.time_ns()
     with ctx.parts.records.transaction("fraud cases") as db:
         require_free(ctx, payment_id, but_for=seen_owner)
         db.execute(fraud_cases.delete().where(_c.time_ns < now_ns - _KEPT_NS))
         upsert(db, fraud_cases, {"payment_id": payment_id, "analyst": ctx.login.name, "time_ns": now_ns})
-        ctx.record("took_case", f"/payments/{payment_id.hex()}", seen_owner)
+        ctx.record("took_case", page, seen_owner)
 
 
 def release(ctx: RequestContext, payment_id: bytes) -> None:

@@ -36,7 +36,7 @@ def reason_of(name: str) -> str:
     return fraud_words.WORDS.get(name, name.replace("_", " "))
 
 
-def _accounts_of(held: review_pb2.HeldPayment) -> list[int]:
+def accounts_of(held: review_pb2.HeldPayment) -> list[int]:
     return [party.account_number for party in (held.payer, held.payee) if party.account_number]
 
 
@@ -55,11 +55,15 @@ def _payment(ctx: RequestContext) -> Response:
     details = ctx.ask(request)
     if not details.found:
         raise RefusedError(N_("No held payment has this ID."), status=404)
+    return page_of(ctx, details, "fraud/payment.html", "/payments")
+
+
+def page_of(ctx: RequestContext, details: review_pb2.GetHeldPaymentResponse, template: str, base: str) -> Response:
     held = details.payment
-    names = f"{held.payer.name} → {held.payee.name}"
-    ctx.record("looked", f"/payments/{held.payment_id.hex()}", names, about=_accounts_of(held))
+    here = f"{base}/{held.payment_id.hex()}"
+    ctx.record("looked", here, f"{held.payer.name} → {held.payee.name}", about=accounts_of(held))
     return ctx.page(
-        "fraud/payment.html", details=details, held=held, pictures=charts, reason_of=reason_of, fraud=fraud_words,
+        template, here=here, details=details, held=held, pictures=charts, reason_of=reason_of, fraud=fraud_words,
         state=STATES.get(held.state, ("?", "")), waits=held.state == review_pb2.REVIEW_STATE_WAITING,
         RELEASE=review_pb2.VERDICT_RELEASE, owner=cases.owners(ctx, [held.payment_id]).get(held.payment_id, ""),
         listed=_lists_of(ctx, held),
@@ -78,13 +82,7 @@ def _take_or_release(ctx: RequestContext) -> Response:
     held = ctx.ask(review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path())).payment
     if held.state != review_pb2.REVIEW_STATE_WAITING:
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
-    here = f"/payments/{held.payment_id.hex()}"
-    if ctx.choice("case", ("take", "return")) == "take":
-        cases.take(ctx, held.payment_id, ctx.text("owner"))
-    else:
-        cases.require_free(ctx, held.payment_id)
-        cases.release(ctx, held.payment_id)
-        ctx.record("released_case", here)
+    cases.take_or_return(ctx, held.payment_id, here := f"/payments/{held.payment_id.hex()}")
     return ctx.done(here)
 
 
@@ -113,7 +111,7 @@ def _decide(ctx: RequestContext) -> Response:
         f"/payments/{request.payment_id.hex()}",
         detail.rstrip(": "),
         Outcome.PENDING if response.analysts_missing else Outcome.DONE,
-        about=_accounts_of(held),
+        about=accounts_of(held),
     )
     done = N_("The payment was released.") if name == "release" else N_("The payment was rejected.")
     waits = N_("Your review was recorded. Another analyst must agree.")

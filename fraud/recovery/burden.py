@@ -55,7 +55,10 @@ class HonestMonth(TrialMonth):
     def _interrupt(self, how: str, account: int, amount_minor: int = 0) -> None:
         self._counts[how] += 1
         self._money_minor[how] += amount_minor
-        self._interrupted.add((account, (self.now_ns - self.from_ns) // _PERIOD_NS))
+        self._interrupted.add((account, self._period()))
+
+    def _period(self) -> int:
+        return (self.now_ns - self.from_ns) // _PERIOD_NS
 
     def _settle(self, actor: Actor, luck: float) -> Result:
         payment, defences = self._payments[self._made - 1].tolist(), self.defences
@@ -76,6 +79,9 @@ class HonestMonth(TrialMonth):
         ):
             if happened:
                 self._interrupt(how, payer, amount_minor)
+        if is_paid and defences.is_reviewed(payment[KIND], obstacles):
+            self.cases += 1
+            self._interrupted.add((payer, self._period()))  # The analyst calls, even if no screen warned.
         if is_paid and obstacles.waits_ns and payment[KIND] not in RAILS:
             self.start(self._wait(payee, amount_minor, obstacles.waits_ns, luck), self.now_ns)
         if is_paid and self.columns.item(payee, f.KIND) in (AccountKind.CUSTOMER, AccountKind.TILL):

@@ -70,6 +70,7 @@ def ablations(model: Model | None, settings: Protection) -> dict[str, Defend]:
     changed = {f"without {name}": replace(settings, **fields) for name, fields in _OFF.items()}
     changed["with own limits"] = replace(settings, own_limit_raise_h=settings.own_limit_raise_h or 48)
     return {name: protected(model, one) for name, one in changed.items() if one != settings} | {
+        "without reviews of waiting payments": protected(model, settings, reviews_waits=False),
         "without learning from reports": protected(model, settings, learns=False),
         "without any control": released(model),
     }

@@ -27,18 +27,21 @@ _EXITS: dict[int, Exit] = {
 }  # fmt: skip
 
 
-def protected(model: Model | None, settings: Protection, costs: Costs | None = None, *, learns: bool = True) -> Defend:
+def protected(
+    model: Model | None, settings: Protection, costs: Costs | None = None, *, learns: bool = True,
+    reviews_waits: bool = True,
+) -> Defend:  # fmt: skip
     """Return the defences of a node with these settings. Unless it `learns`, reports affect no later payment."""
-    return lambda stage: Controls(stage, model, settings, costs, learns=learns)
+    return lambda stage: Controls(stage, model, settings, costs, learns=learns, reviews_waits=reviews_waits)
 
 
 class Controls(Defences):
     def __init__(
         self, stage: Stage, model: Model | None, settings: Protection, costs: Costs | None = None, *,
-        learns: bool = True,
+        learns: bool = True, reviews_waits: bool = True,
     ) -> None:  # fmt: skip
         super().__init__(stage.proofs, model, costs, ASSUMED, stage.from_ns)
-        self._settings, self._learns = settings, learns
+        self._settings, self._learns, self._reviews_waits = settings, learns, reviews_waits
         self._has_sim_cool_down = not (settings.cooling_days and settings.swap_allowance_minor)
         self._has_pin_cool_down = not (settings.cooling_days and settings.reset_allowance_minor)
         self._paid: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)  # see `note_payment`
@@ -48,6 +51,9 @@ class Controls(Defences):
         if model:  # A payment's risk is at most its odds times its amount.
             stake_min_minor = min(self.pre_filter.stake_min_minor, ROUNDING * protection.lowest_risk_minor(settings))
             self.pre_filter = self.pre_filter._replace(odds_min=0.0, stake_min_minor=stake_min_minor)
+
+    def is_reviewed(self, kind: int, obstacles: Obstacles) -> bool:
+        return self._reviews_waits and obstacles.waits_ns > 0 and kind not in (p.TILL, p.BILL)
 
     def begin(self, columns: Ints, own_limits_minor: Ints) -> None:
         self._columns, self._own_limits_minor = columns, own_limits_minor * bool(self._settings.own_limit_raise_h)

@@ -36,6 +36,10 @@ class Complaint(NamedTuple):
 
 
 class Defences(FraudCheck):
+    def is_reviewed(self, kind: int, obstacles: Obstacles) -> bool:
+        """Return whether analysts examine a payment of this kind while it waits."""
+        return False
+
     def begin(self, columns: Ints, own_limits_minor: Ints) -> None:
         """Prepare for a month, given the daily limits that customers would choose (0 for none).
 

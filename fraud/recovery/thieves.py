@@ -275,6 +275,8 @@ class Thief(Incident):
         stays = way.kind == p.TILL or way.payee <= month.population.customers
         loot = Loot(way.payee * stays, amount_minor, (source.step if source else 0) + stays)
         trail.loot.append(loot)
+        if not source and month.defences and month.defences.is_reviewed(way.kind, obstacles):
+            month.start(trail.review(loot, obstacles.waits_ns), month.now_ns)
         if stays:
             month.start(self._launder(loot, obstacles.waits_ns), month.now_ns)
         else:

@@ -74,6 +74,15 @@ class VictimCase:
             wait_ns = 0 if at_once else awake_ns(month.now_ns, self._notice_ns)
             month.start(self._react(month.defences, victim), month.now_ns + wait_ns)
 
+    def review(self, loot: Loot, wait_ns: int) -> Script:
+        """Have an analyst examine the victim's waiting payment, as promptly and as accurately as a report."""
+        month = self._month
+        month.cases += 1
+        yield (review_ns := awake_ns(month.now_ns, self._analyst_ns))
+        if review_ns < wait_ns and self._verdict_luck < month.behaviour.upheld_share:
+            self.is_over = True
+            self.give_back(loot)
+
     def _react(self, defences: Defences, victim: int) -> Script:
         if self._is_aware:
             return

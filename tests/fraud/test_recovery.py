@@ -95,6 +95,16 @@ def test_a_delay_helps_only_victims_who_notice_in_time(trial, model):
     assert late["returned"] < 0.1 * late["taken"]
 
 
+def test_a_review_helps_victims_who_never_notice_but_only_before_the_wait_ends(trial):
+    settings = Protection(wait_from_minor=1)
+    unreviewed, prompt, late = (
+        total(trial, protected(None, settings, reviews_waits=reviews), notice_factor=1_000, analyst_h=analyst_h)
+        for reviews, analyst_h in ((False, 1), (True, 1), (True, 10_000))
+    )
+    assert prompt["lost"] < 0.75 * unreviewed["lost"]
+    assert late["lost"] > 0.95 * unreviewed["lost"]
+
+
 def test_false_reports_cost_only_what_a_report_reaches(trial, model):
     behaviour = replace(BEHAVIOUR, cheats_monthly=0.05, lock_outs_monthly=0.05)
     deaf, eager = (

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
+from node.ledger import layout
 from node.ledger.columns import AccountKind, Column
 from node.ledger.layout import P_AMOUNT, P_EXPIRES_NS, P_REF
 from node.ledger.records import TRANSFER, Records, TransferFlag
@@ -141,6 +142,13 @@ def of_payment(store: LedgerStore, stored: StoredPayment) -> list[Wait]:
         return []
     account = PaymentHistory(store).received(stored).account
     return [one for one in of_account(store, account) if one.payment_id == id_of(stored)]
+
+
+def ends_ns(store: LedgerStore, stored: StoredPayment, now_ns: int) -> int:
+    """Return until when the payment's money waits, with its payer or its recipient, or 0 if it does not wait now."""
+    if now_ns < (until_ns := due_ns(store, stored)):
+        return until_ns if PaymentHistory(store).end(stored) == layout.ACTIVE else 0
+    return max((one.until_ns for one in of_payment(store, stored)), default=0)
 
 
 def is_of_wait(store: LedgerStore, transfer: StoredTransfer) -> bool:

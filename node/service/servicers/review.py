@@ -17,8 +17,10 @@ from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 from node.service.products.fraud_review.labels import Labels
+from node.service.products.fraud_review.links import links_around
 from node.service.products.fraud_review.queue import ReviewQueue
 from node.service.products.fraud_review.verdicts import REFUSE, RELEASE, Opinion, Verdicts
+from node.service.products.fraud_review.waiting import WaitingPayments
 from node.service.products.reversals.orders import propose_reversal
 from node.service.products.reversals.review import ReversalDecisions, pending_reversals
 from node.service.rpc.admission import Admission
@@ -50,6 +52,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         labels: Labels,
     ) -> None:
         self._queue = queue
+        self._waiting = WaitingPayments(view, queue)
         self._labels = labels
         self._verdicts = verdicts
         self._view = view
@@ -67,22 +70,34 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             payments, total = await self._queue.waiting(size, request.skip)
             return review_pb2.ListHeldPaymentsResponse(payments=payments, waiting_total=total)
 
+    async def ListWaitingPayments(
+        self, request: review_pb2.ListWaitingPaymentsRequest, context: Any
+    ) -> review_pb2.ListWaitingPaymentsResponse:
+        async with self._guard.call("ListWaitingPayments", context):
+            size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
+            await self._barrier()
+            return await self._waiting.page(size, request.skip)
+
     async def GetHeldPayment(
         self, request: review_pb2.GetHeldPaymentRequest, context: Any
     ) -> review_pb2.GetHeldPaymentResponse:
         async with self._guard.call("GetHeldPayment", context):
             payment_id = id_from_bytes(request.payment_id, "payment_id")
             await self._barrier()
-            stored = self._queue.held(payment_id)
-            if stored is None:
+            if request.is_waiting:
+                payment = self._waiting.find(payment_id)
+            else:
+                stored = self._queue.held(payment_id)
+                payment = self._queue.describe(stored) if stored is not None else None
+            if payment is None:
                 return review_pb2.GetHeldPaymentResponse(found=False)
-            payer, payee = self._queue.parties(stored)
+            payer, payee = payment.payer.account_number, payment.payee.account_number
             return review_pb2.GetHeldPaymentResponse(
                 found=True,
-                payment=self._queue.describe(stored),
+                payment=payment,
                 payer_history=self._queue.history(payer),
-                payee_history=self._queue.history(payee),
-                links=self._queue.links(stored),
+                payee_history=self._queue.history(payee) if payee else (),
+                links=links_around(self._view.store, payer, payee or payer),
             )
 
     async def DecideHeldPayment(

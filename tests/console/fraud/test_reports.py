@@ -132,7 +132,7 @@ def test_the_picture_separates_outside_recipients_and_loses_no_money():
     assert [one.amount_minor for one in received[1, OTHERS]] == [1, 2, 3]
 
 
-def test_care_explains_and_ends_waits_and_sees_the_allowance(office):
+def make_all_wait(office):
     bank, town = office.bank, office.bank.town
     handle = {"key": "system", "value": "KES/partner-hub"}
     town.commands([Command(create_account={"ledger": 404, "kind": AccountKind.LIQUIDITY, "handles": [handle]})])
@@ -140,6 +140,55 @@ def test_care_explains_and_ends_waits_and_sees_the_allowance(office):
     processor = bank.leader.pipeline.processor
     processor.risk = replace(processor.risk, fraud=None)
     protect(office, "swap_allowance_minor = 200_000\nwait_from_minor = 1\nwarns_of_scams = false")
+
+
+def waiting_pages(analyst):
+    analyst.get("/waiting-payments")
+    return re.findall(r'href="(/waiting-payments/\w+)"', analyst.last.text)
+
+
+def test_an_analyst_releases_one_waiting_payment_and_stops_the_others(office):
+    bank = office.bank
+    make_all_wait(office)
+    imani, chege, juma = (
+        office.user("imani", "analyst"),
+        office.user("chege", "analyst"),
+        office.user("juma", "finance"),
+    )
+    (mule,) = bank.town.parties([AccountKind.CUSTOMER])
+    paid = [office.run(bank.pay(**one)) for one in ({}, {"payee": mule.phone}, BANK)]
+    honest, inside, outside = (f"/waiting-payments/{office.run(bank.id_of(one.receipt)).hex()}" for one in paid)
+    before_minor, of_friend_minor = available(office, bank.me, bank.friend)
+    assert waiting_pages(imani) == [honest, inside, outside]
+    assert "does not have access" in office.user("neema", "care").get("/waiting-payments")
+    assert re.search("Waits until 2026-11-.*Recipient:", imani.get(inside))
+    assert BANK["payee"] in (page := imani.get(outside).replace(" ", ""))
+    assert "Recipient:" not in page
+
+    release = {f"{honest[-32:]}_reason": "She pays her rent"}
+    imani.post(f"{honest}/case", case="take", owner="")
+    assert "imani has taken this case" in chege.post(f"{honest}/release", **release)
+    imani.post(f"{honest}/release", **release)
+    imani.approve(proposal := imani.last.url.path)
+    assert waiting_pages(imani) == [honest, inside, outside]
+    juma.approve(proposal)
+    assert available(office, bank.friend) == [of_friend_minor + 50_000]
+    assert "is waiting. Its wait may have ended" in imani.get(honest)
+
+    imani.post(f"{inside}/report", fraud_kind=pb.FRAUD_KIND_TAKEOVER, reported_fraud_reason="Her phone was stolen")
+    assert re.search(
+        "On hold KES 500.00.*Blocked the wallet Yes|Blocked the wallet Yes.*On hold KES 500.00", imani.confirm()
+    )
+    assert waiting_pages(imani) == []
+    imani.post(CASE, decision="approve", comment="A mule")
+    imani.post(f"{CASE}/payout", payout="return", return_reason="Upheld")
+    juma.approve(imani.last.url.path)
+    assert available(office, bank.me) == [before_minor + 2 * 50_000 + paid[2].fee_minor]
+
+
+def test_care_explains_and_ends_waits_and_sees_the_allowance(office):
+    bank = office.bank
+    make_all_wait(office)
     care, juma, here = office.user("neema", "care"), office.user("juma", "finance"), f"/accounts/{bank.me.account}"
     assert "another KES 2,000.00 can be" in care.post(f"{here}/sim", swapped_sim_reason="Lost")
     inside = office.run(bank.id_of(office.run(bank.pay()).receipt)).hex()

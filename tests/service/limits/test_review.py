@@ -15,7 +15,7 @@ __all__ = ["certificates", "office", "warm"]  # fixtures
 pytestmark = pytest.mark.timeout(300)  # the first test of a machine waits for the compiler
 
 
-@pytest.mark.parametrize("method", ["ListHeldPayments", "ListLabels", "ListReversals"])
+@pytest.mark.parametrize("method", ["ListHeldPayments", "ListWaitingPayments", "ListLabels", "ListReversals"])
 async def test_the_size_of_a_page(office: Office, method: str) -> None:
     call, request = getattr(office.stub, method), getattr(pb, f"{method}Request")
     await at_most(limits.REVIEW_PAGE_MAX, lambda n: call(request(page_size=n)))

@@ -232,3 +232,23 @@ async def test_approval_releases_what_is_left_of_one_payment(bank):
         await bank.lending.approve(second)
     with pytest.raises(AbortedError, match="payment_id: must"):
         await bank.propose_release(paid)
+
+
+async def test_analysts_list_what_waits_in_wallets_until_it_is_released_or_its_time_is_up(bank):
+    async def listed(**paging):
+        page = await bank.call("ListWaitingPayments", "analyst/imani", **paging)
+        return [one.payment_id for one in page.payments], page.total
+
+    (shop,) = bank.town.parties([AccountKind.TILL])
+    assert (await bank.pay(kind=Kind.PAY_TILL, payee=shop.number)).wait_until_ns
+    paid = [await bank.pay(), await bank.pay(bank.other), await bank.pay()]
+    ids = [await bank.id_of(one.receipt) for one in paid]
+    assert [await listed(), await listed(page_size=1), await listed(skip=2)] == [(ids, 3), (ids[:1], 2), (ids[2:], 3)]
+    shown = (await bank.call("GetHeldPayment", "analyst/imani", payment_id=ids[1], is_waiting=True)).payment
+    assert (shown.payer.account_number, shown.expire_time_ns) == (bank.other.account, paid[1].wait_until_ns)
+    assert not (await bank.call("GetHeldPayment", "analyst/imani", payment_id=ids[1])).found
+    await bank.reverse(bank.friend, paid[0].receipt, 20_000)
+    await bank.lending.approve(await bank.propose_release(paid[1]))
+    assert sorted((await listed())[0]) == sorted(ids[::2])
+    bank.wait(WAIT_S)
+    assert await listed() == ([], 0)

@@ -41,7 +41,8 @@ RIGHTS = {
     + "ProposeWaitRelease "
     + OF_OUTGOING,
     "analyst": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment "
-    "PutDocument GetFraudLists ChangeFraudList DecideFraudReport ProposeFraudPayout",
+    "PutDocument GetFraudLists ChangeFraudList DecideFraudReport ProposeFraudPayout "
+    "ListWaitingPayments ReportFraud ProposeWaitRelease",
     "auditor": "ListFraudReports GetFraudReport ListHoldings GetSavings GetAccountOrders "
     "LookupAccounts GetCustomerStatement LookupPayment Follow GetOverdraft ListAuditRecords",
     "compliance": "ListFraudReports GetFraudReport ListHoldings GetSavings GetAccountOrders "

@@ -21,7 +21,7 @@ PRODUCT = Product(
     permissions={
         "kibubu.fraud_reports.v1.FraudReportsService": {
             ALL_METHODS: {"operator"},
-            "ReportFraud": {"edge", CARE},
+            "ReportFraud": {"edge", CARE, ANALYST},
             "ListFraudReports GetFraudReport": STAFF | {AUDITOR, COMPLIANCE},
             "DecideFraudReport ProposeFraudPayout": {ANALYST},
         }

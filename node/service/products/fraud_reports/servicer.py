@@ -18,7 +18,7 @@ from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.roles import CARE
+from node.service.rpc.roles import ANALYST, CARE
 
 COMMENT_BYTES_MAX = 500
 
@@ -34,7 +34,7 @@ class FraudReportsServicer(fraud_reports_pb2_grpc.FraudReportsServiceServicer):
         async with self._guard.call("ReportFraud", context, leader_only=True):
             await self._parts.barrier()
             role = role_of(context.auth_context())
-            is_staff = role == CARE or (role == "operator" and request.account_number)
+            is_staff = role in (CARE, ANALYST) or (role == "operator" and request.account_number)
             return await self._filing.take(request, person_of(context.auth_context()) if is_staff else "")
 
     async def ListFraudReports(self, request: pb.ListFraudReportsRequest, context: Any) -> pb.ListFraudReportsResponse:

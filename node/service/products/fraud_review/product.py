@@ -29,7 +29,7 @@ PRODUCT = Product(
         "kibubu.review.v1.ReviewService": {
             "ListHeldPayments GetHeldPayment": {ANALYST, CONSOLE},
             "ListLabels": {CONSOLE},
-            "DecideHeldPayment": {ANALYST},
+            "DecideHeldPayment ListWaitingPayments": {ANALYST},
         },
         "kibubu.config.v1.ConfigService": {
             "GetFraudLists ChangeFraudList GetDocument PutDocument ListProposals GetProposal DecideProposal": {ANALYST}

@@ -33,7 +33,6 @@ from node.service.limits import REVIEW_HISTORY_MAX
 from node.service.operations.paging import paced
 from node.service.payments import named_parties
 from node.service.payments.history import id_of
-from node.service.products.fraud_review.links import links_around
 from node.service.products.fraud_review.verdicts import OPINIONS, REFUSE, RELEASE, analysts_needed
 from node.service.records.codecs import ID_KEY
 from node.service.rpc.roles import ANALYST
@@ -143,9 +142,6 @@ class ReviewQueue:
             review_pb2.Opinion(verdict=_VERDICTS[one.verdict], analyst=one.analyst, comment=one.comment)
             for one in OPINIONS.read(self._store, payment_id) or ()
         ]
-
-    def links(self, stored: StoredPayment | HeldChain) -> list[review_pb2.Link]:
-        return links_around(self._store, *self.parties(stored))
 
     def history(self, account: int) -> list[review_pb2.HistoryItem]:
         """Return an account's recent payments, newest first. A posted reservation has the post's time.

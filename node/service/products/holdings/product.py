@@ -20,7 +20,8 @@ PRODUCT = Product(
         "kibubu.holdings.v1.HoldingsService": {
             ALL_METHODS: {"operator"},
             "ListHoldings": STAFF | {AUDITOR, COMPLIANCE},
-            "PlaceCourtHold ProposeCourtHoldEnd ProposeWaitRelease": APPROVERS | {CARE},
+            "PlaceCourtHold ProposeCourtHoldEnd": APPROVERS | {CARE},
+            "ProposeWaitRelease": STAFF,
             "ProposeNumberChange": {CARE},
         }
     },

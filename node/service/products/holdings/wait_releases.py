@@ -5,7 +5,6 @@ from __future__ import annotations
 from kibubu.holdings.v1 import holdings_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger import layout
 from node.payments.plan import derived_id
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
@@ -26,15 +25,9 @@ def proposed_command(view: LedgerView, request: pb.ProposeWaitReleaseRequest, ma
     if not 0 < len(reason) <= REASON_LENGTH_MAX or not reason.isprintable():
         raise InvalidRequestError(f"reason: must have 1 to {REASON_LENGTH_MAX} printable characters")
     stored = view.past.payment(id_from_bytes(request.payment_id, "payment_id"))
-    if stored is None or not _is_waiting(view.store, stored, view.time_ns()):
+    if stored is None or not waits.ends_ns(view.store, stored, view.time_ns()):
         raise InvalidRequestError("payment_id: must name a payment whose money is waiting")
     return waits.RELEASE.put(id_of(stored), reason, request_id=request_id, author=maker, replaces_version=0)
-
-
-def _is_waiting(store: LedgerStore, stored: StoredPayment, now_ns: int) -> bool:
-    if now_ns < waits.due_ns(store, stored):
-        return PaymentHistory(store).end(stored) == layout.ACTIVE
-    return bool(waits.of_payment(store, stored))
 
 
 def _payment(store: LedgerStore, proposed: raft_pb2.Proposed) -> StoredPayment:
@@ -60,7 +53,7 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
 
 
 def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
-    if not _is_waiting(store, _payment(store, proposed), now_ns):
+    if not waits.ends_ns(store, _payment(store, proposed), now_ns):
         raise InvalidRequestError("proposal_id: this money is no longer waiting; reject the proposal")
 
 

@@ -467,19 +467,73 @@ class ListHeldPaymentsResponse(_message.Message):
 Global___ListHeldPaymentsResponse: _TypeAlias = ListHeldPaymentsResponse  # noqa: Y015
 
 @_typing.final
+class ListWaitingPaymentsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAGE_SIZE_FIELD_NUMBER: _builtins.int
+    SKIP_FIELD_NUMBER: _builtins.int
+    page_size: _builtins.int
+    """0 = 50, at most 500"""
+    skip: _builtins.int
+    """how many of the oldest to leave out"""
+    def __init__(
+        self,
+        *,
+        page_size: _builtins.int = ...,
+        skip: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["page_size", b"page_size", "skip", b"skip"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListWaitingPaymentsRequest: _TypeAlias = ListWaitingPaymentsRequest  # noqa: Y015
+
+@_typing.final
+class ListWaitingPaymentsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYMENTS_FIELD_NUMBER: _builtins.int
+    TOTAL_FIELD_NUMBER: _builtins.int
+    total: _builtins.int
+    """counts at most one payment beyond the page"""
+    @_builtins.property
+    def payments(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeldPayment]:
+        """The expiry time is the end of the wait. An outside payee has only a name and a handle."""
+
+    def __init__(
+        self,
+        *,
+        payments: _abc.Iterable[Global___HeldPayment] | None = ...,
+        total: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["payments", b"payments", "total", b"total"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListWaitingPaymentsResponse: _TypeAlias = ListWaitingPaymentsResponse  # noqa: Y015
+
+@_typing.final
 class GetHeldPaymentRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    IS_WAITING_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
+    is_waiting: _builtins.bool
+    """find instead a payment whose money waits, described as by ListWaitingPayments"""
     def __init__(
         self,
         *,
         payment_id: _builtins.bytes = ...,
+        is_waiting: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["payment_id", b"payment_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_waiting", b"is_waiting", "payment_id", b"payment_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -42,6 +42,11 @@ class ReviewServiceStub:
                 request_serializer=kibubu_dot_review_dot_v1_dot_review__pb2.ListHeldPaymentsRequest.SerializeToString,
                 response_deserializer=kibubu_dot_review_dot_v1_dot_review__pb2.ListHeldPaymentsResponse.FromString,
                 _registered_method=True)
+        self.ListWaitingPayments = channel.unary_unary(
+                '/kibubu.review.v1.ReviewService/ListWaitingPayments',
+                request_serializer=kibubu_dot_review_dot_v1_dot_review__pb2.ListWaitingPaymentsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_review_dot_v1_dot_review__pb2.ListWaitingPaymentsResponse.FromString,
+                _registered_method=True)
         self.GetHeldPayment = channel.unary_unary(
                 '/kibubu.review.v1.ReviewService/GetHeldPayment',
                 request_serializer=kibubu_dot_review_dot_v1_dot_review__pb2.GetHeldPaymentRequest.SerializeToString,
@@ -82,6 +87,14 @@ class ReviewServiceServicer:
 
     def ListHeldPayments(self, request, context):
         """Lists the held payments that await review, oldest first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListWaitingPayments(self, request, context):
+        """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, oldest first.
+        FraudReportsService.ReportFraud stops one, and HoldingsService.ProposeWaitRelease ends its wait.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -139,6 +152,11 @@ def add_ReviewServiceServicer_to_server(servicer, server):
                     servicer.ListHeldPayments,
                     request_deserializer=kibubu_dot_review_dot_v1_dot_review__pb2.ListHeldPaymentsRequest.FromString,
                     response_serializer=kibubu_dot_review_dot_v1_dot_review__pb2.ListHeldPaymentsResponse.SerializeToString,
+            ),
+            'ListWaitingPayments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListWaitingPayments,
+                    request_deserializer=kibubu_dot_review_dot_v1_dot_review__pb2.ListWaitingPaymentsRequest.FromString,
+                    response_serializer=kibubu_dot_review_dot_v1_dot_review__pb2.ListWaitingPaymentsResponse.SerializeToString,
             ),
             'GetHeldPayment': grpc.unary_unary_rpc_method_handler(
                     servicer.GetHeldPayment,
@@ -201,6 +219,33 @@ class ReviewService:
             '/kibubu.review.v1.ReviewService/ListHeldPayments',
             kibubu_dot_review_dot_v1_dot_review__pb2.ListHeldPaymentsRequest.SerializeToString,
             kibubu_dot_review_dot_v1_dot_review__pb2.ListHeldPaymentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListWaitingPayments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.review.v1.ReviewService/ListWaitingPayments',
+            kibubu_dot_review_dot_v1_dot_review__pb2.ListWaitingPaymentsRequest.SerializeToString,
+            kibubu_dot_review_dot_v1_dot_review__pb2.ListWaitingPaymentsResponse.FromString,
             options,
             channel_credentials,
             insecure,

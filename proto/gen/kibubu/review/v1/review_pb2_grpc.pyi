@@ -38,6 +38,10 @@ class ReviewServiceStub:
     def __new__(cls, channel: _aio.Channel) -> ReviewServiceAsyncStub: ...
     ListHeldPayments: _grpc.UnaryUnaryMultiCallable[_review_pb2.ListHeldPaymentsRequest, _review_pb2.ListHeldPaymentsResponse]
     """Lists the held payments that await review, oldest first."""
+    ListWaitingPayments: _grpc.UnaryUnaryMultiCallable[_review_pb2.ListWaitingPaymentsRequest, _review_pb2.ListWaitingPaymentsResponse]
+    """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, oldest first.
+    FraudReportsService.ReportFraud stops one, and HoldingsService.ProposeWaitRelease ends its wait.
+    """
     GetHeldPayment: _grpc.UnaryUnaryMultiCallable[_review_pb2.GetHeldPaymentRequest, _review_pb2.GetHeldPaymentResponse]
     """Returns a held payment with both parties' recent history and the payment graph around it."""
     DecideHeldPayment: _grpc.UnaryUnaryMultiCallable[_review_pb2.DecideHeldPaymentRequest, _review_pb2.DecideHeldPaymentResponse]
@@ -67,6 +71,10 @@ class ReviewServiceAsyncStub(ReviewServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListHeldPayments: _aio.UnaryUnaryMultiCallable[_review_pb2.ListHeldPaymentsRequest, _review_pb2.ListHeldPaymentsResponse]  # type: ignore[assignment]
     """Lists the held payments that await review, oldest first."""
+    ListWaitingPayments: _aio.UnaryUnaryMultiCallable[_review_pb2.ListWaitingPaymentsRequest, _review_pb2.ListWaitingPaymentsResponse]  # type: ignore[assignment]
+    """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, oldest first.
+    FraudReportsService.ReportFraud stops one, and HoldingsService.ProposeWaitRelease ends its wait.
+    """
     GetHeldPayment: _aio.UnaryUnaryMultiCallable[_review_pb2.GetHeldPaymentRequest, _review_pb2.GetHeldPaymentResponse]  # type: ignore[assignment]
     """Returns a held payment with both parties' recent history and the payment graph around it."""
     DecideHeldPayment: _aio.UnaryUnaryMultiCallable[_review_pb2.DecideHeldPaymentRequest, _review_pb2.DecideHeldPaymentResponse]  # type: ignore[assignment]
@@ -99,6 +107,16 @@ class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_review_pb2.ListHeldPaymentsResponse, _abc.Awaitable[_review_pb2.ListHeldPaymentsResponse]]:
         """Lists the held payments that await review, oldest first."""
+
+    @_abc_1.abstractmethod
+    def ListWaitingPayments(
+        self,
+        request: _review_pb2.ListWaitingPaymentsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_review_pb2.ListWaitingPaymentsResponse, _abc.Awaitable[_review_pb2.ListWaitingPaymentsResponse]]:
+        """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, oldest first.
+        FraudReportsService.ReportFraud stops one, and HoldingsService.ProposeWaitRelease ends its wait.
+        """
 
     @_abc_1.abstractmethod
     def GetHeldPayment(
