@@ -34,7 +34,9 @@ def _details(ctx: RequestContext) -> review_pb2.GetHeldPaymentResponse:
     request = review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path(), is_waiting=True)
     details: review_pb2.GetHeldPaymentResponse = ctx.ask(request)
     if not details.found:
-        raise RefusedError(N_("No payment with this ID is waiting. Its wait may have ended."), status=404)
+        raise RefusedError(
+            N_("This payment is not waiting. It may have been reported, or its wait may have ended."), status=404
+        )
     return details
 
 

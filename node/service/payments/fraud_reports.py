@@ -35,6 +35,7 @@ class FraudReport(JsonRecord, frozen=True, kw_only=True):
     state: int = pb.REPORT_STATE_OPEN
     proof: str = ""
     caller: str = ""
+    is_by_analyst: bool = False  # The customer did not make the report, so it never counts against them.
     has_blocked: bool = False
     is_limited: bool = False  # The reporter is barred, so the report affects nobody else unless it is upheld.
     payments: tuple[str, ...] = ()  # the hexadecimal stored IDs of the disputed payments, oldest first

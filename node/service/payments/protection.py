@@ -54,7 +54,8 @@ def apply(
     payer = Payer(view, settings, order.payer_account, now_ns)
     payment.is_cooling = payer.is_cooling
     facts = payer.worst_facts(order, payment.reporters, probability)
-    facts = facts._replace(model_version=0 if probability is None else risk.model_version)
+    if probability is not None and RULE_REASON_FIRST + Rule.ALLOW_LIST not in risk.reasons:
+        facts = facts._replace(model_version=risk.model_version)
     if (worst := protection.obstacles(settings, facts)) == NO_OBSTACLES:
         return OK
     if protection.is_exempt(settings, facts := payer.with_payee(facts, order)):

@@ -22,7 +22,9 @@ from node.service.settings.protection import TERMS
 from tests.console.client import text_of
 from tests.console.compliance.returns.filing import go_to, index_until_now, local_ns, monthly
 from tests.console.office import _Caller
+from tests.service.one_node import PIN
 from tests.service.products.rails.hub import BANK, PLAN
+from tests.service.street import AbortedError
 
 CASE = "/fraud-reports/1"
 
@@ -173,7 +175,7 @@ def test_an_analyst_releases_one_waiting_payment_and_stops_the_others(office):
     assert waiting_pages(imani) == [honest, inside, outside]
     juma.approve(proposal)
     assert available(office, bank.friend) == [of_friend_minor + 50_000]
-    assert "is waiting. Its wait may have ended" in imani.get(honest)
+    assert "This payment is not waiting" in imani.get(honest)
 
     imani.post(f"{inside}/report", fraud_kind=pb.FRAUD_KIND_TAKEOVER, reported_fraud_reason="Her phone was stolen")
     assert re.search(
@@ -271,3 +273,26 @@ def test_finance_proposes_dated_settings(office):
     assert in_force("2026-11-30") == Protection(wait_h=5, swap_allowance_minor=150_050)
     assert in_force("2026-12-01") == Protection(wait_h=5, swap_allowance_minor=150_050, exempts_own_bank=False)
     assert wafula.get("/protection").count("Effective from") == 2
+
+
+def test_an_analyst_reports_only_waiting_payments_and_never_at_the_customers_cost(office):
+    bank, me = office.bank, office.bank.me
+    earlier = office.run(bank.id_of(office.run(bank.pay()).receipt))
+    make_all_wait(office)
+    *first, last = (office.run(bank.id_of(office.run(bank.pay()).receipt)) for _ in range(3))
+
+    def file(who, **fields):
+        return office.run(
+            bank.call("ReportFraud", who, **{"request_id": bank.new_id(), "kind": "FRAUD_KIND_SCAM"} | fields)
+        )
+
+    for named in ({"payment_id": earlier}, {"since_s": 60}, {}):
+        with pytest.raises(AbortedError, match="payment_id: an analyst can report only"):
+            file("analyst/imani", account_number=me.account, **named, kind="FRAUD_KIND_TAKEOVER")
+    for payment_id in first:
+        fields = {"account_number": me.account, "payment_id": payment_id, "request_id": bank.new_id()}
+        filed, again = file("analyst/imani", **fields), file("analyst/imani", **fields)
+        assert (filed.held_minor, again.number, again.duplicate) == (50_000, filed.number, True)
+        rejection = {"request_id": bank.new_id(), "number": filed.number, "state": "REPORT_STATE_REJECTED"}
+        office.run(bank.call("DecideFraudReport", "analyst/chege", **rejection))
+    assert file("edge/edge", msisdn=me.phone, currency="KES", pin=PIN, payment_id=last).held_minor == 50_000

@@ -1,5 +1,7 @@
 """Reports count against their recipients in the rules, in the model's input and in training."""
 
+import dataclasses
+
 import numpy as np
 import pytest
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
@@ -9,7 +11,9 @@ from msgspec.structs import replace
 from fraud.ledger.replay import Replay
 from node.ledger.columns import AccountKind
 from node.ledger.features import FEATURE_NAMES
+from node.ledger.statuses import FraudDecision
 from node.protection import PROTECTION_MODEL_VERSION
+from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.payments.calls import unpacked
 from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport, ReportRegister
 from node.service.payments.reported import REPORTS_IN_STEP_MAX, ReportedRecipients
@@ -94,6 +98,20 @@ async def test_a_reported_acquaintance_gets_no_more_than_the_allowance(she):
     she.days_pass(8)
     she.file(9)
     await she.swap()
+    assert await she.pay({}, 200_100) == EXCEEDED
+
+
+async def test_the_allow_list_cannot_lift_the_allowance_for_an_acquaintance(she):
+    she.check.version = PROTECTION_MODEL_VERSION
+    await she.pay({}, 1_000)
+    she.days_pass(8)
+    await she.swap()
+    processor, rules = (
+        she.leader.pipeline.processor,
+        FraudRules(lists=(Listed("254712000002", Rule.ALLOW_LIST, 1 << 62),)),
+    )
+    she.check.decision = FraudDecision.REFUSE
+    processor.risk = dataclasses.replace(processor.risk, rules=lambda: rules)
     assert await she.pay({}, 200_100) == EXCEEDED
 
 

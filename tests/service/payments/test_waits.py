@@ -201,6 +201,7 @@ async def test_remittance_waits_in_its_recipient_s_currency(bank):
     fields = {"kind": Kind.REMITTANCE, "payee": abroad.phone, "payee_currency": "UGX"}
     paid = await bank.pay(quote=bank.quote(**fields).quote, **fields)
     assert bank.has(abroad) == (0, paid.payee_amount_minor) != (0, 0)
+    assert not (await bank.call("ListWaitingPayments", "analyst/imani")).total  # No report could hold it.
     await bank.decide((await bank.propose(paid.receipt)).receipt)
     assert bank.gained_minor(bank.me) == -paid.fee_minor
 
@@ -249,6 +250,6 @@ async def test_analysts_list_what_waits_in_wallets_until_it_is_released_or_its_t
     assert not (await bank.call("GetHeldPayment", "analyst/imani", payment_id=ids[1])).found
     await bank.reverse(bank.friend, paid[0].receipt, 20_000)
     await bank.lending.approve(await bank.propose_release(paid[1]))
-    assert sorted((await listed())[0]) == sorted(ids[::2])
+    assert await listed() == ([ids[2], ids[0]], 2)
     bank.wait(WAIT_S)
     assert await listed() == ([], 0)

@@ -21,6 +21,7 @@ from node.service.accounts import blocks
 from node.service.accounts.closings import is_closed
 from node.service.accounts.suspense import suspense_account
 from node.service.approvals.staff_rules import HOLDERS, kind_of
+from node.service.payments import waits
 from node.service.payments.fraud_reports import REPORT, REPORTER, FraudReport
 from node.service.payments.order import OK
 from node.service.payments.view import LedgerView
@@ -72,8 +73,8 @@ def _draft(view: LedgerView, request: pb.ReportFraudRequest, staff: str) -> Frau
 
 
 def _reach(view: LedgerView, settings: Protection, draft: FraudReport, earlier: Sequence[FraudReport]) -> Reach:
-    now_ns, rejected = view.time_ns(), (one for one in earlier if one.state == pb.REPORT_STATE_REJECTED)
-    recent, row = _counted(view, draft, earlier), view.store.columns[draft.account]
+    rejected = (one for one in earlier if one.state == pb.REPORT_STATE_REJECTED and not one.is_by_analyst)
+    now_ns, recent, row = view.time_ns(), _counted(view, draft, earlier), view.store.columns[draft.account]
     return reach(
         settings, knows_pin=draft.proof == _PIN, knows_id=draft.proof != _PIN, age_ns=0, earlier_reports=len(recent),
         is_by_care=draft.proof == _STAFF,
@@ -84,7 +85,7 @@ def _reach(view: LedgerView, settings: Protection, draft: FraudReport, earlier: 
 
 def _counted(view: LedgerView, draft: FraudReport, earlier: Sequence[FraudReport]) -> list[FraudReport]:
     """Return the reports that limit this one. A thief cannot use up those that block, and still go on paying."""
-    recent = (one for one in earlier if view.time_ns() < one.time_ns + 30 * DAY_NS)
+    recent = (one for one in earlier if view.time_ns() < one.time_ns + 30 * DAY_NS and not one.is_by_analyst)
     return [one for one in recent if one.has_blocked or not draft.has_blocked]
 
 
@@ -96,10 +97,12 @@ class ReportFiling:
     def __init__(self, parts: NodeParts, writing: asyncio.Lock) -> None:
         self._parts, self._view, self._store, self._writing = parts, parts.view, parts.view.store, writing
 
-    async def take(self, request: pb.ReportFraudRequest, staff: str) -> pb.ReportFraudResponse:
+    async def take(
+        self, request: pb.ReportFraudRequest, staff: str, *, is_by_analyst: bool = False
+    ) -> pb.ReportFraudResponse:
         """`staff` is the member of staff who has identified the reporter, if one has. Raises a ServiceError."""
         view, store = self._view, self._store
-        draft = _draft(view, request, staff)
+        draft = replace(_draft(view, request, staff), is_by_analyst=is_by_analyst)
         account = draft.account
         ledger = store.columns.item(account, Column.LEDGER) if staff else view.tariffs.ledger_of(request.currency)
         if (settings := settings_of(view, ledger)) is None:
@@ -147,6 +150,9 @@ class ReportFiling:
         if (filed := _filed(draft, earlier)) is not None:
             return OK, filed
         named = tracing.disputed_in(view, draft.account, request, now_ns - settings.report_within_days * DAY_NS)
+        is_waiting = request.payment_id and any(waits.ends_ns(self._store, one, now_ns) for one in named)
+        if draft.is_by_analyst and not is_waiting:
+            raise InvalidRequestError("payment_id: an analyst can report only a payment whose money is waiting")
         # The victim of a scam must learn of a mistyped payee, even if the wallet is blocked now.
         needs_payment = not draft.has_blocked or (draft.kind == pb.FRAUD_KIND_SCAM and draft.proof == _PIN)
         if not (payments := cases.unreported(named, earlier)) and needs_payment:

@@ -35,7 +35,8 @@ class FraudReportsServicer(fraud_reports_pb2_grpc.FraudReportsServiceServicer):
             await self._parts.barrier()
             role = role_of(context.auth_context())
             is_staff = role in (CARE, ANALYST) or (role == "operator" and request.account_number)
-            return await self._filing.take(request, person_of(context.auth_context()) if is_staff else "")
+            staff = person_of(context.auth_context()) if is_staff else ""
+            return await self._filing.take(request, staff, is_by_analyst=role == ANALYST)
 
     async def ListFraudReports(self, request: pb.ListFraudReportsRequest, context: Any) -> pb.ListFraudReportsResponse:
         async with self._guard.call("ListFraudReports", context):

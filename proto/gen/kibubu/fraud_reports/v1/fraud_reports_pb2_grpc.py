@@ -68,7 +68,7 @@ class FraudReportsServiceServicer:
 
     def ReportFraud(self, request, context):
         """Secures the wallet, cancels its waiting payments, holds the disputed money and opens a case, in one log entry.
-        A retry with the same request ID returns the same report.
+        A retry with the same request ID returns the same report. An analyst can report only a waiting payment, by its ID.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -35,7 +35,7 @@ class FraudReportsServiceStub:
     def __new__(cls, channel: _aio.Channel) -> FraudReportsServiceAsyncStub: ...
     ReportFraud: _grpc.UnaryUnaryMultiCallable[_fraud_reports_pb2.ReportFraudRequest, _fraud_reports_pb2.ReportFraudResponse]
     """Secures the wallet, cancels its waiting payments, holds the disputed money and opens a case, in one log entry.
-    A retry with the same request ID returns the same report.
+    A retry with the same request ID returns the same report. An analyst can report only a waiting payment, by its ID.
     """
     ListFraudReports: _grpc.UnaryUnaryMultiCallable[_fraud_reports_pb2.ListFraudReportsRequest, _fraud_reports_pb2.ListFraudReportsResponse]
     """Lists reports without their paths."""
@@ -55,7 +55,7 @@ class FraudReportsServiceAsyncStub(FraudReportsServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     ReportFraud: _aio.UnaryUnaryMultiCallable[_fraud_reports_pb2.ReportFraudRequest, _fraud_reports_pb2.ReportFraudResponse]  # type: ignore[assignment]
     """Secures the wallet, cancels its waiting payments, holds the disputed money and opens a case, in one log entry.
-    A retry with the same request ID returns the same report.
+    A retry with the same request ID returns the same report. An analyst can report only a waiting payment, by its ID.
     """
     ListFraudReports: _aio.UnaryUnaryMultiCallable[_fraud_reports_pb2.ListFraudReportsRequest, _fraud_reports_pb2.ListFraudReportsResponse]  # type: ignore[assignment]
     """Lists reports without their paths."""
@@ -78,7 +78,7 @@ class FraudReportsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_fraud_reports_pb2.ReportFraudResponse, _abc.Awaitable[_fraud_reports_pb2.ReportFraudResponse]]:
         """Secures the wallet, cancels its waiting payments, holds the disputed money and opens a case, in one log entry.
-        A retry with the same request ID returns the same report.
+        A retry with the same request ID returns the same report. An analyst can report only a waiting payment, by its ID.
         """
 
     @_abc_1.abstractmethod

@@ -475,7 +475,7 @@ class ListWaitingPaymentsRequest(_message.Message):
     page_size: _builtins.int
     """0 = 50, at most 500"""
     skip: _builtins.int
-    """how many of the oldest to leave out"""
+    """how many of the largest to leave out"""
     def __init__(
         self,
         *,

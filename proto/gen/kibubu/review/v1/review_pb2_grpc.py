@@ -93,7 +93,7 @@ class ReviewServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListWaitingPayments(self, request, context):
-        """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, oldest first.
+        """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, largest first.
         FraudReportsService.ReportFraud stops one, and HoldingsService.ProposeWaitRelease ends its wait.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

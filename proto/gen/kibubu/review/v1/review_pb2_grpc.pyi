@@ -39,7 +39,7 @@ class ReviewServiceStub:
     ListHeldPayments: _grpc.UnaryUnaryMultiCallable[_review_pb2.ListHeldPaymentsRequest, _review_pb2.ListHeldPaymentsResponse]
     """Lists the held payments that await review, oldest first."""
     ListWaitingPayments: _grpc.UnaryUnaryMultiCallable[_review_pb2.ListWaitingPaymentsRequest, _review_pb2.ListWaitingPaymentsResponse]
-    """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, oldest first.
+    """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, largest first.
     FraudReportsService.ReportFraud stops one, and HoldingsService.ProposeWaitRelease ends its wait.
     """
     GetHeldPayment: _grpc.UnaryUnaryMultiCallable[_review_pb2.GetHeldPaymentRequest, _review_pb2.GetHeldPaymentResponse]
@@ -72,7 +72,7 @@ class ReviewServiceAsyncStub(ReviewServiceStub):
     ListHeldPayments: _aio.UnaryUnaryMultiCallable[_review_pb2.ListHeldPaymentsRequest, _review_pb2.ListHeldPaymentsResponse]  # type: ignore[assignment]
     """Lists the held payments that await review, oldest first."""
     ListWaitingPayments: _aio.UnaryUnaryMultiCallable[_review_pb2.ListWaitingPaymentsRequest, _review_pb2.ListWaitingPaymentsResponse]  # type: ignore[assignment]
-    """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, oldest first.
+    """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, largest first.
     FraudReportsService.ReportFraud stops one, and HoldingsService.ProposeWaitRelease ends its wait.
     """
     GetHeldPayment: _aio.UnaryUnaryMultiCallable[_review_pb2.GetHeldPaymentRequest, _review_pb2.GetHeldPaymentResponse]  # type: ignore[assignment]
@@ -114,7 +114,7 @@ class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _review_pb2.ListWaitingPaymentsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_review_pb2.ListWaitingPaymentsResponse, _abc.Awaitable[_review_pb2.ListWaitingPaymentsResponse]]:
-        """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, oldest first.
+        """Lists the payments that customer protection makes wait in a wallet or before they go to a partner, largest first.
         FraudReportsService.ReportFraud stops one, and HoldingsService.ProposeWaitRelease ends its wait.
         """
 
