@@ -18,8 +18,8 @@ from kibubu_admin.vocabulary import AccountKind
 CUSTOMERS, LISTED_NAMES = 1_000_000, 20_000
 _TITLES = {
     "recall": "recall", "recall_undated_entry": "undated entry", "recall_year_off": "a year off",
-    "recall_name_only": "name only", "false_matches": "false matches", "namesakes": "namesakes",
-    "false_matches_verified": "verified", "false_matches_name_only": "name only",
+    "recall_seven_years_off": "7 years off", "recall_name_only": "name only", "false_matches": "false matches",
+    "namesakes": "namesakes", "false_matches_verified": "verified", "false_matches_name_only": "name only",
 }  # fmt: skip
 _PAGE, _NAME_ONLY_MAX = 1_000, 50_000
 
@@ -93,6 +93,7 @@ def measure_screening(customers: int, listed_names: int, half: int = REPORTED, s
         names, dates = (people.written_differently(person),), {"recall": person.birth_date, "recall_name_only": ""}
         if own.entry.born:
             dates["recall_year_off"] = f"{int(person.birth_date[:4]) + 1}-07-01"
+            dates["recall_seven_years_off"] = f"{int(person.birth_date[:4]) + 7}-07-01"
         else:
             dates["recall_undated_entry"] = person.birth_date
         for rate, born in dates.items():
