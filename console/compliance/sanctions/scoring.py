@@ -22,31 +22,35 @@ SCORE_MIN = 85  # of 100; a lower score opens no case
 TYPO_LETTERS_MIN = 5  # in a shorter word, another consonant makes another name
 COMMON_NAMES_MIN = 20  # a word in this many listed names identifies nobody
 # The evidence that is needed with this many listed names, and how much less for each halving of the lists.
-_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES, _PER_HALVING_BITS = 9.5, 20_000, 0.8
+_EVIDENCE_BITS_MIN, _LONG_LISTS_NAMES, _PER_HALVING_BITS = 9.9, 20_000, 0.7
 _UNVOWELLED_SCORE, _LOOSE_SCORE_MIN = 94.0, 50.0
 _RARE_SCORE_MIN = 60  # If the dates neither agree nor are far apart, evidence may make up the rest.
 # Points that are added to or taken from the mean similarity of the words.
 _EXTRA_WORD, _EXTRA_WORD_IF_COMMON, _OTHER_WORD, _SINGLE_WORD, _WEAK_ALIAS = -5, -17, -17, -27, -15
 _OTHER_YEAR_IF_WHOLE = -12
 # The weights in bits were fitted on the tuning half of cluster/bench/sanctions_names.py.
-_RESPELT_BITS, _PER_POINT_BITS, _PER_LETTER_BITS = 17.4, 0.87, 0.25
-_LOOSE_BITS, _PER_LOOSE_POINT_BITS, _PER_LOOSE_LETTER_BITS = 11.6, 0.39, 0.78
-_RARER_SPELLING_WEIGHT, _BOTH_COMMON_WEIGHT, _OTHER_INITIAL_BITS = 1.17, 0.07, 2.8
-_SAME_SOUND_BITS, _OTHER_NAME_BITS = 2.3, 8.3
-_PER_WORD_BITS, _PER_RARE_LETTER_BITS, _SHUFFLED_BITS = 1.7, 0.5, 14.5
-_UNPAIRED_BITS, _AT_END_BITS = 4.8, 11.0  # People omit a middle name more often than another.
-_NEAR_YEAR_WORD_BITS = 3.1  # A near date costs this for each agreeing word after the second.
+_RESPELT_BITS, _PER_POINT_BITS = 17.2, 0.95
+_LOOSE_BITS, _PER_LOOSE_POINT_BITS, _PER_LOOSE_LETTER_BITS = 9.9, 0.45, 1.06
+_RARER_SPELLING_WEIGHT, _COMMON_WORD_WEIGHT = 0.86, 0.65
+_UNLISTED_SPELLING_BITS, _OTHER_INITIAL_BITS = 3.5, 2.4
+_SAME_SOUND_BITS, _OTHER_NAME_BITS = 2.3, 8.0
+_RARE_WORD_BITS, _PER_RARE_LETTER_BITS = 2.3, 0.18  # Length adds little, because endings such as -enko are common.
+_PER_WORD_BITS, _SHUFFLED_BITS = 2.08, 14.5
+_UNPAIRED_BITS, _AT_END_BITS = 3.95, 11.0  # People omit a middle name more often than another.
+_UNPAIRED_COMMON_WEIGHT = 0.38
+_NEAR_YEAR_WORD_BITS = 3.3  # A near date costs this for each agreeing word after the second.
+_WHOLE_UNDATED_BITS = 2.1  # for a name without an unpaired word, if the entry has no date of birth
 _UNVERIFIED_BITS = 5.0  # given back if the date that contradicts the list is only the customer's word
 
 
 class Birth(Enum):
     """How a date of birth agrees with an entry's, with the points and the bits that this is worth."""
 
-    SAME_DAY = 15, 18.2
-    SAME_YEAR = 10, 2.7  # or the listed day and month in the year beside it
+    SAME_DAY = 15, 19.7
+    SAME_YEAR = 10, 3.3  # or the listed day and month in the year beside it
     UNKNOWN = 0, 0.0
-    NEAR_YEAR = -10, -1.3
-    OTHER_YEAR = -25, -11.7
+    NEAR_YEAR = -10, -0.4
+    OTHER_YEAR = -25, -10.2
 
     def __init__(self, points: int, bits: float) -> None:
         self.points, self.bits = points, bits
@@ -116,6 +120,8 @@ class Scorer:
         bits = self._bits(words, name, pairs) + self._written_bits(words, written, name, pairs) + birth.bits
         if birth is Birth.NEAR_YEAR:
             bits -= _NEAR_YEAR_WORD_BITS * max(count - 2, 0)
+        elif birth is Birth.UNKNOWN and count == longer:
+            bits += _WHOLE_UNDATED_BITS
         elif birth is Birth.OTHER_YEAR and not is_verified:
             bits += _UNVERIFIED_BITS
         if points < SCORE_MIN:
@@ -124,7 +130,11 @@ class Scorer:
 
     def _bits(self, words: Sequence[Word], name: ListedName, pairs: Sequence[Pair]) -> float:
         own, places, _ = zip(*pairs, strict=True)
-        bits = -_PER_WORD_BITS * len(pairs) - _UNPAIRED_BITS * (len(words) + len(name.words) - 2 * len(pairs))
+        # Where given names are few, strangers often differ only by one, so a common word costs more than a rare one.
+        unpaired = [self._counts.get(word.text, 0) + 1 for at, word in enumerate(words) if at not in own]
+        unpaired += [self._counts[word] for place, word in enumerate(name.words) if place not in places]
+        bits = -sum(_UNPAIRED_BITS + _UNPAIRED_COMMON_WEIGHT * math.log2(count) for count in unpaired)
+        bits -= _PER_WORD_BITS * len(pairs)
         bits -= _AT_END_BITS * (len({0, len(words) - 1} - {*own}) + len({0, len(name.words) - 1} - {*places}))
         if sum(first > second for first, second in pairwise((*places, places[0]))) > 1:  # not just the surname first
             bits -= _SHUFFLED_BITS
@@ -133,16 +143,17 @@ class Scorer:
             count = self._counts[listed]
             if score == 100:
                 bits += math.log2(self._names_total / count)
-                bits += _PER_RARE_LETTER_BITS * len(listed) if count < COMMON_NAMES_MIN else 0
+                bits += _RARE_WORD_BITS + _PER_RARE_LETTER_BITS * len(listed) if count < COMMON_NAMES_MIN else 0
                 continue
-            # A rare form of a common word is probably that word, whereas two common words are two names.
+            # A rare form of a common word is probably that word, and common words have the most spellings.
             fewer, more = sorted((count, self._counts.get(word.text, 0) + 1))
-            bits += _RARER_SPELLING_WEIGHT * math.log2(more / fewer) - _BOTH_COMMON_WEIGHT * math.log2(fewer)
+            bits += _RARER_SPELLING_WEIGHT * math.log2(more / fewer) + _COMMON_WORD_WEIGHT * math.log2(count)
+            bits += 0 if word.text in self._counts else _UNLISTED_SPELLING_BITS  # probably a typing error
             letters, initials = min(len(word.text), len(listed)), {word.text[0], listed[0]}
             if len(initials - {UNVOWELLED}) > 1:
                 bits -= _OTHER_INITIAL_BITS
             if listed in word.scores:
-                bits += _RESPELT_BITS - _PER_POINT_BITS * (100 - score) + _PER_LETTER_BITS * letters
+                bits += _RESPELT_BITS - _PER_POINT_BITS * (100 - score)
             else:
                 bits += _LOOSE_BITS - _PER_LOOSE_POINT_BITS * (100 - score) - _PER_LOOSE_LETTER_BITS * letters
         return bits

@@ -134,6 +134,35 @@ def test_a_spelling_counts_against_a_match_only_if_the_list_uses_it_for_somebody
     assert is_found(own=["Shen Tolvanezi"], other=["Shen Kerongwa"])
 
 
+def is_found_among_common_names(name, listed_name, *, common_count, born="", is_verified=True):
+    """Return whether a customer born in 1980 matches an entry on a list where Dmitri, Andrei and Ivanov are common."""
+    common = make_entry("other", "Dmitri Andrei Ivanov", is_person=True, born=read_born("1930"))
+    entry = make_entry("own", listed_name, is_person=True, born=read_born(born))
+    matcher = Matcher(Listed("sample", one) for one in [entry, *[common] * common_count])
+    return any(
+        one.listed.entry is entry for one in matcher.matches(Subject((name,), "1980-01-01", is_verified=is_verified))
+    )
+
+
+def test_a_missing_common_word_counts_more_against_a_match_than_a_missing_rare_one():
+    assert is_found_among_common_names("Dmitri Borzharenko", "Dmitri Tolvan Borzharenko", common_count=6_000)
+    assert not is_found_among_common_names("Dmitri Borzharenko", "Dmitri Andrei Borzharenko", common_count=6_000)
+
+
+def test_a_long_surname_after_common_given_names_does_not_outweigh_a_verified_date():
+    name = "Dmitri Andrei Borzharenko"
+    assert not is_found_among_common_names(name, name, common_count=3_000, born="1960")
+    assert is_found_among_common_names(name, name, common_count=3_000, born="1960", is_verified=False)
+
+
+def test_a_spelling_that_no_list_uses_is_read_as_a_typing_error():
+    assert is_found_among_common_names("Dmitri Borzhim", "Dmitri Borzhin", common_count=1_000)
+
+
+def test_a_whole_name_with_the_surname_first_finds_an_entry_without_a_date_of_birth():
+    assert is_found_among_common_names("Ivanov Dmitri", "Dmitri Ivanov", common_count=800)
+
+
 def test_candidate_selection_misses_nothing_that_scoring_every_name_finds(monkeypatch):
     people = People(TUNING, seed=7)
     listed = [people.person(is_listed=True) for _ in range(200)]
@@ -157,4 +186,5 @@ def test_the_benchmark_reports_high_recall_and_few_false_matches():
     recall, false_matches = result.rates["recall"], result.rates["false_matches"]
     assert recall.matched.total() > 270
     assert false_matches.matched.total() < 9
+    assert 0 < result.rates["recall_seven_years_off"].matched.total() < result.rates["recall_year_off"].matched.total()
     assert "generated" in result.lines()[-1]
