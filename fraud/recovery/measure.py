@@ -25,7 +25,7 @@ from fraud.simulate.incident_plans import plan_incidents
 from fraud.simulate.population import Typology, create_population
 from fraud.trial import INCIDENTS_PER_CUSTOMER, SPARE_DAYS, Figures, Stage
 
-SEEDS = {"tuning": (101, 102, 103, 104, 105), "reporting": (9_001, 9_002, 9_003, 9_004, 9_005)}
+SEEDS = {"tuning": (101, 102, 103, 104, 105), "reporting": tuple(range(9_011, 9_021))}
 CUSTOMERS = 10_000  # in each of those populations
 BASELINE = Path(__file__).with_name("baseline.json")  # release 0.3.0 on the reporting seeds
 LARGE_LOSS_MINOR = 10_000_00

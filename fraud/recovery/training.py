@@ -33,8 +33,8 @@ POPULATIONS, SEED_STEP = 28, 1_994  # With the default seed they begin at 2001, 
 STAKES = Stakes(harm_minor=500_00, inside_share=0.3)
 # Tuned on the trial's tuning seeds. With equal leaks, a challenge replaces a hold wherever a challenge is useful.
 # The amounts are the defaults, because only those are scaled to each currency in a thresholds document.
-COSTS = Costs(hold_leaks_share=0.08, challenge_leaks_share=0.08, challenge_from=0.001, alert_from=0.13)
-FRAUD_SHARE = 1 / 870
+COSTS = Costs(hold_leaks_share=0.03, challenge_leaks_share=0.03, challenge_from=0.002, alert_from=0.13)
+FRAUD_SHARE = 1 / 930
 _HONEST_ROWS, _FRAUD_ROWS = 9_000, 1_800  # sampled from each simulated month
 _FRAUD_WEIGHT, _SCRIPTED_WEIGHT = 0.3, 1.0
 _WEIGHTS = {Typology.MULE: 0.25} | {Typology[name.upper()]: 3.0 for name, one in CRIMES.items() if one.group == SCAM}
