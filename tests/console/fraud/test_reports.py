@@ -289,10 +289,17 @@ def test_an_analyst_reports_only_waiting_payments_and_never_at_the_customers_cos
     for named in ({"payment_id": earlier}, {"since_s": 60}, {}):
         with pytest.raises(AbortedError, match="payment_id: an analyst can report only"):
             file("analyst/imani", account_number=me.account, **named, kind="FRAUD_KIND_TAKEOVER")
+
+    def reject(filed):
+        rejection = {"request_id": bank.new_id(), "number": filed.number, "state": "REPORT_STATE_REJECTED"}
+        office.run(bank.call("DecideFraudReport", "analyst/chege", **rejection))
+
     for payment_id in first:
         fields = {"account_number": me.account, "payment_id": payment_id, "request_id": bank.new_id()}
         filed, again = file("analyst/imani", **fields), file("analyst/imani", **fields)
         assert (filed.held_minor, again.number, again.duplicate) == (50_000, filed.number, True)
-        rejection = {"request_id": bank.new_id(), "number": filed.number, "state": "REPORT_STATE_REJECTED"}
-        office.run(bank.call("DecideFraudReport", "analyst/chege", **rejection))
-    assert file("edge/edge", msisdn=me.phone, currency="KES", pin=PIN, payment_id=last).held_minor == 50_000
+        reject(filed)
+    own = file("edge/edge", msisdn=me.phone, currency="KES", pin=PIN, payment_id=first[0])
+    assert own.held_minor == 50_000
+    reject(own)  # This bars the customer, but not the analyst.
+    assert file("analyst/imani", account_number=me.account, payment_id=last).held_minor == 50_000

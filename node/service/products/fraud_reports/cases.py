@@ -49,8 +49,9 @@ def active_reports(store: LedgerStore, now_ns: int) -> Iterator[FraudReport]:
 
 
 def unreported(payments: Sequence[StoredPayment], earlier: Sequence[FraudReport]) -> list[StoredPayment]:
-    """Return the payments for a new report, oldest first."""
-    reported = {key for one in earlier for key in one.payments}
+    """Return the payments for a new report, oldest first. An analyst's rejected report uses none up."""
+    counted = (one for one in earlier if not (one.is_by_analyst and one.state == pb.REPORT_STATE_REJECTED))
+    reported = {key for one in counted for key in one.payments}
     largest = sorted((one for one in payments if key_of(one) not in reported), key=amount_of)[-PAYMENTS_MAX:]
     return sorted(largest, key=lambda one: (one.position, one.offset))
 

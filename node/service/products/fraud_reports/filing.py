@@ -75,11 +75,12 @@ def _draft(view: LedgerView, request: pb.ReportFraudRequest, staff: str) -> Frau
 def _reach(view: LedgerView, settings: Protection, draft: FraudReport, earlier: Sequence[FraudReport]) -> Reach:
     rejected = (one for one in earlier if one.state == pb.REPORT_STATE_REJECTED and not one.is_by_analyst)
     now_ns, recent, row = view.time_ns(), _counted(view, draft, earlier), view.store.columns[draft.account]
+    is_barred = any(now_ns < one.decide_time_ns + settings.report_bar_days * DAY_NS for one in rejected)
     return reach(
         settings, knows_pin=draft.proof == _PIN, knows_id=draft.proof != _PIN, age_ns=0, earlier_reports=len(recent),
         is_by_care=draft.proof == _STAFF,
         lacks_pin=may_lack_pin(settings, row, now_ns) and all(one.proof != _ID_NUMBER for one in recent),
-        is_barred=any(now_ns < one.decide_time_ns + settings.report_bar_days * DAY_NS for one in rejected),
+        is_barred=is_barred and not draft.is_by_analyst,
     )  # fmt: skip
 
 
@@ -149,7 +150,8 @@ class ReportFiling:
         earlier = REPORT.read_each(self._store, transaction.read_or_empty(REPORTER, draft.account).numbers)
         if (filed := _filed(draft, earlier)) is not None:
             return OK, filed
-        named = tracing.disputed_in(view, draft.account, request, now_ns - settings.report_within_days * DAY_NS)
+        since_ns = 0 if draft.is_by_analyst else now_ns - settings.report_within_days * DAY_NS
+        named = tracing.disputed_in(view, draft.account, request, since_ns)
         is_waiting = request.payment_id and any(waits.ends_ns(self._store, one, now_ns) for one in named)
         if draft.is_by_analyst and not is_waiting:
             raise InvalidRequestError("payment_id: an analyst can report only a payment whose money is waiting")
