@@ -366,6 +366,9 @@ class Crossing(real_cluster.RealPeople):
     def _serve(self, start):
         """No partner answers, so a purchase stays reserved."""
 
+    async def _save_overnight(self):
+        """No night passes, because a jump between a wallet's opening and its first PIN would look like a reset."""
+
     async def _play(self, ops, has_kill):
         await self._town.put("fraud_mode", 'mode = "watch"')
         await self._town.put("protection", f"{DATED}wait_from_minor = {UNUSUAL_MINOR}\nwarns_of_scams = false")

@@ -140,7 +140,7 @@ class RealPeople(People):
         world, rounds = self._world, max(kills, 1)
         plays = [partial(self._play, world.plan.ops[at::rounds], kills > 0) for at in range(rounds)]
         try:
-            for step in (self._begin, *plays, self._resolve):
+            for step in (self._begin, self._save_overnight, *plays, self._resolve):
                 task, end_s = asyncio.create_task(self._reported(step)), time.monotonic() + STEP_S_MAX
                 while not (task.done() or world.oracles.violations):
                     await asyncio.wait([task], timeout=POLL_S)
@@ -157,7 +157,9 @@ class RealPeople(People):
             await self._poll()
         await self._set_up()
         self._serve(asyncio.create_task)
-        # Real timing decides the order of the later operations, which may leave no deposit to earn interest.
+
+    async def _save_overnight(self):
+        """Real timing decides the order of the later operations, which may leave no deposit to earn interest."""
         savings = next(one for one in self._workloads if isinstance(one, Savings))
         await savings.do_save(self._world.rng("first deposit"))
         self._pass_time(24)
