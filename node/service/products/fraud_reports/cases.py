@@ -49,7 +49,7 @@ def active_reports(store: LedgerStore, now_ns: int) -> Iterator[FraudReport]:
 
 
 def unreported(payments: Sequence[StoredPayment], earlier: Sequence[FraudReport]) -> list[StoredPayment]:
-    """Return the payments for a new report, oldest first. An analyst's rejected report uses none up."""
+    """Return the payments for a new report, oldest first. An analyst's rejected report does not count."""
     counted = (one for one in earlier if not (one.is_by_analyst and one.state == pb.REPORT_STATE_REJECTED))
     reported = {key for one in counted for key in one.payments}
     largest = sorted((one for one in payments if key_of(one) not in reported), key=amount_of)[-PAYMENTS_MAX:]
@@ -90,14 +90,14 @@ def extend(
 
 
 def renewal(view: LedgerView, number: int) -> Transaction | None:
-    """Return the transaction that places a report's holds anew for the rest of their time, if that holds more."""
+    """Return the transaction that places a report's holds again for the rest of their time, if that holds more."""
     transaction = Transaction(view.store, view.time_ns(), "kibubu")
     before = transaction.read_or_empty(REPORT, number)
     if (left_ns := before.watch_end_ns - transaction.now_ns) < NS:
         return None
     report = HoldPlan(view, transaction, before).place(left_ns)
     if sum(one.amount_minor for one in report.holds) <= sum(one.amount_minor for one in active(view.store, before)):
-        transaction.rollback(0)  # Otherwise two reports would renew each other for ever.
+        transaction.rollback(0)  # Otherwise two reports would renew each other indefinitely.
         transaction.transfers, report = b"", replace(before, watched=report.watched)
     transaction.put(REPORT, number, report)
     return transaction

@@ -152,8 +152,7 @@ class ReportFiling:
             return OK, filed
         since_ns = 0 if draft.is_by_analyst else now_ns - settings.report_within_days * DAY_NS
         named = tracing.disputed_in(view, draft.account, request, since_ns)
-        is_waiting = request.payment_id and any(waits.ends_ns(self._store, one, now_ns) for one in named)
-        if draft.is_by_analyst and not is_waiting:
+        if draft.is_by_analyst and not (request.payment_id and named and waits.ends_ns(self._store, named[0], now_ns)):
             raise InvalidRequestError("payment_id: an analyst can report only a payment whose money is waiting")
         # The victim of a scam must learn of a mistyped payee, even if the wallet is blocked now.
         needs_payment = not draft.has_blocked or (draft.kind == pb.FRAUD_KIND_SCAM and draft.proof == _PIN)

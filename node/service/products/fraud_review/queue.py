@@ -240,7 +240,7 @@ def _held(store: LedgerStore, number: int) -> StoredPayment | HeldChain | None:
 
 
 def _held_at(store: LedgerStore, reference: int) -> StoredPayment | HeldChain | None:
-    """Return the held payment or chain that starts at this transfer, or None if there is none for analysts."""
+    """Return the held payment or chain that starts at this transfer, or None if analysts cannot decide it."""
     if (chain := store.held_chain(reference)) is not None:
         return chain if reference == chain.first_reference else None
     leg = store.transfer_at(reference).record

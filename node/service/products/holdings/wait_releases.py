@@ -1,4 +1,4 @@
-"""Ends a payment's wait early, with a second person's approval."""
+"""Ends a payment's wait early, if a second approver agrees."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int
 
 
 def _complete(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
-    """Void what waits at the moment of the approval, because a part may have been recovered since the proposal."""
+    """Void the reservations that remain at the approval, because a part may have been recovered meanwhile."""
     number, found = int.from_bytes(proposed.commands[0].request_id), waits.of_payment(store, _payment(store, proposed))
     voids = (one.void(derived_id(number, "wait-release", one.transfer_id)) for one in found)
     return raft_pb2.Proposed(commands=proposed.commands, transfers=b"".join(voids))

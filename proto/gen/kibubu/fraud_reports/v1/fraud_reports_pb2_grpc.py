@@ -89,7 +89,7 @@ class FraudReportsServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DecideFraudReport(self, request, context):
-        """Rejects a report and releases its holds, or upholds it, labels its payments as fraud and places its holds anew.
+        """Rejects a report and releases its holds, or upholds it, labels its payments as fraud and places its holds again.
         A report can be decided again, but not rejected once money has been paid out.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

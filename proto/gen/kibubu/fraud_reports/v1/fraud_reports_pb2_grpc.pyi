@@ -42,7 +42,7 @@ class FraudReportsServiceStub:
     GetFraudReport: _grpc.UnaryUnaryMultiCallable[_fraud_reports_pb2.GetFraudReportRequest, _fraud_reports_pb2.GetFraudReportResponse]
     """Returns a report with the path of its money."""
     DecideFraudReport: _grpc.UnaryUnaryMultiCallable[_fraud_reports_pb2.DecideFraudReportRequest, _fraud_reports_pb2.DecideFraudReportResponse]
-    """Rejects a report and releases its holds, or upholds it, labels its payments as fraud and places its holds anew.
+    """Rejects a report and releases its holds, or upholds it, labels its payments as fraud and places its holds again.
     A report can be decided again, but not rejected once money has been paid out.
     """
     ProposeFraudPayout: _grpc.UnaryUnaryMultiCallable[_fraud_reports_pb2.ProposeFraudPayoutRequest, _fraud_reports_pb2.ProposeFraudPayoutResponse]
@@ -62,7 +62,7 @@ class FraudReportsServiceAsyncStub(FraudReportsServiceStub):
     GetFraudReport: _aio.UnaryUnaryMultiCallable[_fraud_reports_pb2.GetFraudReportRequest, _fraud_reports_pb2.GetFraudReportResponse]  # type: ignore[assignment]
     """Returns a report with the path of its money."""
     DecideFraudReport: _aio.UnaryUnaryMultiCallable[_fraud_reports_pb2.DecideFraudReportRequest, _fraud_reports_pb2.DecideFraudReportResponse]  # type: ignore[assignment]
-    """Rejects a report and releases its holds, or upholds it, labels its payments as fraud and places its holds anew.
+    """Rejects a report and releases its holds, or upholds it, labels its payments as fraud and places its holds again.
     A report can be decided again, but not rejected once money has been paid out.
     """
     ProposeFraudPayout: _aio.UnaryUnaryMultiCallable[_fraud_reports_pb2.ProposeFraudPayoutRequest, _fraud_reports_pb2.ProposeFraudPayoutResponse]  # type: ignore[assignment]
@@ -103,7 +103,7 @@ class FraudReportsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _fraud_reports_pb2.DecideFraudReportRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_fraud_reports_pb2.DecideFraudReportResponse, _abc.Awaitable[_fraud_reports_pb2.DecideFraudReportResponse]]:
-        """Rejects a report and releases its holds, or upholds it, labels its payments as fraud and places its holds anew.
+        """Rejects a report and releases its holds, or upholds it, labels its payments as fraud and places its holds again.
         A report can be decided again, but not rejected once money has been paid out.
         """
 
