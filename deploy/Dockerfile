@@ -1,5 +1,5 @@
 # One image for each extra of kibubu-host (docs/operate/hosts/containers.md). From the root of the repository:
-#   docker build -f deploy/Dockerfile --build-arg EXTRAS=node -t kibubu-node:0.2.0 .
+#   docker build -f deploy/Dockerfile --build-arg EXTRAS=node -t kibubu-node:0.4.0 .
 FROM scratch AS source
 COPY . /
 

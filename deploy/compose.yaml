@@ -16,7 +16,7 @@ x-confined: &confined
 
 x-node: &node
   <<: *confined
-  image: kibubu-node:0.2.0
+  image: kibubu-node:0.4.0
   command: [python, -m, node, --config, /etc/kibubu/node/config.toml]
   healthcheck:
     test: [CMD, python, -m, cluster.host.ready]
@@ -38,14 +38,14 @@ services:
 
   fraud:
     <<: *confined
-    image: kibubu-fraud:0.2.0
+    image: kibubu-fraud:0.4.0
     build: {context: .., dockerfile: deploy/Dockerfile, args: {EXTRAS: "fraud,pdf"}}
     command: [python, -m, fraud.serve, --config, /etc/kibubu/fraud/config.toml]
     volumes: ["fraud-config:/config", "fraud-data:/var/lib/kibubu"]
 
   edge:
     <<: *confined
-    image: kibubu-edge:0.2.0
+    image: kibubu-edge:0.4.0
     build: {context: .., dockerfile: deploy/Dockerfile, args: {EXTRAS: edge}}
     command: [python, -m, ussd_edge, --config, /etc/kibubu/edge/config.toml]
     volumes: ["edge-config:/config"]
@@ -56,14 +56,14 @@ services:
 
   sms:
     <<: *confined
-    image: kibubu-edge:0.2.0
+    image: kibubu-edge:0.4.0
     profiles: [all, sms]
     command: [python, -m, ussd_edge.sms, --config, /etc/kibubu/sms/config.toml]
     volumes: ["sms-config:/config", "sms-data:/var/lib/kibubu"]
 
   api:
     <<: *confined
-    image: kibubu-edge:0.2.0
+    image: kibubu-edge:0.4.0
     profiles: [all, api]
     command: [python, -m, api_edge, --config, /etc/kibubu/api/config.toml]
     volumes: ["api-config:/config"]
@@ -71,7 +71,7 @@ services:
 
   connectors:
     <<: *confined
-    image: kibubu-edge:0.2.0
+    image: kibubu-edge:0.4.0
     profiles: [all, connectors]
     command: [python, -m, connectors, --config, /etc/kibubu/connectors/config.toml]
     volumes: ["connectors-config:/config"]
@@ -80,7 +80,7 @@ services:
   # Only for a mobile operator that delivers USSD over SMPP (plan-smpp.toml).
   smpp:
     <<: *confined
-    image: kibubu-edge:0.2.0
+    image: kibubu-edge:0.4.0
     profiles: [smpp]
     command: [python, -m, ussd_edge.smpp, --config, /etc/kibubu/smpp/config.toml]
     volumes: ["smpp-config:/config"]
@@ -88,7 +88,7 @@ services:
   # The console, which also runs compliance monitoring.
   review:
     <<: *confined
-    image: kibubu-fraud:0.2.0
+    image: kibubu-fraud:0.4.0
     profiles: [all, review]
     command: [python, -m, console, --config, /etc/kibubu/review/config.toml]
     volumes: ["review-config:/config", "review-data:/var/lib/kibubu"]
@@ -96,7 +96,7 @@ services:
 
   console-backup:
     <<: *confined
-    image: kibubu-fraud:0.2.0
+    image: kibubu-fraud:0.4.0
     profiles: [all, console-backup]
     env_file: ["${KIBUBU_PLAN:?the folder of the plan}/console-backup.env"]
     entrypoint: [sh, -c, 'sleep 300; while :; do nice "$$@" & sleep 3600; wait; done', hourly]
@@ -106,7 +106,7 @@ services:
   # The `kibubu` command within the cluster's network. Only `docker compose run desk ...` starts it.
   desk:
     <<: *confined
-    image: kibubu-node:0.2.0
+    image: kibubu-node:0.4.0
     profiles: [desk]
     restart: "no"
     user: ${KIBUBU_USER:?the owner of the plan, as UID:GID}

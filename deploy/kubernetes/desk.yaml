@@ -22,7 +22,7 @@ spec:
       terminationGracePeriodSeconds: 1
       containers:
       - name: desk
-        image: kibubu-node:0.2.0
+        image: kibubu-node:0.4.0
         command: [sleep, infinity]
         workingDir: /tmp
         env:

@@ -46,7 +46,7 @@ spec:
       initContainers:
       - name: install
         args: [kibubu, host, install, /bundles/edge.tar, --root, /config]
-        image: kibubu-edge:0.2.0
+        image: kibubu-edge:0.4.0
         volumeMounts:
         - {name: bundles, mountPath: /bundles, readOnly: true}
         - {name: config, mountPath: /config}
@@ -57,7 +57,7 @@ spec:
             drop: [ALL]
       containers:
       - name: edge
-        image: kibubu-edge:0.2.0
+        image: kibubu-edge:0.4.0
         command: [python, -m, ussd_edge, --config, /etc/kibubu/edge/config.toml]
         ports:
         - {name: http, containerPort: 7151}
@@ -93,7 +93,7 @@ spec:
         args: [kibubu, host, install, /bundles/edge.tar, --root, /config]
         resources:
           requests: {cpu: 20m, memory: 96Mi}
-        image: kibubu-edge:0.2.0
+        image: kibubu-edge:0.4.0
         volumeMounts:
         - {name: bundles, mountPath: /bundles, readOnly: true}
         - {name: config, mountPath: /config}

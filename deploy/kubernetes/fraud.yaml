@@ -46,7 +46,7 @@ spec:
       initContainers:
       - name: install
         args: [kibubu, host, install, /bundles/fraud.tar, --root, /config]
-        image: kibubu-fraud:0.2.0
+        image: kibubu-fraud:0.4.0
         volumeMounts:
         - {name: bundles, mountPath: /bundles, readOnly: true}
         - {name: config, mountPath: /config}
@@ -57,7 +57,7 @@ spec:
             drop: [ALL]
       containers:
       - name: fraud
-        image: kibubu-fraud:0.2.0
+        image: kibubu-fraud:0.4.0
         command: [python, -m, fraud.serve, --config, /etc/kibubu/fraud/config.toml]
         ports:
         - {name: grpc, containerPort: 7141}
@@ -87,7 +87,7 @@ spec:
         args: [kibubu, host, install, /bundles/fraud.tar, --root, /config]
         resources:
           requests: {cpu: 20m, memory: 96Mi}
-        image: kibubu-fraud:0.2.0
+        image: kibubu-fraud:0.4.0
         volumeMounts:
         - {name: bundles, mountPath: /bundles, readOnly: true}
         - {name: config, mountPath: /config}

@@ -4,6 +4,6 @@ kind: Kustomization
 namespace: kibubu
 resources: [namespace.yaml, node.yaml, fraud.yaml, edge.yaml, desk.yaml]
 images:  # set these to your registry
-  - {name: kibubu-node, newName: registry.example.org/kibubu-node, newTag: 0.2.0}
-  - {name: kibubu-fraud, newName: registry.example.org/kibubu-fraud, newTag: 0.2.0}
-  - {name: kibubu-edge, newName: registry.example.org/kibubu-edge, newTag: 0.2.0}
+  - {name: kibubu-node, newName: registry.example.org/kibubu-node, newTag: 0.4.0}
+  - {name: kibubu-fraud, newName: registry.example.org/kibubu-fraud, newTag: 0.4.0}
+  - {name: kibubu-edge, newName: registry.example.org/kibubu-edge, newTag: 0.4.0}

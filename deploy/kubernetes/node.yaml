@@ -82,7 +82,7 @@ spec:
               matchLabels: {app: node}
       initContainers:
       - name: install
-        image: kibubu-node:0.2.0
+        image: kibubu-node:0.4.0
         args: [kibubu, host, install, /bundles/node.tar, --root, /config]
         env:
         - name: POD
@@ -98,7 +98,7 @@ spec:
             drop: [ALL]
       containers:
       - name: node
-        image: kibubu-node:0.2.0
+        image: kibubu-node:0.4.0
         command: [python, -m, node, --config, /etc/kibubu/node/config.toml]
         ports:
         - {name: api, containerPort: 7111}
