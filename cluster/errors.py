@@ -78,7 +78,7 @@ def installation_errors() -> Iterator[None]:
         with expected(HomeError):
             yield
     except ModuleNotFoundError as error:
-        from kibubu_admin.extras import advice
+        from kibubu_process.extras import advice
 
         if line := advice(error):
             raise CommandError(line) from error

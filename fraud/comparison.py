@@ -13,10 +13,9 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-from scipy.special import logit
 
 from fraud.baselines import BASELINES
-from fraud.evaluate import at_alert_rate, average_precision, calibration_error, fit_platt, platt, victims_saved
+from fraud.evaluate import at_alert_rate, average_precision, calibration_error, fit_platt, logit, platt, victims_saved
 from fraud.fitting import Budget, probabilities
 from fraud.holdout import ALERT_RATES, PREVALENCES, report
 from fraud.simulate import SimulatedHistory, Typology

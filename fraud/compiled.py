@@ -17,7 +17,8 @@ from node.ledger import compiled
 _OWN = [path for path in sorted(Path(__file__).parent.rglob("*.py")) if path.parent.name != "recovery"]
 SOURCES = [*_OWN, *compiled.SOURCES]
 
-njit = KernelCache(SOURCES).njit(nogil=True, error_model="numpy")
+cache = KernelCache(SOURCES)
+njit = cache.njit(nogil=True, error_model="numpy")
 
 
 def as_received(values: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:

@@ -7,7 +7,6 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-from scipy.special import expit, logit
 
 Floats = npt.NDArray[np.float64]
 
@@ -68,6 +67,15 @@ def at_alert_rate(
     )
 
 
+def logit(probabilities: npt.NDArray[Any] | float) -> Any:
+    with np.errstate(divide="ignore"):  # 0 and 1 have infinite log-odds
+        return np.log(probabilities) - np.log1p(np.negative(probabilities))
+
+
+def expit(log_odds: Floats) -> Floats:
+    return 1 / (1 + np.exp(-np.maximum(log_odds, -700.0)))  # the limit prevents an overflow
+
+
 def prior_shift(from_share: float, to_share: float) -> float:
     """Return the amount to add to log-odds when the fraud rate changes from `from_share` to `to_share`."""
     return float(logit(to_share) - logit(from_share))
@@ -96,7 +104,7 @@ def _log_loss(log_odds: Floats, labels: npt.NDArray[Any], weights: Floats | floa
 
 
 def platt(raw: Floats, slope: float, shift: float) -> Floats:
-    return np.asarray(expit(slope * raw + shift), dtype=np.float64)
+    return expit(slope * np.asarray(raw, np.float64) + shift)
 
 
 def victims_saved(cases: npt.NDArray[Any], labels: npt.NDArray[Any], held: npt.NDArray[Any]) -> dict[str, float]:

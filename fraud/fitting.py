@@ -7,9 +7,11 @@ reweighted. Sampled rows are weighted only to stand for those left out, so proba
 
 from __future__ import annotations
 
+import tempfile
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -137,6 +139,15 @@ class _Choice:
     setting: Setting
     trees: int
     auprc: float
+
+
+def file_of(classifier: Any) -> bytes:
+    """Return a model's file. CatBoost's random ID and timestamp become constants, so that training is reproducible."""
+    metadata = classifier.get_metadata()
+    metadata["model_guid"], metadata["train_finish_time"] = "0-0-0-0", ""
+    with tempfile.NamedTemporaryFile() as file:
+        classifier.save_model(file.name)
+        return Path(file.name).read_bytes()
 
 
 def _classifier(

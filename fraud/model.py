@@ -5,22 +5,19 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-import time
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-from catboost import CatBoostClassifier
-from scipy.special import logit
 
 from fraud.currencies import costs_in_kes, rows_in_kes
 from fraud.drift import RANGES
-from fraud.evaluate import platt, prior_shift
+from fraud.evaluate import logit, platt, prior_shift
+from fraud.model_file import read_trees
 from fraud.stakes import Stakes, is_outside, stakes_in
-from fraud.trees import Trees, TreesError, trees_of
+from fraud.trees import Trees, TreesError
 from kibubu_client.default_amounts import KES_REFERENCE_MINOR
 from node.ledger import features
 from node.ledger.fraud_costs import (
@@ -42,8 +39,7 @@ FIRST = Path(__file__).parent / "first_model"  # the model of release 0.1.0, who
 SECOND = Path(__file__).parent / "second_model"  # the model of release 0.2.0
 PROTECTION = Path(__file__).parent / "protection_model"  # for clusters that have the `protection` setting
 REASONS = 3
-OWN_ROWS_MAX = 256  # up to this batch size, the compiled trees beat CatBoost; `calibrate` measures it again
-CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)
+FILE_BYTES_MAX = 256 << 20
 PASSED_ON_SHARE = 0.5  # the share of the amount that must have come from new payers
 _STOPS, _FROM_NEW, _SHARE = map(
     features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
@@ -67,11 +63,9 @@ class Scored:
 
 
 class Model:
-    def __init__(self, classifier: Any, trees: Trees, card: dict[str, Any], costs: Costs, sha256: str) -> None:
-        self._classifier = classifier
+    def __init__(self, trees: Trees, card: dict[str, Any], costs: Costs, sha256: str) -> None:
         self.trees = trees
         self._slope, self._shift = (float(number) for number in card["platt"])
-        self._own_rows_max = OWN_ROWS_MAX
         self.feature_count = trees.features_total  # a model of an earlier release reads only the first columns
         self.card = card
         self.fraud_share = _fraud_share(card)
@@ -97,20 +91,8 @@ class Model:
         return np.ascontiguousarray(rows[:, : self.feature_count])
 
     def raw(self, rows: Floats) -> npt.NDArray[np.float64]:
-        """Return the uncalibrated log-odds.
-
-        The faster engine for the batch size is used; both give the same numbers.
-        """
-        rows = self.own_columns(rows)
-        if len(rows) <= self._own_rows_max:
-            return self.trees.raw(rows)
-        return self._raw_of_catboost(rows)
-
-    def _raw_of_catboost(self, rows: Floats) -> npt.NDArray[np.float64]:
-        """Score with CatBoost. Column-major input halves its time, and the copy adds only about 5 %."""
-        columns = np.asfortranarray(rows)
-        raw = self._classifier.predict(columns, prediction_type="RawFormulaVal", thread_count=1)
-        return np.asarray(raw, np.float64)
+        """Return the uncalibrated log-odds."""
+        return self.trees.raw(self.own_columns(rows))
 
     def probabilities(self, rows: Floats, costs: Costs | None = None) -> npt.NDArray[np.float64]:
         """Return each row's calibrated fraud probability."""
@@ -172,29 +154,11 @@ class Model:
         back = self._shift - self.shift(costs or self.costs)
         return platt(logit(probabilities), 1.0, back).astype(np.float32) if back else probabilities
 
-    def calibrate(self, perf_counter: Callable[[], float] = time.perf_counter) -> int:
-        """Find and return the largest batch size for which the compiled trees beat CatBoost here.
-
-        Warms up both engines.
-        """
-        self._own_rows_max = 0
-        for count in CALIBRATION_ROWS:
-            rows = np.resize(np.array(self.card["golden"]["rows"], dtype=np.float32), (count, self.feature_count))
-            own, its = (_best_s(engine, rows, perf_counter) for engine in (self.trees.raw, self._raw_of_catboost))
-            if own > its:
-                break
-            self._own_rows_max = count
-        return self._own_rows_max
-
     def check_golden(self) -> None:
-        """Raises ModelError unless both engines score the card's rows as they did when the model was trained."""
+        """Raises ModelError unless the card's rows score as they did when the model was trained."""
         rows = np.array(self.card["golden"]["rows"], dtype=np.float32)
-        expected = np.array(self.card["golden"]["raw"], dtype=np.float64)
-        for name, raw in (("own trees", self.trees.raw(rows)), ("CatBoost", self._raw_of_catboost(rows))):
-            if not np.allclose(raw, expected, rtol=0, atol=1e-9):
-                raise ModelError(
-                    f"{CARD_FILE}: golden: {name} scored the test rows differently than when the model was trained"
-                )
+        if not np.allclose(self.raw(rows), self.card["golden"]["raw"], rtol=0, atol=1e-9):
+            raise ModelError(f"{CARD_FILE}: golden: the test rows score differently than when the model was trained")
 
 
 def _fraud_share(card: dict[str, Any]) -> float:
@@ -208,15 +172,6 @@ def _fraud_share(card: dict[str, Any]) -> float:
     return float(share)
 
 
-def _best_s(engine: Callable[[Floats], Any], rows: Floats, perf_counter: Callable[[], float]) -> float:
-    best = float("inf")
-    for _ in range(5):
-        started_at = perf_counter()
-        engine(rows)
-        best = min(best, perf_counter() - started_at)
-    return best
-
-
 def strongest(contributions: npt.NDArray[np.float64]) -> npt.NDArray[np.uint8]:
     """Return the numbers + 1 of the three features that raised each score most, padded with 0."""
     order = np.argsort(-contributions, axis=1, kind="stable")[:, :REASONS]
@@ -224,22 +179,15 @@ def strongest(contributions: npt.NDArray[np.float64]) -> npt.NDArray[np.uint8]:
     return np.where(raises, order + 1, 0).astype(np.uint8)
 
 
-def save(classifier: Any, path: Path) -> None:
-    """Save a model reproducibly, by replacing CatBoost's random ID and timestamp with constants."""
-    metadata = classifier.get_metadata()
-    metadata["model_guid"], metadata["train_finish_time"] = "0-0-0-0", ""
-    classifier.save_model(str(path))
-
-
 def sha256_of(path: Path) -> str:
     return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
-def load_model(folder: Path, trees: Trees | None = None) -> Model:
+def load_model(folder: Path) -> Model:
     """Load and check the model in a folder.
 
-    `trees`, if given, were already extracted from the same files. Raises ModelError for a missing file, a card of
-    another model, an unknown feature schema, or golden rows whose scores have changed.
+    Raises ModelError for a missing or damaged file, a card of another model, an unknown feature schema, or golden rows
+    whose scores have changed.
     """
     card, content = _card(folder)
     try:
@@ -248,17 +196,13 @@ def load_model(folder: Path, trees: Trees | None = None) -> Model:
             costs = costs_from(FIRST_COSTS | card["costs"])
     except CostsError as error:
         raise ModelError(f"{CARD_FILE}: {error}") from error
-    classifier = CatBoostClassifier()
     try:
-        classifier.load_model(blob=content)
-        trees = trees or trees_of(classifier)
+        trees = read_trees(content)
     except TreesError as error:
-        raise ModelError(f"{MODEL_FILE}: {error}") from error
-    except Exception as error:  # catboost raises its own C++ exceptions
         raise ModelError(f"{MODEL_FILE}: {error}") from error
     if trees.features_total != (count := features.COUNTS_BY_SCHEMA[card["feature_schema"]]):
         raise ModelError(f"{MODEL_FILE}: has {trees.features_total} features, must have {count}")
-    model = Model(classifier, trees, card, costs, card["model_sha256"])
+    model = Model(trees, card, costs, card["model_sha256"])
     model.check_golden()
     return model
 
@@ -269,6 +213,9 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
     The file is read once, so the hashed bytes are the loaded ones.
     """
     try:
+        for name in (CARD_FILE, MODEL_FILE):
+            if (size := (folder / name).stat().st_size) > FILE_BYTES_MAX:
+                raise ValueError(f"{name}: must be at most {FILE_BYTES_MAX} bytes, has {size}")
         card = json.loads((folder / CARD_FILE).read_text(encoding="utf-8"))
         content = (folder / MODEL_FILE).read_bytes()
     except (OSError, ValueError) as error:

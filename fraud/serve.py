@@ -29,7 +29,6 @@ from prometheus_client.registry import Collector
 
 from fraud.config import FraudConfig, load_config
 from fraud.model import FIRST, SHIPPED, Model, ModelError, Scored, load_model
-from fraud.reading_apart import load_checked_in_subprocess
 from fraud.slots import Slots, disagreements
 from fraud.tracing import note_scores
 from kibubu_client.channels import server_credentials
@@ -254,7 +253,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         await self._check_role(context, OPERATORS)
         async with self._loading:
             try:
-                model = await asyncio.to_thread(load_checked_in_subprocess, Path(request.model_dir))
+                model = await asyncio.to_thread(load_model, Path(request.model_dir))
             except ModelError as error:
                 self._metrics.refused.labels("model").inc()
                 _log.warning(
@@ -314,18 +313,13 @@ def build_server(
     return server, health_servicer, port
 
 
-def warm_up(model: Model) -> int:
-    """Compile and load everything that scoring uses, so that the first real payment does not wait for it.
-
-    Returns the largest batch size for which the compiled trees are faster than CatBoost.
-    """
-    rows = model.calibrate()
+def warm_up(model: Model) -> None:
+    """Compile and load everything that scoring uses, so that the first real payment does not wait for it."""
     unused = Slots(model)  # separate slots keep the warm-up rows out of the drift metrics
     # the riskiest row also computes reasons
     for one in (np.zeros((1, features.FEATURE_COUNT)), model.card["golden"]["rows"][-1:]):
         row = np.array(one, dtype=np.float32)
         unused.note(row, unused.score(row))
-    return rows
 
 
 async def serve(config: FraudConfig, model: Model) -> None:
@@ -338,8 +332,7 @@ async def serve(config: FraudConfig, model: Model) -> None:
     released = model if model.feature_count <= features.SECOND_FEATURE_COUNT else load_model(SHIPPED)
     server, server_health, _ = build_server(config, model, registry, released, load_model(FIRST))
     serve_metrics(host_and_port(config.metrics_address), registry)
-    rows = warm_up(model)
-    _log.info("up to %d rows are scored by the compiled trees, more by CatBoost", rows)
+    warm_up(model)
     freeze_startup_objects()
     await server.start()
     await server_health.set("", health_pb2.HealthCheckResponse.SERVING)

@@ -16,14 +16,14 @@ import numpy.typing as npt
 from fraud import drift
 from fraud.card import Card, write_card
 from fraud.evaluate import fit_platt, platt, prior_shift
-from fraud.fitting import Budget, Fitted, fit
+from fraud.fitting import Budget, Fitted, file_of, fit
 from fraud.holdout import report
 from fraud.leaks import AUPRC_MAX, leaky_features
-from fraud.model import MODEL_FILE, save, sha256_of
+from fraud.model import MODEL_FILE, sha256_of
+from fraud.model_file import read_trees
 from fraud.paysim.errors import DataError, LeakError
 from fraud.simulate import SimulatedHistory
 from fraud.stakes import PLAIN, Stakes
-from fraud.trees import trees_of
 from node.ledger import features
 from node.ledger.fraud_costs import Costs
 
@@ -96,7 +96,8 @@ def train(
         raise LeakError(f"one feature alone passes AUPRC {AUPRC_MAX}: {named}; --allow-leaky trains anyway")
     size_range = HARM_SIZE_RANGE if stakes.harm_minor else SIZE_RANGE
     fitted = fitted or learn(history, split.earlier, seed, budget, echo, size_range)
-    raw = trees_of(fitted.classifier).raw(history.features)
+    content = file_of(fitted.classifier)
+    raw = read_trees(content).raw(history.features)
     slope, shift = fit_platt(raw[split.middle], history.fraud[split.middle], history.row_weights[split.middle])
     own_share = _fraud_share(history, split.middle)
     fraud_share = fraud_share or own_share
@@ -105,7 +106,7 @@ def train(
     shift += prior_shift(own_share, fraud_share)
     probabilities = platt(raw, slope, shift)
     output.mkdir(parents=True, exist_ok=True)
-    save(fitted.classifier, output / MODEL_FILE)
+    (output / MODEL_FILE).write_bytes(content)
     card: Card = {
         "feature_schema": features.FEATURE_SCHEMA,
         "feature_names": list(features.FEATURE_NAMES),

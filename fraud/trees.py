@@ -1,7 +1,6 @@
 """Evaluates and explains CatBoost's symmetric trees with compiled loops over plain arrays.
 
-The results equal CatBoost's exactly, because the float32 comparisons and the order of sums are the same. Skipping the
-65 us that CatBoost spends on creating a pool makes a call with 64 payments three times as fast.
+The results equal CatBoost's exactly, because the float32 comparisons and the order of sums are the same.
 
 The Shapley value of each split for each leaf is computed when the model is loaded, so explaining a row takes one lookup
 per tree. This is exact SHAP, except in a tree that splits on one feature twice.
@@ -9,10 +8,7 @@ per tree. This is exact SHAP, except in a tree that splits on one feature twice.
 
 from __future__ import annotations
 
-import json
-import tempfile
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -24,11 +20,12 @@ from node.ledger.prefetch import prefetch_item
 DEPTH_MAX = 16
 BLOCK_ROWS = 128  # rows that are scored together
 TREES_AHEAD = 4  # how far ahead leaves are prefetched, since caches are cold between calls
+_NUMBER_MAX = 1e30  # far above any leaf value or weight, and low enough that their products do not overflow
 _LINE = 8  # leaves per cache line
 
 
 class TreesError(Exception):
-    """The model does not consist of symmetric trees over numeric features. The message says what it has instead."""
+    """The model is damaged, or does not consist of symmetric trees over numeric features."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,72 +61,57 @@ class Trees:
         return out
 
 
-def trees_of(classifier: Any) -> Trees:
-    """Extract the trees of a CatBoost model. Raises TreesError for an unsupported model."""
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "model.json"
-        classifier.save_model(str(path), format="json")
-        return parse(json.loads(path.read_text(encoding="utf-8")))
-
-
-def parse(exported: dict[str, Any]) -> Trees:
-    """Build Trees from CatBoost's JSON export. Raises TreesError for an unsupported model."""
-    trees = exported.get("oblivious_trees")
-    if not trees:
-        raise TreesError("the model has no symmetric trees")
-    features = exported["features_info"].get("float_features", [])
-    if exported["features_info"].get("categorical_features"):
-        raise TreesError("the model has features that are not numbers")
-    nan_is_above = np.array([feature.get("nan_value_treatment") == "AsTrue" for feature in features])
-    depths = np.array([len(tree["splits"]) for tree in trees], dtype=np.int64)
-    if depths.max() > DEPTH_MAX:
-        raise TreesError(f"a tree is {depths.max()} deep, but at most {DEPTH_MAX} levels are supported")
-    width = max(1, int(depths.max()))
-    split_features = np.zeros((len(trees), width), dtype=np.int64)
-    borders = np.zeros((len(trees), width), dtype=np.float32)
-    for number, tree in enumerate(trees):
-        for level, split in enumerate(tree["splits"]):
-            if split["split_type"] != "FloatFeature":
-                raise TreesError(f"a split of type {split['split_type']} is not supported")
-            split_features[number, level] = split["float_feature_index"]
-            borders[number, level] = split["border"]
-    sizes = np.array([len(tree["leaf_values"]) for tree in trees], dtype=np.int64)
-    if not np.array_equal(sizes, 1 << depths):
+def trees_from(
+    *, depths: npt.NDArray[np.int64], split_features: npt.NDArray[np.int64], borders: npt.NDArray[np.float32],
+    nan_is_above: npt.NDArray[np.bool_], leaves: npt.NDArray[np.float64], weights: npt.NDArray[np.float64],
+    scale: float, bias: float,
+) -> Trees:  # fmt: skip
+    """Build Trees from the splits and the leaves of all trees, in order. Raises TreesError if they do not fit."""
+    for depth in depths[(depths < 0) | (depths > DEPTH_MAX)][:1]:
+        raise TreesError(f"a tree is {depth} deep, but at most {DEPTH_MAX} levels are supported")
+    sizes = 1 << depths
+    if len(borders) != depths.sum() or len(leaves) != sizes.sum() or len(weights) not in (0, len(leaves)):
         raise TreesError("a tree's leaves do not fit its depth: only one number per leaf is supported")
-    scale, bias = exported["scale_and_bias"]
-    means, shapley = np.zeros(len(trees)), np.zeros((sizes.sum(), width))
+    weights = weights if len(weights) else np.ones(len(leaves))
+    if not (np.abs(np.concatenate([[scale, bias], leaves, weights])) < _NUMBER_MAX).all() or (weights < 0).any():
+        raise TreesError("is damaged: a leaf's value or weight is not a usable number")
+    is_split = np.arange(max(1, depths.max())) < depths[:, None]
+    features_by_level, borders_by_level = np.zeros(is_split.shape, np.int64), np.zeros(is_split.shape, np.float32)
+    features_by_level[is_split], borders_by_level[is_split] = split_features, borders
+    means, shapley = np.zeros(len(depths)), np.zeros((len(leaves), is_split.shape[1]))
     for depth in np.unique(depths).tolist():
-        alike = [tree for tree in trees if len(tree["splits"]) == depth]
-        means[depths == depth], shapley[np.repeat(depths == depth, sizes), :depth] = _shapley(alike, depth)
+        alike = np.repeat(depths == depth, sizes)
+        means[depths == depth], shapley[alike, :depth] = _shapley(leaves[alike], weights[alike], depth)
     return Trees(
-        features_total=len(features),
+        features_total=len(nan_is_above),
         depths=depths,
-        split_features=split_features,
-        borders=borders,
+        split_features=features_by_level,
+        borders=borders_by_level,
         nan_is_above=nan_is_above,
-        leaf_offsets=np.concatenate([[0], np.cumsum(sizes)[:-1]]).astype(np.int64),
-        leaves=np.concatenate([np.asarray(tree["leaf_values"], dtype=np.float64) for tree in trees]),
+        leaf_offsets=np.cumsum(sizes) - sizes,
+        leaves=leaves,
         means=means,
         shapley=shapley,
-        scale=float(scale),
-        bias=float(bias[0] if isinstance(bias, list) else bias),
+        scale=scale,
+        bias=bias,
     )
 
 
-def _shapley(trees: list[dict[str, Any]], depth: int) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
+def _shapley(
+    leaves: npt.NDArray[np.float64], weights: npt.NDArray[np.float64], depth: int
+) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
     """Return the means and Shapley values of trees that have the same depth.
 
     It uses Owen's integral: a split's gain when each other split is known with probability p, integrated over p. The
     integrand is a polynomial, so a few Gauss-Legendre points give it exactly. Leaves that no training row reached get a
     tiny weight, so that every mean is defined.
     """
-    values = np.array([tree["leaf_values"] for tree in trees], np.float64).T.copy()
-    weights = np.array([tree.get("leaf_weights") or np.ones(1 << depth) for tree in trees], np.float64).T + 1e-9
+    values, weights = leaves.reshape(-1, 1 << depth).T.copy(), weights.reshape(-1, 1 << depth).T + 1e-9
     shapley = np.zeros((depth, *values.shape))
     for point, point_weight in zip(*np.polynomial.legendre.leggauss(depth // 2 + 1), strict=True):
         chance, tables = (point + 1) / 2, values[None]  # the expected value, then the gain of each split so far
         for level in range(depth):  # CatBoost's root is the last split
-            shape = (len(values) >> level + 1, 2, 1 << level, len(trees))
+            shape = (len(values) >> level + 1, 2, 1 << level, values.shape[1])
             covers, sides = weights.reshape(shape).sum(axis=2, keepdims=True), tables.reshape(-1, *shape)
             unknown = (sides * (covers / covers.sum(axis=1, keepdims=True))).sum(axis=2, keepdims=True)
             gains = sides - unknown

@@ -6,27 +6,29 @@ version's rules. Here, the folder name and each file's checksum are derived from
 
 The cache is the first writable place among: KIBUBU_CACHE, a checkout's source folder, the user's cache folder, a folder
 that the process registered, and the temporary folder. Without one, kernels are compiled at every start. An installed
-package's folder is only read. It contains kernels if its builder pointed KIBUBU_CACHE there.
+package's folder is only read. It contains kernels if its builder supplied them (cluster/kernels.py).
 """
 
 from __future__ import annotations
 
 import contextlib
 import fcntl
+import filecmp
 import hashlib
 import os
+import platform
 import re
 import shutil
 import stat
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-import llvmlite
+import llvmlite.binding
 import numba
 from numba.core import serialize
 from numba.core.compiler import CompileResult
@@ -39,6 +41,22 @@ _INSTALLATIONS = frozenset({"site-packages", "dist-packages"})
 _SEAL_BYTES = 32
 _OTHERS_MAY_WRITE = stat.S_IWGRP | stat.S_IWOTH
 _last_resorts: list[Path] = []
+# Numba compiles for the exact processor model by default. Kernels for a common level also run on other machines.
+_X86_LEVEL = "x86-64-v3"
+_X86_FEATURES = ("avx", "avx2", "bmi", "bmi2", "cx16", "f16c", "fma", "lzcnt", "movbe", "popcnt", "sse4.2", "xsave")
+
+
+def common_target(machine: str, features: Mapping[str, bool]) -> str | None:
+    """Return the processor level to compile for, or None if this processor needs kernels of its own."""
+    if machine == "x86_64" and all(features.get(name) for name in _X86_FEATURES):
+        return _X86_LEVEL
+    return "generic" if machine == "aarch64" else None
+
+
+if numba.config.CPU_NAME is None and numba.config.CPU_FEATURES is None:
+    _is_x86 = platform.machine() == "x86_64"
+    if _target := common_target(platform.machine(), llvmlite.binding.get_host_cpu_features() if _is_x86 else {}):
+        numba.config.CPU_NAME, numba.config.CPU_FEATURES = _target, ""
 
 
 def also_keep_in(folder: Path) -> None:
@@ -57,8 +75,9 @@ class KernelCache:
 
     def __init__(self, sources: Sequence[Path]) -> None:
         self._sources = sources
-        self._beside_sources = sources[0].parent / "__pycache__"
+        self.beside_sources = sources[0].parent / "__pycache__"
         self.digest = self._digest_now()
+        self._used: dict[str, Path] = {}
         owner = sources[0].stat().st_uid  # the owner of the sources is trusted to have compiled them
         self._believed = sorted({os.geteuid(), 0, owner})
 
@@ -95,7 +114,7 @@ class KernelCache:
     def _readable(self) -> list[Path]:
         """Return the folders to read: the process's own first, then those of root and the installation's owner."""
         own = [self.folder] if self.folder is not None else []
-        bases = dict.fromkeys([*self._bases(), self._beside_sources])
+        bases = dict.fromkeys([*self._bases(), self.beside_sources])
         return own + [base / self._name(owner) for base in bases for owner in self._believed]
 
     def place(self) -> str:
@@ -113,6 +132,7 @@ class KernelCache:
             content = self._read_believed(folder / name)
             sealed = content[_SEAL_BYTES:]
             if sealed and content[:_SEAL_BYTES] == self._seal(key, sealed):
+                self._used[name] = folder / name
                 return sealed
         return b""
 
@@ -126,10 +146,20 @@ class KernelCache:
                 with os.fdopen(descriptor, "wb") as file:
                     file.write(self._seal(key, content) + content)
                     os.fchmod(descriptor, 0o644)
-                Path(new).replace(self.folder / name)
+                self._used[name] = Path(new).replace(self.folder / name)
             except OSError:
                 Path(new).unlink()
                 raise
+
+    def supply(self, base: Path) -> None:
+        """Copy the kernels that this process has used into an installation's cache, for all users. Raises OSError."""
+        folder = base / self._name(0)
+        for name, path in self._used.items():
+            if not (folder / name).exists() or not filecmp.cmp(path, folder / name, shallow=False):
+                for place in (base, folder):
+                    place.mkdir(parents=True, exist_ok=True)
+                    place.chmod(0o755)
+                Path(shutil.copy(path, folder / f"tmp{os.getpid()}")).replace(folder / name)
 
     def is_outdated(self) -> bool:
         return self._digest_now() != self.digest
@@ -161,8 +191,8 @@ class KernelCache:
     def _bases(self) -> Iterator[Path]:
         if chosen := os.environ.get(VARIABLE):
             yield Path(chosen)
-        if _INSTALLATIONS.isdisjoint(self._beside_sources.parts):
-            yield self._beside_sources
+        if _INSTALLATIONS.isdisjoint(self.beside_sources.parts):
+            yield self.beside_sources
         with contextlib.suppress(RuntimeError):  # a user without a home
             yield Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kibubu"
         yield from _last_resorts

@@ -3,7 +3,6 @@
 A copy is kept in the tests' cache, so another clone or worktree with the same kernel sources compiles nothing.
 """
 
-import gc
 import hashlib
 import os
 import shutil
@@ -11,6 +10,7 @@ import time
 from importlib.metadata import version
 from pathlib import Path
 
+from cluster.kernels import load_all
 from cluster.packages import TEST_CACHE
 
 # The kernels' own digest covers their sources, Numba and Python. These two also affect the compiled code.
@@ -28,19 +28,13 @@ def _copy_missing(source: Path, target: Path) -> None:
 
 
 def main() -> None:
-    gc.set_threshold(50_000)  # Frequent collections would add a seventh to the compile time.
     from fraud import compiled as of_fraud
-    from fraud import serve
-    from fraud.model import SHIPPED, load_model
-    from kibubu_process.kernel_cache import KernelCache
     from node.ledger import compiled as of_ledger
-    from node.warm_up import warm_up
 
-    folders = [KernelCache(one.SOURCES).folder for one in (of_ledger, of_fraud)]
+    folders = [one.cache.folder for one in (of_ledger, of_fraud)]
     for folder in folders:
         _copy_missing(KEPT / folder.name, folder)
-    warm_up()
-    serve.warm_up(load_model(SHIPPED))
+    load_all()
     for folder in folders:
         _copy_missing(folder, KEPT / folder.name)
     for folder in KEPT.parent.glob("*/kernels-*"):

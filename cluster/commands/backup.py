@@ -161,7 +161,7 @@ def _node_backup(action: str, folder: Path, *options: str) -> str:
     import subprocess
 
     from cluster.operations.backups import failure_of
-    from kibubu_admin.extras import lacking
+    from kibubu_process.extras import lacking
 
     if advice := lacking("node"):
         raise click.ClickException(advice)

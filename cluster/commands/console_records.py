@@ -111,7 +111,7 @@ def call_console(config: Path | None, *words: str) -> dict[str, Any]:
     import os
     import subprocess
 
-    from kibubu_admin.extras import lacking
+    from kibubu_process.extras import lacking
 
     if advice := lacking("console"):
         raise CommandError(advice)

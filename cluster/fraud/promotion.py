@@ -11,9 +11,8 @@ from cluster.operations import fraud_mode
 from fraud.commands import read_ledger
 from fraud.ledger.labelling import FRAUDS_MIN
 from fraud.ledger.model_comparison import compare_models
-from fraud.model import Model, ModelError
+from fraud.model import Model, ModelError, load_model
 from fraud.paysim.errors import DataError
-from fraud.reading_apart import load_checked_in_subprocess
 from kibubu_admin.calls import Caller
 from kibubu_admin.layout import OPERATOR, Layout
 from kibubu_admin.progress import Say
@@ -30,7 +29,7 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
     mode then stays as it is.
     """
     try:
-        model = load_checked_in_subprocess(folder)
+        model = load_model(folder)
     except ModelError as error:
         raise KibubuError(f"model_dir: {error}") from error
     if model.sha256 == models.champion(caller, layout.fraud_address):

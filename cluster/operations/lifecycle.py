@@ -23,7 +23,6 @@ from cluster.setup import (
 from cluster.setup.config_files import operator_settings, prepare
 from cluster.setup.encryption import wait_until_encrypting
 from cluster.setup.first_documents import has_document
-from kibubu_admin import extras
 from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
 from kibubu_admin.access.certificates import renew_authority, require_server_roles, tls_paths
 from kibubu_admin.access.console_users import ConsoleUserError
@@ -38,6 +37,7 @@ from kibubu_admin.progress import Say
 from kibubu_client.channels import NODE
 from kibubu_client.errors import InvalidRequestError, KibubuError
 from kibubu_client.operator import current_operator
+from kibubu_process import extras
 from ussd_edge.menu.layouts import Layout as MenuLayout
 from ussd_edge.menu_config import check_menu
 

@@ -19,10 +19,10 @@ from starlette.responses import Response
 from console.errors import RefusedError
 from console.languages import N_
 from console.limits import PDF_ROWS_MAX, SHEET_ROWS_MAX
-from kibubu_admin import extras
 from kibubu_admin.money import plain
 from kibubu_client.currencies import Currency
 from kibubu_client.operator import current_operator
+from kibubu_process import extras
 from kibubu_tables.values import as_text
 
 PDF_CELL_CHARACTERS_MAX = 240  # this many fit on a page in the narrowest column, and a row cannot span pages

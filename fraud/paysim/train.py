@@ -18,9 +18,9 @@ import numpy as np
 import numpy.typing as npt
 
 from fraud.evaluate import platt
-from fraud.fitting import Budget, Fitted, fit, log_odds
+from fraud.fitting import Budget, Fitted, file_of, fit, log_odds
 from fraud.leaks import AUPRC_MAX, leaky_features
-from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE, MODEL_FILE, save, sha256_of
+from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE, MODEL_FILE, sha256_of
 from fraud.paysim.cache import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, sets_for
 from fraud.paysim.errors import DataError, LeakError
 from fraud.paysim.histogram import ScoreHistogram
@@ -198,7 +198,7 @@ def _write(
     importance = fitted.classifier.get_feature_importance()
     strongest = np.argsort(-np.asarray(importance))[:12]
     output.mkdir(parents=True, exist_ok=True)
-    save(fitted.classifier, output / MODEL_FILE)
+    (output / MODEL_FILE).write_bytes(file_of(fitted.classifier))
     card: Card = {
         "format": "paysim",
         "feature_names": list(FEATURE_NAMES),

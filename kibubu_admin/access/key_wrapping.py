@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from functools import cached_property
 from pathlib import Path
 
-from kibubu_admin import extras
 from kibubu_admin.access.certificate_authority import folder_lock
 from kibubu_admin.access.certificates import write_secret
 from kibubu_admin.layout import Layout, LayoutError
+from kibubu_process import extras
 from kibubu_process.config import ConfigError, reading
 from kibubu_process.hsm import Hsm, HsmError, HsmSettings
 from kibubu_process.master_key_file import master_content_of, master_keys_in

@@ -20,7 +20,7 @@ _ROOT = _HERE / _IN_SDIST if (_HERE / _IN_SDIST).is_dir() else _HERE.parents[1]
 class Metadata(MetadataHookInterface):
     def update(self, metadata: dict[str, Any]) -> None:
         project = tomllib.loads((_ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-        extras = runpy.run_path(str(_ROOT / "kibubu_admin" / "extras.py"))["LIBRARIES"]
+        extras = runpy.run_path(str(_ROOT / "kibubu_process" / "extras.py"))["OF_HOSTS"]
         of_extras = [pin for extra, pins in project["optional-dependencies"].items() if extra != "dev" for pin in pins]
         pins = {re.split(r"[\[=]", pin)[0]: pin for pin in (*project["dependencies"], *of_extras)}
         optional = {name for names in extras.values() for name in names}

@@ -69,7 +69,7 @@ DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
         ({"costs": {"loss_share": 9}}, "loss_share: must be at most 1"),
         ({"golden": {"rows": [[1, 2]], "raw": [1]}}, r"golden\.rows: must be rows of"),
         ({"golden": {"rows": [ROW], "raw": []}}, r"golden\.raw: must be one number a row"),
-        ({"golden": {"rows": [ROW], "raw": [0.123]}}, "own trees scored the test rows differently"),
+        ({"golden": {"rows": [ROW], "raw": [0.123]}}, "the test rows score differently"),
         ({"inside_share": 1.5}, "inside_share: must be a number from 0 to 1$"),
         ({"inside_share": "half"}, "inside_share: must be a number from 0 to 1$"),
         ({"harm_minor": -1}, "harm_minor: must be a number from 0"),
@@ -125,10 +125,3 @@ def test_a_damaged_model_is_refused(tmp_path: Path) -> None:
     (folder / "card.json").write_text(json.dumps(card), encoding="utf-8")
     with pytest.raises(ModelError, match=r"model\.cbm"):
         load_model(folder)
-
-
-def test_both_engines_are_tried_and_one_is_chosen() -> None:
-    model = load_model(SHIPPED)
-    assert 0 <= model.calibrate() <= 2_048
-    ticks = iter(range(10**6))
-    assert model.calibrate(lambda: float(next(ticks))) == 2_048  # equally quick: the compiled trees stay

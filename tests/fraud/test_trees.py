@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -11,12 +10,22 @@ import numpy as np
 import pytest
 from catboost import CatBoostClassifier, Pool, sum_models
 
-from fraud.model import SHIPPED, Model, load_model, strongest
+from fraud.fitting import file_of
+from fraud.model import FIRST, MODEL_FILE, PROTECTION, SECOND, SHIPPED, Model, load_model, strongest
+from fraud.model_file import read_trees
 from fraud.simulate import simulate
-from fraud.trees import DEPTH_MAX, TreesError, parse, trees_of
+from fraud.trees import DEPTH_MAX, Trees, TreesError, trees_from
 from node.ledger import features
 from node.ledger.fraud_costs import challenges, decisions
 from node.ledger.statuses import FraudDecision
+
+
+def trees_of(classifier: Any) -> Trees:
+    return read_trees(file_of(classifier))
+
+
+def classifier_in(folder: Path) -> Any:
+    return CatBoostClassifier().load_model(str(folder / MODEL_FILE))
 
 
 def wild(rows: int, width: int, seed: int) -> np.ndarray:
@@ -53,6 +62,7 @@ def test_equal_to_catboost_on_every_vector(nan_mode: str, depth: int) -> None:
 def test_equal_to_catboost_for_a_sum_of_models() -> None:
     members = [trained("Min", depth)[0] for depth in (3, 5)]
     merged = sum_models(members, weights=[0.5, 0.5])
+    merged.set_scale_and_bias(1.5, -0.25)
     rows = wild(2_000, 7, 5)
     assert np.array_equal(trees_of(merged).raw(rows), merged.predict(rows, prediction_type="RawFormulaVal"))
 
@@ -62,10 +72,11 @@ def model() -> Model:
     return load_model(SHIPPED)
 
 
-def test_the_shipped_model_scores_alike_with_both_engines(model: Model) -> None:
-    history = simulate(400, 20, 8)
-    for rows in (history.features, wild(4_000, features.FEATURE_COUNT, 6)):
-        assert np.array_equal(model.trees.raw(rows), model._raw_of_catboost(rows))
+@pytest.mark.parametrize("folder", [FIRST, SECOND, SHIPPED, PROTECTION], ids=lambda folder: folder.name)
+def test_a_shipped_model_scores_as_catboost_does(folder: Path) -> None:
+    model, classifier = load_model(folder), classifier_in(folder)
+    for rows in (simulate(400, 20, 8).features, wild(4_000, features.FEATURE_COUNT, 6)):
+        assert np.array_equal(model.raw(rows), classifier.predict(model.own_columns(rows), "RawFormulaVal"))
 
 
 def test_each_payment_alone_is_decided_as_its_costs_say(model: Model) -> None:
@@ -95,7 +106,7 @@ def test_contributions_add_up_and_agree_with_exact_shap(model: Model) -> None:
     mine = model.trees.contributions(risky)
     start = model.trees.means.sum() * model.trees.scale + model.trees.bias
     assert np.allclose(mine.sum(axis=1) + start, model.raw(risky))
-    exact = model._classifier.get_feature_importance(Pool(risky), type="ShapValues", thread_count=1)[:, :-1]
+    exact = classifier_in(SHIPPED).get_feature_importance(Pool(risky), type="ShapValues", thread_count=1)[:, :-1]
     assert np.corrcoef(mine.ravel(), exact.ravel())[0, 1] > 0.93
     overlap = [
         len(set(a) & set(b)) / 3 for a, b in zip(strongest(mine).tolist(), strongest(exact).tolist(), strict=True)
@@ -108,31 +119,50 @@ def test_only_what_raises_the_score_is_a_reason() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "complaint"),
+    ("options", "classes", "complaint"),
     [
-        (lambda export: export.pop("oblivious_trees"), "no symmetric trees"),
-        (lambda export: export["features_info"].update(categorical_features=[{}]), "not numbers"),
-        (lambda export: export["oblivious_trees"][0]["leaf_values"].append(1), "do not fit its depth"),
-        (lambda export: export["oblivious_trees"][0]["splits"][0].update(split_type="OneHotFeature"), "OneHotFeature"),
+        ({"grow_policy": "Depthwise"}, 2, "no symmetric trees"),
+        ({"cat_features": [0]}, 2, "not numbers"),
+        ({"loss_function": "MultiClass"}, 3, "do not fit its depth"),
     ],
 )
-def test_what_is_not_such_a_model_is_refused(tmp_path: Path, change: Any, complaint: str) -> None:
-    classifier, _ = trained("Min", 3)
-    classifier.save_model(str(tmp_path / "m.json"), format="json")
-    export = json.loads((tmp_path / "m.json").read_text(encoding="utf-8"))
-    change(export)
+def test_another_kind_of_model_is_refused(options: dict, classes: int, complaint: str) -> None:
+    rows = np.random.default_rng(1).integers(0, 9, (200, 3))
+    other = CatBoostClassifier(iterations=3, verbose=False, allow_writing_files=False, thread_count=1, **options)
     with pytest.raises(TreesError, match=complaint):
-        parse(export)
+        trees_of(other.fit(rows, rows.sum(axis=1) % classes))
+
+
+def test_a_damaged_file_is_refused_or_keeps_the_kernels_within_their_arrays() -> None:
+    classifier, _ = trained("Min", 2)
+    classifier.shrink(3)
+    for name in list(classifier.get_metadata()):
+        del classifier.get_metadata()[name]  # Texts would otherwise take most of the damage.
+    good, rng, refused = file_of(classifier), np.random.default_rng(7), 0
+    for number in range(3_000):
+        content = bytearray(good[: rng.integers(len(good))] if number % 10 == 0 else good)
+        for position in rng.integers(0, len(content), 3) if content else ():
+            content[position] = rng.choice([0, 1, 127, 128, 255, rng.integers(256)])
+        try:
+            trees = read_trees(bytes(content))
+        except TreesError:
+            refused += 1
+            continue
+        assert 0 <= trees.split_features.min() <= trees.split_features.max() < len(trees.nan_is_above)
+        assert 0 <= trees.depths.min() <= trees.depths.max() <= trees.borders.shape[1]
+        assert (trees.leaf_offsets + (1 << trees.depths)).max() == len(trees.leaves) == len(trees.shapley)
+    assert 300 < refused < 3_000
 
 
 def test_the_deepest_tree_that_is_read() -> None:
-    def exported(depth: int) -> dict[str, Any]:
-        splits = [{"float_feature_index": 0, "border": level, "split_type": "FloatFeature"} for level in range(depth)]
-        tree = {"splits": splits, "leaf_values": list(range(1 << depth)), "leaf_weights": [1] * (1 << depth)}
-        features = {"float_features": [{"feature_index": 0, "flat_feature_index": 0}]}
-        return {"oblivious_trees": [tree], "features_info": features, "scale_and_bias": [1, [0]]}
+    def tree(depth: int) -> Trees:
+        return trees_from(
+            depths=np.array([depth]), split_features=np.zeros(depth, np.int64), borders=np.arange(depth, dtype="f"),
+            nan_is_above=np.array([False]), leaves=np.arange(1 << depth, dtype="d"), weights=np.zeros(0),
+            scale=1.0, bias=0.0,
+        )  # fmt: skip
 
     rows = np.array([[-1], [DEPTH_MAX]], dtype=np.float32)
-    assert parse(exported(DEPTH_MAX)).raw(rows).tolist() == [0, (1 << DEPTH_MAX) - 1]
+    assert tree(DEPTH_MAX).raw(rows).tolist() == [0, (1 << DEPTH_MAX) - 1]
     with pytest.raises(TreesError, match=f"{DEPTH_MAX + 1} deep"):
-        parse(exported(DEPTH_MAX + 1))
+        tree(DEPTH_MAX + 1)

@@ -81,7 +81,8 @@ def test_it_installs_and_its_kernels_compile_and_run_with_every_python(python):
 def test_training_is_an_extra_whose_installation_is_printed(tmp_path):
     environment = installed_from("wheel", sys.executable)
     names = {path.name for path in site_packages(environment).iterdir()}
-    assert not names & {"polars", "lightgbm", "sklearn", "tigerbeetle", "nats", "confluent_kafka", "pkcs11"}
+    assert not names & {"catboost", "scipy", "pandas", "pyarrow", "polars", "lightgbm", "sklearn"}
+    assert not names & {"tigerbeetle", "nats", "confluent_kafka", "pkcs11"}
     printed = Person(environment, tmp_path).types("kibubu fraud train", status=1)
     assert printed.endswith(f"-m pip install 'kibubu[training] @ {wheel('kibubu').as_uri()}'\n")
 

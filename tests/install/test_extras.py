@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from cluster.operations import lifecycle
-from kibubu_admin.extras import OF_SERVICE
 from kibubu_admin.layout import Launch, Layout, free_port_base
+from kibubu_process.extras import OF_SERVICE
 from tests.install.environments import ROOT, kernels, make_environment, once, run, site_packages, uv, wheel
 from tests.install.person import Person
 
@@ -65,8 +65,8 @@ def test_an_extra_has_all_that_its_code_imports(tmp_path, extra):
 
 
 @pytest.mark.unhurried
-def test_edges_and_nodes_carry_no_models_libraries():
-    for extra, own in {"edge": {"uvicorn"}, "node": {"numba"}}.items():
+def test_no_service_carries_the_libraries_for_training():
+    for extra, own in {"edge": {"uvicorn"}, "node": {"numba"}, "fraud": {"numba", "uvicorn"}}.items():
         names = {path.name for path in site_packages(with_extra(extra)).iterdir()}
         assert names & {"catboost", "scipy", "polars", "matplotlib", "numba", "uvicorn"} == own
 

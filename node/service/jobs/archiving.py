@@ -15,6 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from kibubu.admin.v1 import admin_pb2
 from prometheus_client.core import GaugeMetricFamily, Metric
 
+from kibubu_process import extras
+from kibubu_process.config import ConfigError
 from node.service import sources
 from node.service.background import repeat
 from node.service.records.record_type import RETENTIONS
@@ -38,6 +40,8 @@ class Archiver:
     """Archives history in a background thread. If `after_days` is 0, it archives only on request."""
 
     def __init__(self, store: LedgerStore, after_days: int = 0, reserve_bytes: int = 0) -> None:
+        if (after_days or store.database.newest_segment()) and (advice := extras.lacking("archive")):
+            raise ConfigError(f"the archive: {advice}")
         self._store, self._after_days = store, after_days
         self._mover = Mover(store, reserve_bytes, self._rest, RETENTIONS)
         self.scrubber = ArchiveScrubber(store)
@@ -68,6 +72,8 @@ class Archiver:
 
     async def move(self, cutoff: Cutoff) -> admin_pb2.MoveToArchiveResponse:
         """Archive one segment before `cutoff`. The response says whether archiving is complete, or why it failed."""
+        if advice := extras.lacking("archive"):
+            return admin_pb2.MoveToArchiveResponse(archive=self.state(), refusal=advice)
         try:
             has_moved = await asyncio.wrap_future(self._thread.submit(self._move_once_stored, cutoff))
         except (NotMovedError, ArchiveError) as error:

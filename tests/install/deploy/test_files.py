@@ -13,7 +13,7 @@ import yaml
 
 from cluster.host import bundle, installing, releases
 from cluster.host.services import SERVICES
-from kibubu_admin.extras import LIBRARIES, OF_SERVICE
+from kibubu_process.extras import LIBRARIES, OF_SERVICE
 from tests.install.deploy.chart import (
     CHART,
     DEPLOY,

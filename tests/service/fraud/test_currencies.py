@@ -190,7 +190,7 @@ async def test_model_judges_equal_values_equally_unless_an_earlier_release_train
     assert await scored(model, b"[currencies]") == (usual, usual)
     in_kes, in_naira = await scored(model, b"alert_from = 0\ncurrencies.NGN.wrong_refusal_minor = 0")
     assert (in_kes[0][1], in_naira[0][1]) == (1, 3)
-    own = Model(model._classifier, model.trees, model.card | {"data": {"source": "the ledger of c"}}, model.costs, "00")
+    own = Model(model.trees, model.card | {"data": {"source": "the ledger of c"}}, model.costs, "00")
     _, in_naira = await scored(own, b"")
     assert [one for one, _ in in_naira] == model.score(naira).probabilities.tolist() != [one for one, _ in usual]
     request.other_currencies.add(rows=[len(rows)])

@@ -15,10 +15,10 @@ from typing import Any
 
 MAIN_DISTRIBUTION, HOST_DISTRIBUTION = "kibubu", "kibubu-host"
 _KERNELS = ("numba", "llvmlite")
-_MODEL = (*_KERNELS, "catboost", "scipy", "jinja2")
+_LEARNERS = ("catboost", "lightgbm", "scikit-learn")
 _SERVER = ("uvloop", "opentelemetry-sdk", "opentelemetry-exporter-otlp-proto-http")
 _HTTP_SERVER = (*_SERVER, "uvicorn", "httptools")
-_NODE = (*_KERNELS, *_SERVER, "grpcio-reflection", "pysyncobj", "lmdb", "blake3", "zlib-ng", "pyarrow")
+_NODE = (*_KERNELS, *_SERVER, "grpcio-reflection", "pysyncobj", "lmdb", "blake3", "zlib-ng")
 _EDGE = (
     *_HTTP_SERVER, "redis", "smpplib", "certifi", "falcon", "swagger-ui-bundle", "aiohttp", "aiohappyeyeballs", "segno",
 )  # fmt: skip
@@ -27,18 +27,21 @@ _CONSOLE = (
     "webauthn", "authlib", "httpx2", "mt-940", "sqlalchemy", "alembic", "psycopg", "rapidfuzz", "anyascii",
     "xmlschema",
 )  # fmt: skip
-_FRAUD = (*_MODEL, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
+_FRAUD = (*_KERNELS, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
 LIBRARIES = {
     "node": _NODE,
+    "archive": ("pyarrow",),
     "edge": _EDGE,
     "fraud": _FRAUD,
     "console": _CONSOLE,
     "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # matplotlib supplies the fonts.
     "hsm": ("python-pkcs11",),
     "brokers": ("nats-py", "confluent-kafka"),
-    "training": (*_MODEL, "polars", "pyarrow", "lightgbm", "scikit-learn", "matplotlib"),
+    "training": (*_KERNELS, *_LEARNERS, "scipy", "jinja2", "polars", "pyarrow", "matplotlib"),
     "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "tigerbeetle"),  # Benchmarks start whole clusters.
 }
+# A host's node can receive an archive from another node at any time, so it always has these libraries.
+OF_HOSTS = LIBRARIES | {extra: (*LIBRARIES[extra], *LIBRARIES["archive"]) for extra in ("node", "bench")}
 OF_SERVICE = {
     "node": "node", "backup": "node", "fraud": "fraud", "review": "console",
     "edge": "edge", "sms": "edge", "smpp": "edge", "api": "edge", "connectors": "edge",

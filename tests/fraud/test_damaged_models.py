@@ -7,7 +7,6 @@ import json
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,9 +17,7 @@ import pytest
 from catboost import CatBoostClassifier
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
-from fraud import reading_apart
 from fraud.model import SHIPPED, ModelError, load_model, sha256_of
-from fraud.reading_apart import load_checked_in_subprocess
 from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_admin.layout import free_port_base
 from node.ledger import features
@@ -100,11 +97,9 @@ def damaged(folder: Path, how: str) -> Path:
 @pytest.mark.parametrize("how", DAMAGES)
 def test_what_is_no_model_is_refused_and_the_old_one_goes_on(sidecar: Sidecar, tmp_path: Path, how: str) -> None:
     before, refused = sidecar.score(), sidecar.metric('kibubu_fraud_refused_calls_total{reason="model"}')
-    loading, scored_meanwhile = sidecar.load(damaged(tmp_path, how)), 0
+    loading = sidecar.load(damaged(tmp_path, how))
     while not loading.done():
         assert sidecar.score() == before
-        scored_meanwhile += 1
-        time.sleep(0.01)  # leaves the processors to the reader
     error = loading.exception()
     assert isinstance(error, grpc.RpcError)
     assert error.code() is grpc.StatusCode.FAILED_PRECONDITION  # type: ignore[attr-defined]
@@ -112,7 +107,6 @@ def test_what_is_no_model_is_refused_and_the_old_one_goes_on(sidecar: Sidecar, t
     assert {"foreign": "has 5 features, must have", "other card": "the card belongs to another model"}.get(
         how, "model.cbm: "
     ) in error.details()  # type: ignore[attr-defined]
-    assert scored_meanwhile > 5, "payments waited for a model to be read"
     assert sidecar.score() == before
     assert sidecar.metric('kibubu_fraud_refused_calls_total{reason="model"}') == refused + 1
     shown = f'kibubu_fraud_model_info{{slot="champion",version="{sha256_of(SHIPPED / "model.cbm")[:8]}"}}'
@@ -131,26 +125,7 @@ def test_the_file_under_a_running_sidecar_is_overwritten(sidecar: Sidecar) -> No
     assert sidecar.score() == before
 
 
-def test_a_file_that_brings_the_reader_down_is_named_damaged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever ends the reader, be it a signal, must not be taken for a model."""
-    (tmp_path / "python").write_text("#!/bin/sh\nkill -SEGV $$\n", encoding="utf-8")
-    (tmp_path / "python").chmod(0o755)
-    with monkeypatch.context() as patched:
-        patched.setattr(reading_apart.sys, "executable", str(tmp_path / "python"))
-        with pytest.raises(
-            ModelError, match=r"model\.cbm: is damaged: the process that read it crashed \(status -11\)"
-        ):
-            load_checked_in_subprocess(SHIPPED)
-    shutil.copytree(SHIPPED, tmp_path / "big")
-    with monkeypatch.context() as patched:
-        patched.setattr(reading_apart, "FILE_BYTES_MAX", (SHIPPED / "card.json").stat().st_size - 1)
-        with pytest.raises(ModelError, match=r"card\.json: must be at most"):
-            load_checked_in_subprocess(tmp_path / "big")
-
-
-def test_read_apart_is_the_same_model() -> None:
-    ours, apart = load_model(SHIPPED), load_checked_in_subprocess(SHIPPED)
-    rows = np.tile(ROWS, (20, 1))
-    assert np.array_equal(ours.trees.raw(rows), apart.trees.raw(rows))
-    assert np.array_equal(ours.trees.contributions(rows), apart.trees.contributions(rows))
-    assert (ours.sha256, ours.version, ours.costs) == (apart.sha256, apart.version, apart.costs)
+def test_a_file_above_the_size_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fraud.model.FILE_BYTES_MAX", (SHIPPED / "card.json").stat().st_size - 1)
+    with pytest.raises(ModelError, match=r"card\.json: must be at most"):
+        load_model(SHIPPED)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from kibubu_admin import extras
 from kibubu_admin.layout import PROJECT_ROOT
+from kibubu_process import extras
 
 PROJECT = tomllib.loads((PROJECT_ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 
