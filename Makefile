@@ -8,6 +8,9 @@ KIBUBU := $(VENV)/bin/kibubu
 PIP := $(PY) -m pip install --quiet --disable-pip-version-check --no-deps
 UV := $(PY) packaging/uv_as_pip.py
 STAMP := $(VENV)/.kibubu-setup
+UP_STAMP := $(VENV)/.kibubu-up
+PIP_ALL := $(PIP) --no-compile --use-pep517 --require-hashes -r requirements.lock
+UV_INSTALL := $(UV) pip install --quiet --python $(PY)
 BENCH ?= --quick
 CHAOS ?= --kills 5 --seconds 30
 PYTEST ?=
@@ -20,23 +23,26 @@ unexport PYTHONDONTWRITEBYTECODE
 help:  ## list these targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
 
-setup: $(STAMP)  ## create the virtual environment, with every dependency pinned and hashed
+setup: $(STAMP)  ## install every extra and the development tools, pinned and hashed
 
 # uv is several times as fast as pip. If it fails, for example because only pip has the index's login, pip is used.
-$(STAMP): requirements.lock pyproject.toml
+$(UP_STAMP): requirements.lock pyproject.toml
 	@test -n "$(PYTHON)" || { echo "Kibubu needs Python 3.11 to 3.14 with venv; name it: make PYTHON=/path/to/python3"; exit 1; }
 	test -x $(PY) || $(PYTHON) -m venv $(VENV)
 	sed -n '/^uv==/,/[^\\]$$/p' requirements.lock > $(VENV)/uv.txt
 	$(PIP) --require-hashes -r $(VENV)/uv.txt
-	$(UV) pip install --quiet --python $(PY) --no-deps --require-hashes -r requirements.lock \
-		|| $(PIP) --no-compile --use-pep517 --require-hashes -r requirements.lock
-	$(PIP) --no-build-isolation -e .
+	$(UV_INSTALL) --require-hashes -c requirements.lock -r pyproject.toml hatchling editables || $(PIP_ALL)
+	$(UV_INSTALL) --no-deps --no-build-isolation -e .
 	@touch $@
 
-up: setup  ## start three nodes, the fraud sidecar, the edges and Prometheus; print what to try
+$(STAMP): $(UP_STAMP)
+	$(UV_INSTALL) --no-deps --require-hashes -r requirements.lock || $(PIP_ALL)
+	@touch $@
+
+up: $(UP_STAMP)  ## start three nodes, the fraud sidecar, the edges and Prometheus; print what to try
 	$(KIBUBU) up
 
-down: setup  ## stop the local cluster
+down: $(UP_STAMP)  ## stop the local cluster
 	$(KIBUBU) down
 
 packages:
@@ -91,6 +97,8 @@ lock:  ## regenerate requirements.lock, for every Python from 3.11 on
 		--no-emit-index-url pyproject.toml -o requirements.lock
 
 wheels: setup  ## build kibubu, kibubu-host and kibubu-client as wheel and sdist, in dist/
+	rm -rf build/kernels && $(PY) -m cluster.kernels build/kernels
+	export KIBUBU_WHEEL_KERNELS=$(CURDIR)/build/kernels; \
 	for project in . packaging/host packaging/client; do $(UV) build --python $(PY) --out-dir dist $$project || exit; done
 
 clean:  ## remove the virtual environment and caches; the cluster's state in .kibubu stays

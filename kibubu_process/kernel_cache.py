@@ -164,16 +164,28 @@ class KernelCache:
     def is_outdated(self) -> bool:
         return self._digest_now() != self.digest
 
-    @contextlib.contextmanager
-    def one_at_a_time(self) -> Iterator[None]:
-        """Hold the cache folder's lock, so that only one process compiles at a time. Do nothing without a folder."""
+    def share(self, parts: Sequence[Callable[[], None]]) -> None:
+        """Run every part under its own lock, beginning with the parts that no other process is running.
+
+        Processes that start together thus compile different kernels, and load each other's.
+        """
+        taken = [one for one in enumerate(parts) if not self._run_locked(*one, fcntl.LOCK_EX | fcntl.LOCK_NB)]
+        for number, part in taken:
+            self._run_locked(number, part, fcntl.LOCK_EX)
+
+    def _run_locked(self, number: int, part: Callable[[], None], mode: int) -> bool:
         with contextlib.ExitStack() as turn:
-            if self.folder is not None:
-                with contextlib.suppress(OSError):  # a full disk
-                    descriptor = os.open(self.folder / "lock", os.O_RDWR | os.O_CREAT, 0o600)
+            try:
+                if self.folder is not None:
+                    descriptor = os.open(self.folder / f"lock-{number}", os.O_RDWR | os.O_CREAT, 0o600)
                     turn.callback(os.close, descriptor)
-                    fcntl.flock(descriptor, fcntl.LOCK_EX)
-            yield
+                    fcntl.flock(descriptor, mode)
+            except BlockingIOError:
+                return False
+            except OSError:  # On a full disk, each process compiles for itself.
+                pass
+            part()
+        return True
 
     def remove_unused(self) -> None:
         """Delete the cache folders of other versions that no process has started with for `UNUSED_S_MAX`.

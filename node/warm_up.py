@@ -1,13 +1,14 @@
 """Loads every compiled kernel before the node serves, so that no payment or heartbeat waits for the compiler.
 
-The nodes of one installation share compiled kernels. If none exist yet, one node compiles them under a lock and the
-others load the result, because three concurrent compilers on a small machine take three times as long.
+The nodes of one installation share compiled kernels. If none exist yet, each of two nodes compiles a part, and all
+load the result.
 """
 
 from __future__ import annotations
 
 import logging
 import tempfile
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -42,8 +43,8 @@ _log = logging.getLogger("kibubu.kernels")
 def warm_up() -> None:
     """Load every kernel. Raise ConfigError if the sources changed meanwhile, which would mix old and new kernels."""
     _log.info("compiled kernels: %s", cache.place())
-    with cache.one_at_a_time(), tempfile.TemporaryDirectory(prefix="kibubu-warm-up-", dir=_spare_folder()) as folder:
-        _use_all(Path(folder))
+    with tempfile.TemporaryDirectory(prefix="kibubu-warm-up-", dir=_spare_folder()) as folder:
+        cache.share([partial(_apply, Path(folder, "apply")), partial(_prepare, Path(folder, "prepare"))])
     if cache.is_outdated():
         raise ConfigError("the installation was changed while this node was starting; start it again")
     cache.remove_unused()
@@ -58,8 +59,8 @@ def _spare_folder() -> Path | None:
     return None
 
 
-def _use_all(folder: Path) -> None:
-    """Run a ledger of two accounts through every kernel once."""
+def _apply(folder: Path) -> None:
+    """Run a ledger of two accounts through the kernels that apply and store entries."""
     store = LedgerStore(folder, _CONFIG)
     entries = [_accounts(), _transfers(1, TransferFlag(0)), _transfers(3, TransferFlag.PENDING)]
     for data in (*entries, _ends(5, 3)):  # the other reservation expires when the day advances
@@ -67,14 +68,21 @@ def _use_all(folder: Path) -> None:
     store.checkpoint(wait=True)
     store.apply([LogEntry(store.applied_position + 1, 1, entries[1])])  # a retry, which searches the ID index
     store.apply([LogEntry(store.applied_position + 1, 1, encode_entry(_START_NS + _DAY_NS))])  # closes the previous day
-    _extract(store)
-    _limit(store)
-    _by_column(store)
-    _grow()
-    row_store.use_kernels()
     store.state_hash()
     store.close()
     LedgerStore(folder, _CONFIG).close()  # reopening reads and updates the stored rows
+
+
+def _prepare(folder: Path) -> None:
+    """Run the kernels that check and score payments, and all others that need no applied transfer."""
+    _grow()
+    row_store.use_kernels()
+    store = LedgerStore(folder, _CONFIG)
+    store.apply([LogEntry(store.applied_position + 1, 1, _accounts())])
+    _limit(store)
+    _by_column(store)
+    _extract(store)
+    store.close()
 
 
 def _accounts() -> bytes:

@@ -69,11 +69,24 @@ def use(version: str, root: Path = ROOT) -> str:
         )
     for name, reason in refusals.items():
         raise HostError(f"{version} cannot run {name}: {reason}. Nothing was changed")
+    warnings = [_compile_kernels(link.with_name(version))]
+    if in_force is None:
+        warnings.append("the node does not answer; a release that is too old for its ledger will not start")
     moved = link.with_name(".current")
     moved.unlink(missing_ok=True)
     moved.symlink_to(version)
     moved.replace(link)
-    return "the node does not answer; a release that is too old for its ledger will not start" * (in_force is None)
+    return "\n".join(filter(None, warnings))
+
+
+def _compile_kernels(release: Path) -> str:
+    """Compile what the release's wheel did not bring for this Python and processor. Return a warning or ""."""
+    if not any(release.glob("lib/python*/site-packages/cluster/kernels.py")):  # Releases before 0.4.0 lack it.
+        return ""
+    command = ["nice", str(release / "bin" / "python"), "-m", "cluster.kernels"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
+    reason = done.stderr.strip().rpartition("\n")[2]
+    return f"the services will compile their kernels when they start: {reason}" if done.returncode else ""
 
 
 def configuration_of(service: Service, root: Path) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import runpy
 import tomllib
@@ -37,4 +38,6 @@ class Files(BuildHookInterface):
         if self.target_name == "sdist":
             sources = [*map(Path, files), _ROOT / "pyproject.toml"]
             files = {str(path): f"{_IN_SDIST}/{path.relative_to(_ROOT)}" for path in sources}
+        elif kernels := os.environ.get("KIBUBU_WHEEL_KERNELS"):  # `make wheels` fills this folder.
+            files |= {str(path): str(path.relative_to(kernels)) for path in Path(kernels).rglob("kernels-*/*")}
         build_data["force_include"].update(files)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import sys
+import threading
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
@@ -185,6 +187,22 @@ async def test_models_change_places_and_a_bad_one_changes_nothing(
     back = await operator.RollBackModel(fraud_pb2.RollBackModelRequest(), timeout=10)
     assert back.model_sha256 == model.sha256
     assert await version() == model.version
+
+
+async def test_payments_are_scored_while_a_model_is_read(stub: Stub, model: Model, monkeypatch) -> None:
+    began, may_end = threading.Event(), threading.Event()
+
+    def slow_reader(folder: Path) -> Model:
+        began.set()
+        assert may_end.wait(60)
+        return model
+
+    monkeypatch.setattr("fraud.serve.load_model", slow_reader)
+    loading = stub("operator").LoadModel(fraud_pb2.LoadModelRequest(model_dir=str(SHIPPED)), timeout=100)
+    assert await asyncio.to_thread(began.wait, 60)
+    answer = await stub("node").Score(request(np.zeros((1, features.FEATURE_COUNT), np.float32)), timeout=100)
+    may_end.set()
+    assert (answer.model_version, (await loading).model_sha256) == (model.version, model.sha256)
 
 
 async def test_only_an_operator_changes_models(stub: Stub) -> None:

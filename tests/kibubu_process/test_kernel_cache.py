@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import fcntl
 import os
 import shutil
 import subprocess
@@ -176,10 +177,40 @@ def test_nothing_is_kept_of_sources_that_changed_while_they_were_loaded(cache: K
 
 def test_kernels_work_where_nothing_can_be_kept(cache: KernelCache, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cache, "_bases", lambda: iter(()))
-    with cache.one_at_a_time():
-        assert cache.njit()(twice)(21) == 42
+    results = []
+    cache.share([lambda: results.append(cache.njit()(twice)(21))])
+    assert results == [42]
     cache.remove_unused()
     assert "set KIBUBU_CACHE to a folder" in cache.place()
+
+
+def test_a_part_that_another_process_compiles_comes_last(cache: KernelCache) -> None:
+    order = []
+    with (cache.folder / "lock-0").open("w") as other:
+        fcntl.flock(other, fcntl.LOCK_EX)
+        cache.share([lambda: order.append("first"), lambda: (order.append("second"), other.close())])
+    assert order == ["second", "first"]
+
+
+def test_supplied_kernels_serve_another_user_and_a_damaged_one_is_replaced(
+    cache: KernelCache, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kept(cache)
+    cache.supply(cache.beside_sources)
+    [supplied] = cache.beside_sources.glob("kernels-*/*")
+    supplied.write_bytes(b"damaged")
+    cache.supply(cache.beside_sources)
+    assert [path.stat().st_mode & 0o777 for path in (supplied, supplied.parent)] == [0o644, 0o755]
+    shutil.rmtree(tmp_path / "cache")
+    monkeypatch.setattr(os, "geteuid", lambda: 12_345)
+    assert KernelCache([tmp_path / "source" / "rule.py"]).read("kernel", b"key") == b"machine code"
+
+
+def test_only_a_processor_with_every_feature_gets_the_common_kernels() -> None:
+    features = dict.fromkeys(kernel_cache._X86_FEATURES, True)
+    assert kernel_cache.common_target("x86_64", features | {"avx512f": True}) == "x86-64-v3"
+    assert kernel_cache.common_target("x86_64", features | {"avx2": False}) is None
+    assert kernel_cache.common_target("riscv64", {}) is None
 
 
 def twice(number: int) -> int:

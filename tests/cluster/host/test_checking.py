@@ -99,6 +99,21 @@ def test_the_link_moves_only_to_a_release_that_can_run(tmp_path: Path, monkeypat
     assert (tmp_path / "opt/kibubu/current").readlink() == Path("good")
 
 
+@pytest.mark.parametrize(
+    ("status", "warning"), [(0, ""), (1, "the services will compile their kernels when they start: full")]
+)
+def test_a_release_compiles_its_kernels_before_it_is_used(tmp_path, monkeypatch, status, warning) -> None:
+    install(made(tmp_path / "plan"), "b", tmp_path)
+    monkeypatch.setattr(releases, "metrics_at", lambda address: ("kibubu_rules_version 3.0\n", ""))
+    compiles = f"ls {tmp_path}/opt/kibubu > {tmp_path}/seen; echo full >&2; exit {status}"
+    release(tmp_path, "new", f"if [ \"$2\" = cluster.kernels ]; then {compiles}; fi; echo '[{{}}, 3]'")
+    (packages := tmp_path / "opt/kibubu/new/lib/python3.11/site-packages/cluster").mkdir(parents=True)
+    (packages / "kernels.py").touch()
+    assert releases.use("new", tmp_path) == warning
+    assert (tmp_path / "seen").read_text() == "new\n"
+    assert (tmp_path / "opt/kibubu/current").readlink() == Path("new")
+
+
 def test_a_port_may_be_held_by_its_own_service(tmp_path: Path) -> None:
     (tmp_path / "listener.py").write_text(
         "import socket, sys\n"

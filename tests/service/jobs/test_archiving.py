@@ -16,6 +16,8 @@ from kibubu.admin.v1 import admin_pb2
 from cluster.cli import main
 from cluster.operations.archive import Archives
 from kibubu_admin.calls import Caller
+from kibubu_process import extras
+from kibubu_process.config import ConfigError
 from node.service.jobs import archiving
 from node.service.jobs.archiving import Archiver
 from tests.service.served import running
@@ -65,6 +67,21 @@ async def test_the_command_asks_first_and_may_be_repeated(served: Served) -> Non
     store = served.node.store
     assert (state["last_position"], in_lmdb(store)) == (store.applied_position - 1, 1)
     assert (state["files"], state["files_bytes"]) == (9, sum(map(len, files_of(store).values())))
+
+
+async def test_without_the_extra_nothing_moves_and_no_node_starts_that_needs_it(served: Served, monkeypatch) -> None:
+    store = served.node.store
+    with monkeypatch.context() as patched:
+        patched.setitem(extras.LIBRARIES, "archive", ("not-installed",))
+        assert "needs the extra [archive]" in await archive("move", "--all", "--yes", exit_code=1)
+        assert not files_of(store)
+        Archiver(store).close()
+        with pytest.raises(ConfigError, match=r"needs the extra \[archive\]"):
+            Archiver(store, after_days=30)
+    move(store)
+    monkeypatch.setitem(extras.LIBRARIES, "archive", ("not-installed",))
+    with pytest.raises(ConfigError, match=r"needs the extra \[archive\]"):
+        Archiver(store)
 
 
 async def test_check_and_verify_name_every_missing_file(served: Served) -> None:
