@@ -201,10 +201,15 @@ class Logins:
             with self._turn:
                 self._connections.pop(_id_of(session), None)
 
-    def end_all(self, name: str, *, but: str = "") -> None:
-        """End a user's sessions at all consoles, except the session `but`."""
+    def end_others(self, login: Login) -> None:
+        """End the user's other sessions at all consoles. This one gets a new ID, which ends copies of its cookie."""
+        former, login.session = login.session, secrets.token_urlsafe(32)
         with self._records.transaction("logins") as db:
-            db.execute(logins.delete().where(logins.c.name == name, ~_is(but)))
+            db.execute(logins.delete().where(logins.c.name == login.name, ~_is(former)))
+            if sealed := db.scalar(sa.select(logins.c.sealed).where(_is(former))):
+                sealed = _encrypted(login.session, msgspec.Raw(_decrypted(former, sealed)))
+                self._update(former, id=_id_of(login.session), sealed=sealed, notice=None)
+        login.stored_notice = None
 
     def close(self) -> None:
         for connection in self._connections.values():

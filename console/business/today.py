@@ -27,7 +27,7 @@ def today(ctx: RequestContext) -> Response:
         return statement.download(ending, with_balances=False)
     with ctx.parts.index.reading() as db:
         takings = queries.takings(db, account.account_number, clock.day_number(statement.from_ns))
-    if not ctx.is_refresh:
+    if not ctx.is_view_recorded:
         ctx.record("looked", f"/accounts/{account.account_number}", str(day))
     return ctx.page(
         "business/today.html", key=key, account=account, found=balance_of(ctx, account), day=day, is_today=day == now,

@@ -27,9 +27,12 @@ from kibubu_client.operator import current_operator
 
 _YEAR_S = 365 * 86_400
 _DIFFERENT_LETTERS_MIN = 5
-PASSWORDS_AT_ONCE_MAX = 16  # each waits for Argon2 in one of the 40 threads that all pages share
+# Each password waits for Argon2 in one of the 40 threads that all pages share.
+PASSWORDS_AT_ONCE_MAX, OWN_BROWSER_PASSWORDS_AT_ONCE_MAX = 16, 8
 _PLACES = threading.BoundedSemaphore(PASSWORDS_AT_ONCE_MAX)
+_OWN_BROWSER_PLACES = threading.BoundedSemaphore(OWN_BROWSER_PASSWORDS_AT_ONCE_MAX)
 _WRONG = N_("Wrong name or password, or too many attempts.")
+_TIMED_OUT = N_("The login timed out. Log in again.")
 pages = Pages()
 
 
@@ -44,17 +47,23 @@ def _log_in(ctx: RequestContext) -> Response:
     if "name" not in ctx.form:
         return _by_token(ctx, "".join(ctx.text("token").split()))  # an invitation may come in two halves
     member, password = ctx.parts.roster.named(ctx.text("name").lower()), ctx.form.get("password", "")
-    if not _PLACES.acquire(blocking=False):
+    mark = ctx.parts.factors.device_mark(member) if member is not None else ""
+    is_own_browser = member is not None and _is_own_browser(ctx, member, mark)
+    places = _OWN_BROWSER_PLACES if is_own_browser else _PLACES
+    if not places.acquire(blocking=False):
         raise RefusedError(_WRONG, status=429)
     try:
-        held = _opened(ctx, member, password)
+        held = _opened(ctx, member, password, "own browser" if is_own_browser else "password")
     finally:
-        _PLACES.release()
+        places.release()
     if member is None or held is None or is_disabled(ctx.parts.records, member):
         raise RefusedError(_WRONG, status=401)
     if member.person.is_demo:
         return finish(ctx, member, held)
-    _begin(ctx, member, held)
+    with ctx.parts.records.transaction("logins"):
+        if ctx.parts.factors.device_mark(member) != mark:  # the password was changed while it was being checked
+            raise RefusedError(_WRONG, status=401)
+        _begin(ctx, member, held)
     return ctx.done("/login/second")
 
 
@@ -63,16 +72,19 @@ def require_confirmed_users(ctx: RequestContext) -> None:
         raise RefusedError(N_("The console was restored. An administrator must confirm its users first."), status=403)
 
 
-def _opened(ctx: RequestContext, member: Member | None, password: str) -> Secrets | None:
-    """Check a password, and return the secrets that it decrypts.
+def _is_own_browser(ctx: RequestContext, member: Member, mark: str) -> bool:
+    """Return whether the user has logged in with this browser before.
 
-    A browser in which the user has logged in before has its own attempt limit, so a stranger cannot lock the user out.
+    Such a browser is counted separately at every limit, so that a stranger cannot lock the user out of it.
     """
+    return hmac.compare_digest(ctx.request.cookies.get(f"kibubu_device_{member.name}", "").encode(), mark.encode())
+
+
+def _opened(ctx: RequestContext, member: Member | None, password: str, where: str) -> Secrets | None:
+    """Check a password, and return the secrets that it decrypts. The attempt is counted under `where`."""
     factors, tries = ctx.parts.factors, ctx.parts.tries
     if member is None:
         return factors.opened_by(None, password)
-    mark = ctx.request.cookies.get(f"kibubu_device_{member.name}", "").encode()
-    where = "own browser" if hmac.compare_digest(mark, factors.device_mark(member).encode()) else "password"
     if not tries.take(member.name, where):
         return factors.opened_by(None, password)
     if member.person.is_demo:
@@ -102,6 +114,8 @@ def _begin(
     ctx: RequestContext, member: Member, unfinished: Secrets | None, key: bytes = b"", *, is_invited: bool = False
 ) -> None:
     """Start the next stage of a login under a new session ID."""
+    if is_disabled(ctx.parts.records, member):
+        raise RefusedError(N_("The user is disabled."), status=403)
     logins, session = ctx.parts.logins, ctx.request.session
     logins.end(session.get("login", ""))
     ctx.found = logins.begin(member, key=key, unfinished=unfinished, is_invited=is_invited)
@@ -127,7 +141,7 @@ def with_device_mark(ctx: RequestContext, response: Response) -> Response:
 def _unfinished(ctx: RequestContext, *, is_invited: bool) -> Secrets:
     login = ctx.found
     if login is None or login.unfinished is None or login.is_invited != is_invited:
-        raise RefusedError(N_("The login timed out. Log in again."), status=403)
+        raise RefusedError(_TIMED_OUT, status=403)
     if ctx.request.method == "POST":
         check_own_form(ctx)
     return login.unfinished
@@ -142,7 +156,9 @@ def _second_form(ctx: RequestContext) -> Response:
 @pages.post("/login/second", ANYBODY, back=_second_form)
 def _second(ctx: RequestContext) -> Response:
     held, member, factors = _unfinished(ctx, is_invited=False), ctx.login.member, ctx.parts.factors
-    if not ctx.parts.tries.take(member.name, "second factor"):
+    is_own_browser = _is_own_browser(ctx, member, factors.device_mark(member))
+    where = "second factor in own browser" if is_own_browser else "second factor"
+    if not ctx.parts.tries.take(member.name, where):
         raise RefusedError(N_("Too many attempts. Try again in 15 minutes."), status=429)
     if ctx.form.get("passkey"):
         is_right, refusal = passkeys.is_shown(ctx), RefusedError(N_("This passkey was not accepted."), status=401)
@@ -152,8 +168,11 @@ def _second(ctx: RequestContext) -> Response:
     if not is_right:
         ctx.record("wrong_second_factor")
         raise refusal
-    ctx.parts.tries.was_right(member.name, "second factor")
-    return finish(ctx, member, held)
+    ctx.parts.tries.was_right(member.name, where)
+    with ctx.parts.records.transaction("logins"):
+        if ctx.parts.logins.find(ctx.login.session) is None:  # a new password has ended it during this request
+            raise RefusedError(_TIMED_OUT, status=403)
+        return finish(ctx, member, held)
 
 
 @pages.get("/welcome", ANYBODY)

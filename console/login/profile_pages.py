@@ -28,7 +28,8 @@ def _me(ctx: RequestContext) -> Response:
 def _change_password(ctx: RequestContext) -> Response:
     password = new_password(ctx)
     ctx.parts.factors.change_password(ctx.login.member, _proved(ctx, "password"), password)
-    ctx.parts.logins.end_all(ctx.login.name, but=ctx.login.session)
+    ctx.parts.logins.end_others(ctx.login)
+    ctx.request.session["login"] = ctx.login.session
     ctx.record("changed_password")
     return with_device_mark(ctx, ctx.done("/me", N_("Your password was changed.")))
 

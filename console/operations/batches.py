@@ -89,7 +89,7 @@ def _review(ctx: RequestContext) -> Response:
     if seen is not None and ctx.text("as"):
         return _download(ctx, seen)
     waits, is_own = batch.state == bulk_pb2.BATCH_STATE_SUBMITTED, batch.maker == ctx.login.name
-    if not ctx.is_refresh:
+    if not ctx.is_view_recorded:
         ctx.record("looked", f"/bulk/{batch.batch_id}", batch.batch_id)
     return ctx.page(
         "operations/batch.html", batch=batch, job=job, seen=seen, paying=paying, waits=waits, is_own=is_own,

@@ -7,7 +7,7 @@ async function refresh(id, seconds) {
   const waitsForJob = "untilGone" in part.dataset;
   if (!document.hidden && (waitsForJob || ((!live || live.checked) && !part.contains(document.activeElement)))) {
     try {
-      const answer = await fetch(location.href, { headers: { "x-refresh": "1" } });
+      const answer = await fetch(location.href, { headers: { "x-refresh": document.body.dataset.refresh ?? "1" } });
       const fresh = new DOMParser().parseFromString(await answer.text(), "text/html").getElementById(id);
       if (!fresh && answer.ok) return location.assign(location.href.split("#")[0]);
       if (fresh && fresh.innerHTML !== part.innerHTML) part.replaceChildren(...fresh.childNodes);

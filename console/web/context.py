@@ -5,6 +5,7 @@ respond.
 from __future__ import annotations
 
 import hashlib
+import hmac
 import re
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -68,6 +69,17 @@ class RequestContext:
     @property
     def role(self) -> str:
         return self.found.role if self.found is not None and self.found.is_finished else ""
+
+    @property
+    def refresh_token(self) -> str:
+        """The proof that this session has opened this URL, which a page gives to its script."""
+        viewed = f"refresh {self.login.session} {self.request.url}".encode()
+        return hmac.new(self.parts.records.secret, viewed, "sha256").hexdigest()
+
+    @property
+    def is_view_recorded(self) -> bool:
+        """Whether this request refreshes a view that is already in the audit log. Anybody can send the bare header."""
+        return hmac.compare_digest(self.request.headers.get("x-refresh", "").encode(), self.refresh_token.encode())
 
     def say(self, template: str | Sentence, /, **fields: object) -> str:
         return languages.say(self.language, template, **fields)

@@ -59,11 +59,14 @@ class PageRoute:
             ctx = RequestContext(parts, request)
             try:
                 guards.admit(request, parts.config.host_names)
-                if session := request.session.get("login", ""):
-                    ctx.found = await run_in_threadpool(parts.logins.find, session, is_use=not ctx.is_refresh)
+                await _find_login(ctx)
                 if self.roles is not ANYBODY and not ctx.role:
                     return RedirectResponse("/login", 303)
                 await self._check(ctx)
+                if request.method == "POST":
+                    await _find_login(ctx)  # again, because the sender can delay a form until the session has ended
+                    if self.roles is not ANYBODY and not ctx.role:
+                        return RedirectResponse("/login", 303)
             except _EXPECTED as error:
                 return await run_in_threadpool(self._finish, ctx, partial(_refuse, ctx, error))
             return await run_in_threadpool(self._finish, ctx, partial(self._answer, ctx))
@@ -151,6 +154,11 @@ class Pages:
         return page_route.page
 
 
+async def _find_login(ctx: RequestContext) -> None:
+    if session := ctx.request.session.get("login", ""):
+        ctx.found = await run_in_threadpool(ctx.parts.logins.find, session, is_use=not ctx.is_refresh)
+
+
 def check_own_form(ctx: RequestContext) -> None:
     if not hmac.compare_digest(ctx.login.form_token.encode(), ctx.form.get("form_token", "").encode()):
         raise RefusedError(
@@ -162,7 +170,7 @@ def _complete_audit_log(ctx: RequestContext, status: int) -> None:
     """Record a request that its page has not recorded, a form that failed, or a request that was denied."""
     is_form, path = ctx.request.method == "POST", ctx.request.url.path[:NOTE_BYTES_MAX]
     if status < 400:
-        if ctx.recorded is None and (is_form or (status == 200 and not ctx.is_refresh)):
+        if ctx.recorded is None and (is_form or (status == 200 and not ctx.is_view_recorded)):
             ctx.record("submitted" if is_form else "looked", path)
     elif (is_form or status == 403) and ctx.recorded not in (Outcome.FAILED, Outcome.DENIED):
         may_be_done = status == 500 or ctx.problem == ctx.say(_UNKNOWN)

@@ -1,5 +1,6 @@
 import asyncio
 import hashlib
+import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -148,11 +149,32 @@ async def test_the_ledger_keeps_each_new_head_once(tmp_path, monkeypatch):
             console_anchors.page_of(desk.store, "x")
 
 
+def refresh_of(client):
+    """The header with which the script refreshes the last page."""
+    return {"x-refresh": "".join(re.findall('data-refresh="([^"]*)"', client.last.text))}
+
+
+def test_only_the_refresh_of_a_page_that_this_session_has_opened_is_not_recorded(served, invite):
+    amina = invite(served).begin()
+    client, other = amina.client, amina.log_in()
+    client.get("/me")
+    for who, path, headers in (
+        (client, "/me", {"x-refresh": "1"}),
+        (client, "/me?page=2", refresh_of(client)),
+        (other, "/me", refresh_of(client)),
+    ):
+        before = served.parts.audit_log.head()[0]
+        assert who.http.get(path, headers=headers).status_code == 200
+        assert served.parts.audit_log.head()[0] == before + 1, path
+    client.get("/nowhere")  # A view that fails is not recorded.
+    assert refresh_of(client) == {"x-refresh": ""}
+
+
 def test_a_page_that_records_nothing_a_failed_form_and_a_denial_are_recorded(served, invite):
     client = invite(served).begin().client
     first = served.parts.audit_log.head()[0]
     client.get("/me")
-    client.http.get("/me", headers={"x-refresh": "1"})
+    client.http.get("/me", headers=refresh_of(client))
     client.post("/me/password", password="x", new_password="short", again="short")
     client.get("/trust")
     entries = [one for one in reversed(served.parts.audit_log.newest()) if one["number"] > first]

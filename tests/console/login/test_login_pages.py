@@ -4,9 +4,11 @@ import threading
 
 import pytest
 
+from console.access.disabled_users import disable
 from console.app import ROUTES
 from console.limits import PASSWORD_CHARACTERS_MAX, PASSWORD_CHARACTERS_MIN, WRONG_TRIES_MAX, WRONG_TRIES_S
 from console.login import login_pages
+from console.web import guards
 from kibubu_admin.access import console_users
 from tests.console.access.invited import PASSWORD, WRONG_PASSWORD, actions, is_inside, login_of
 
@@ -158,17 +160,31 @@ def test_wrong_codes_are_counted_for_the_person_whatever_the_browser(served, inv
     assert (client.last.status_code, "Too many attempts" in client.last.text) == (429, True)
 
 
+def test_wrong_codes_after_a_stolen_password_do_not_lock_out_the_own_browser(served, invite):
+    amina = invite(served).begin()
+    thief = amina.give_password()
+    for _ in range(WRONG_TRIES_MAX):
+        thief.post("/login/second", code=amina.wrong_code())
+    assert is_inside(amina.log_in(client=amina.client))
+    assert "Too many attempts" in thief.post("/login/second", code=amina.code(1))
+    amina.give_password(client=amina.client)
+    for _ in range(WRONG_TRIES_MAX):
+        amina.client.post("/login/second", code=amina.wrong_code())
+    assert "Too many attempts" in amina.client.post("/login/second", code=amina.code(1))
+
+
 def test_a_name_that_nobody_has_gets_the_answer_of_a_wrong_password(served, invite):
     client = invite(served).begin().browser()
     said = {(client.post("/login", name=name, password="x"), client.last.status_code) for name in ("amina", "ali", "")}
     assert [(WRONG_PASSWORD in text, status) for text, status in said] == [(True, 401)]
 
 
-def test_a_flood_of_passwords_is_turned_away_and_costs_nobody_a_try(served, invite, monkeypatch):
+def test_a_flood_of_passwords_costs_nobody_a_try_and_does_not_keep_the_own_browser_out(served, invite, monkeypatch):
     amina, places = invite(served).begin(), threading.BoundedSemaphore(1)
     monkeypatch.setattr(login_pages, "_PLACES", places)
     with places:
         assert {amina.give_password().last.status_code for _ in range(WRONG_TRIES_MAX)} == {429}
+        assert is_asked_for_more(amina.give_password(client=amina.client))
     assert amina.give_password("wrong").last.status_code == 401
     assert is_asked_for_more(amina.give_password())
 
@@ -205,6 +221,18 @@ def test_who_is_removed_is_out_at_once(served, invite):
     assert not is_asked_for_more(amina.give_password())
     assert "Log in again" in baraka.choose()
     assert "Invalid invitation or token" in baraka.open_invitation()
+
+
+def test_a_form_that_is_still_arriving_when_its_user_is_disabled_changes_nothing(served, invite, monkeypatch):
+    amina, read_form = invite(served, "amina", console_users.OPERATIONS).begin(), guards.read_form
+
+    def slowly(request, **how):
+        disable(served.parts.records, served.parts.roster.named("amina"))
+        return read_form(request, **how)
+
+    monkeypatch.setattr(guards, "read_form", slowly)
+    amina.client.post("/users", name="baraka", role="finance")
+    assert (amina.client.last.url.path, actions(served)) == ("/login", ["logged_in"])
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,8 @@
 """Changing one's password, and who may read the trail."""
 
-from console.limits import WRONG_TRIES_MAX
+import pytest
+
+from console.limits import LOGIN_S, WRONG_TRIES_MAX
 from kibubu_admin.access import console_users
 from tests.console.access.invited import PASSWORD, actions, is_inside
 
@@ -20,6 +22,36 @@ def test_a_new_password_ends_the_former_and_the_persons_other_logins(served, inv
     assert [is_inside(one) for one in (amina.client, baraka.client, elsewhere, halfway)] == [True, True, False, False]
     assert "changed_password" in actions(served)
     assert (is_inside(amina.log_in()), is_inside(amina.log_in(NEW))) == (False, True)
+
+
+def test_a_new_password_ends_a_copy_of_the_cookie_and_does_not_extend_the_login(served, invite):
+    amina = invite(served).begin()
+    copy = amina.browser()
+    copy.http.cookies.update(amina.client.http.cookies)
+    for _ in range(int(LOGIN_S) // 1_200 - 1):
+        served.now_ns += 1_200 * 10**9
+        assert is_inside(copy)
+    change(amina.client)
+    assert (is_inside(amina.client), is_inside(copy)) == (True, False)
+    served.now_ns += 1_200 * 10**9
+    assert not is_inside(amina.client)
+
+
+@pytest.mark.parametrize("check", ["opened_by", "use_step"])
+def test_a_new_password_ends_a_login_whose_factor_is_being_checked(served, invite, monkeypatch, check):
+    amina = invite(served).begin()
+    real = getattr(served.parts.factors, check)
+
+    def overtaken(*args):
+        result = real(*args)
+        monkeypatch.setattr(served.parts.factors, check, real)
+        assert "Your password was changed" in change(amina.client)
+        return result
+
+    monkeypatch.setattr(served.parts.factors, check, overtaken)
+    thief = amina.log_in()
+    assert "changed_password" in actions(served)
+    assert (is_inside(amina.client), is_inside(thief)) == (True, False)
 
 
 def test_a_browser_of_the_former_password_cannot_lock_the_owner_out(served, invite):

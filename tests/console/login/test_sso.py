@@ -6,9 +6,10 @@ import time
 import httpx
 import pytest
 
+from console.access.disabled_users import disable
 from console.database.transfer import lock_users
 from kibubu_admin.access import console_users
-from tests.console.access.invited import is_inside, login_of
+from tests.console.access.invited import actions, is_inside, login_of
 from tests.console.login.provider import Provider, new_key
 
 FAILED, NO_LOGIN = "Single sign-on failed", "is not linked to a login"
@@ -65,6 +66,13 @@ def test_nobody_signs_on_to_a_restored_console(served, sign_on):
         lock_users(db)
     assert "must confirm its users" in (client := sign_on(served.client(), "subject-1")).last.text
     assert not is_inside(client)
+
+
+@pytest.mark.usefixtures("amina")
+def test_a_disabled_user_is_refused_and_not_recorded_as_logged_in(served, sign_on):
+    disable(served.parts.records, served.parts.roster.named("amina"))
+    client = sign_on(served.client(), "subject-1")
+    assert (client.last.status_code, is_inside(client), actions(served)) == (403, False, ["logged_in"])
 
 
 def test_an_unknown_subject_gets_no_login_by_its_name_nor_after_a_password(served, invite, sign_on):
