@@ -11,14 +11,27 @@ image:
 redis: {host: "", ports: [6379]}  # Required for more than one USSD edge.
 postgresql: {host: "", ports: [5432]}  # Required for the console.
 
+# Settings for every pod. Each workload below can have a `pod` table too, such as `node.pod.priorityClassName`.
+# Its maps are merged into these, and its lists replace these.
+pod:
+  priorityClassName: ""  # The name of a PriorityClass that you have created.
+  annotations: {}
+  env: []  # Extra variables for the main container, such as {name: HTTPS_PROXY, value: "http://proxy:3128"}.
+  nodeSelector: {}
+  nodeAffinity: {}
+  tolerations: []
+  # Replicas prefer different zones. If true, a pod waits instead of unbalancing them, and needs a machine with a zone.
+  requireZoneSpread: false
+  # Timings of the probes `startup`, `liveness` and `readiness`, such as {startup: {failureThreshold: 360}}.
+  # Each takes initialDelaySeconds, periodSeconds, timeoutSeconds and failureThreshold.
+  probes: {}
+
 node:
   count: 3  # 3 or 5, as in the plan. It cannot change later.
   imageTag: ""  # Overrides image.tag, to upgrade the nodes first.
   storage: {size: 100Gi, className: ""}
   topologyKey: kubernetes.io/hostname  # No two nodes share a value of this label.
   resources: {requests: {cpu: "2", memory: 2Gi}}
-  nodeSelector: {}
-  tolerations: []
   egress: []
   # True only for a cluster that was installed from deploy/kubernetes, where one StatefulSet has all nodes.
   singleStatefulSet: false
@@ -26,8 +39,8 @@ node:
 # Each service needs a host of the same name in the plan, unless its `replicas` is 0.
 # `egress` lists NetworkPolicy rules for destinations outside Kibubu. The rule {} allows every destination, so replace
 # it with your providers' addresses.
-fraud:
-  replicas: 1
+fraud:  # A node uses one sidecar at a time, and reconnects to another when that one stops.
+  replicas: 2
   resources: {requests: {cpu: "1", memory: 512Mi}}
   egress: []
 edge:  # The USSD edge.
@@ -57,7 +70,9 @@ smpp:  # The SMPP bridge for USSD.
   resources: {requests: {cpu: 250m, memory: 256Mi}}
   egress: [{}]
 
-backup:
+desk: {pod: {}}  # The pod in which you run `kibubu`.
+
+backup:  # Its `pod` table is for the jobs. Its `pod.env` also reaches the `backup` container of each node.
   enabled: true
   hours: "*"  # The hour field of the cron schedules. The nodes take turns within the hour.
   secret: backup  # The variables of backup.env.

@@ -35,14 +35,23 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
       topologySpreadConstraints:
-      - topologyKey: kubernetes.io/hostname
+      - topologyKey: topology.kubernetes.io/zone
         maxSkew: 1
         whenUnsatisfiable: ScheduleAnyway
         labelSelector:
           matchLabels: {app: edge}
+        matchLabelKeys: [pod-template-hash]
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            podAffinityTerm:
+              topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: edge}
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 60
       initContainers:
       - name: install
         args: [kibubu, host, install, /bundles/edge.tar, --root, /config]
@@ -64,6 +73,17 @@ spec:
         - {name: metrics, containerPort: 7153}
         resources:
           requests: {cpu: '1', memory: 256Mi}
+        livenessProbe:
+          failureThreshold: 6
+          httpGet: {path: /livez, port: http}
+          timeoutSeconds: 5
+        readinessProbe:
+          httpGet: {path: /livez, port: http}
+          timeoutSeconds: 5
+        startupProbe:
+          failureThreshold: 150
+          httpGet: {path: /livez, port: http}
+          periodSeconds: 2
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -73,17 +93,6 @@ spec:
         - {name: config, mountPath: /config, readOnly: true}
         - {name: data, mountPath: /var/lib/kibubu}
         - {name: tmp, mountPath: /tmp}
-        startupProbe:
-          httpGet: {port: http, path: /livez}
-          periodSeconds: 2
-          failureThreshold: 150
-        livenessProbe:
-          httpGet: {port: http, path: /livez}
-          timeoutSeconds: 5
-          failureThreshold: 6
-        readinessProbe:
-          httpGet: {port: http, path: /livez}
-          timeoutSeconds: 5
         lifecycle:
           preStop:
             exec:

@@ -20,7 +20,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: fraud}
 spec:
-  replicas: 1
+  replicas: 2
   selector:
     matchLabels: {app: fraud}
   template:
@@ -35,14 +35,23 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
       topologySpreadConstraints:
-      - topologyKey: kubernetes.io/hostname
+      - topologyKey: topology.kubernetes.io/zone
         maxSkew: 1
         whenUnsatisfiable: ScheduleAnyway
         labelSelector:
           matchLabels: {app: fraud}
+        matchLabelKeys: [pod-template-hash]
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            podAffinityTerm:
+              topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: fraud}
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 60
       initContainers:
       - name: install
         args: [kibubu, host, install, /bundles/fraud.tar, --root, /config]
@@ -64,6 +73,15 @@ spec:
         - {name: metrics, containerPort: 7143}
         resources:
           requests: {cpu: '1', memory: 512Mi}
+        livenessProbe:
+          failureThreshold: 6
+          httpGet: {path: /metrics, port: metrics}
+          timeoutSeconds: 10
+        readinessProbe:
+          tcpSocket: {port: grpc}
+        startupProbe:
+          failureThreshold: 60
+          tcpSocket: {port: grpc}
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -73,15 +91,10 @@ spec:
         - {name: config, mountPath: /config, readOnly: true}
         - {name: data, mountPath: /var/lib/kibubu}
         - {name: tmp, mountPath: /tmp}
-        startupProbe:
-          tcpSocket: {port: grpc}
-          failureThreshold: 60
-        livenessProbe:
-          httpGet: {port: metrics, path: /metrics}
-          timeoutSeconds: 10
-          failureThreshold: 6
-        readinessProbe:
-          tcpSocket: {port: grpc}
+        lifecycle:
+          preStop:
+            exec:
+              command: [sleep, '5']
       - name: renew
         command: [sh, -c, trap "exit 0" TERM; while sleep 60 & wait; do "$@" > /dev/null; done, renew]
         args: [kibubu, host, install, /bundles/fraud.tar, --root, /config]

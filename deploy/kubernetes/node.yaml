@@ -72,14 +72,21 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+      - topologyKey: topology.kubernetes.io/zone
+        maxSkew: 1
+        whenUnsatisfiable: ScheduleAnyway
+        labelSelector:
+          matchLabels: {app: node}
+        matchLabelKeys: [pod-template-hash]
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
           - topologyKey: kubernetes.io/hostname
             labelSelector:
               matchLabels: {app: node}
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 60
       initContainers:
       - name: install
         image: kibubu-node:0.4.0
@@ -106,6 +113,17 @@ spec:
         - {name: peer, containerPort: 7112}
         resources:
           requests: {cpu: '2', memory: 2Gi}
+        livenessProbe:
+          failureThreshold: 6
+          httpGet: {path: /metrics, port: metrics}
+          timeoutSeconds: 10
+        readinessProbe:
+          exec:
+            command: [python, -m, cluster.host.ready]
+          timeoutSeconds: 10
+        startupProbe:
+          failureThreshold: 180
+          tcpSocket: {port: metrics}
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -115,17 +133,6 @@ spec:
         - {name: config, mountPath: /config, readOnly: true}
         - {name: data, mountPath: /var/lib/kibubu}
         - {name: tmp, mountPath: /tmp}
-        startupProbe:
-          tcpSocket: {port: metrics}
-          failureThreshold: 180
-        livenessProbe:
-          httpGet: {port: metrics, path: /metrics}
-          timeoutSeconds: 10
-          failureThreshold: 6
-        readinessProbe:
-          exec:
-            command: [python, -m, cluster.host.ready]
-          timeoutSeconds: 10
       volumes:
       - name: bundles
         secret: {secretName: node, defaultMode: 288}

@@ -28,18 +28,94 @@ node-{{ .index }}{{ if not .root.Values.node.singleStatefulSet }}-0{{ end }}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}
 
-{{/* Takes the chart's root. */}}
+{{/* The `pod` table of the workload `name`, merged over the table for all workloads. */}}
+{{- define "kibubu.podValues" -}}
+{{- $own := get .root.Values .name | default dict }}
+{{- $pod := deepCopy (.root.Values.pod | default dict) }}
+{{- range $key, $value := pick $own "nodeSelector" "tolerations" }}{{/* Chart 0.3.0 had these two, for the nodes. */}}
+  {{- if $value }}{{ $_ := set $pod $key $value }}{{ end }}
+{{- end }}
+{{- toJson (mergeOverwrite (deepCopy $pod) ($own.pod | default dict)) }}
+{{- end }}
+
+{{/* The start of every pod template: its metadata, identity and placement. Also takes the pod's `labels`. */}}
 {{- define "kibubu.pod" -}}
-enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets: [{{ range . }}{name: {{ quote . }}}, {{ end }}]
+{{- $pod := include "kibubu.podValues" . | fromJson }}
+{{- $peers := dict "matchLabels" (pick .labels "app") -}}
+metadata:
+  labels: {{ toJson (merge (dict "app.kubernetes.io/part-of" "kibubu") .labels) }}
+  {{- with $pod.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  enableServiceLinks: false
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 10001
+    runAsGroup: 10001
+    fsGroup: 10001
+    fsGroupChangePolicy: OnRootMismatch
+    seccompProfile: {type: RuntimeDefault}
+  {{- with .root.Values.image.pullSecrets }}
+  imagePullSecrets: [{{ range . }}{name: {{ quote . }}}, {{ end }}]
+  {{- end }}
+  {{- range $key, $value := pick $pod "priorityClassName" "nodeSelector" "tolerations" }}
+  {{- if $value }}
+  {{ $key }}: {{ toJson $value }}
+  {{- end }}
+  {{- end }}
+  topologySpreadConstraints:
+    - topologyKey: topology.kubernetes.io/zone
+      maxSkew: 1
+      whenUnsatisfiable: {{ if $pod.requireZoneSpread }}DoNotSchedule{{ else }}ScheduleAnyway{{ end }}
+      labelSelector: {{ toJson $peers }}
+      matchLabelKeys: [pod-template-hash]  # A rollout does not count the pods that it replaces.
+  affinity:
+    {{- with $pod.nodeAffinity }}
+    nodeAffinity: {{ toJson . }}
+    {{- end }}
+    # A second spread constraint could not separate the pods, because it would ignore machines without a zone.
+    podAntiAffinity:
+      {{- if eq .name "node" }}
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - {topologyKey: {{ quote .root.Values.node.topologyKey }}, labelSelector: {{ toJson $peers }}}
+      {{- else }}
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - {weight: 100, podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {{ toJson $peers }}}}
+      {{- end }}
+{{- end }}
+
+{{/* A container's own `env` and `probes`, if it has any, with the variables and timings of the values. */}}
+{{- define "kibubu.envAndProbes" -}}
+{{- $pod := include "kibubu.podValues" . | fromJson }}
+{{- with concat (.env | default list) ($pod.env | default list) }}
+env: {{ toJson . }}
+{{- end }}
+{{- range $kind, $probe := .probes }}
+{{ $kind }}Probe: {{ toJson (mergeOverwrite $probe (dig "probes" $kind dict $pod)) }}
+{{- end }}
+{{- end }}
+
+{{- define "kibubu.probes" -}}
+{{- if has .name (list "edge" "api") }}
+# Readiness does not need a leader. Without one, callers must still get a screen or an error to act on.
+startup: {httpGet: {port: http, path: /livez}, periodSeconds: 2, failureThreshold: 150}
+liveness: {httpGet: {port: http, path: /livez}, timeoutSeconds: 5, failureThreshold: 6}
+readiness: {httpGet: {port: http, path: /livez}, timeoutSeconds: 5}
+{{- else }}
+startup:  # A node may need a long time to open its ledger.
+  tcpSocket: {port: {{ ternary "grpc" "metrics" (eq .name "fraud") }}}
+  failureThreshold: {{ ternary 180 60 (eq .name "node") }}
+liveness: {httpGet: {port: metrics, path: /metrics}, timeoutSeconds: 10, failureThreshold: 6}
+{{- end }}
+{{- if eq .name "node" }}
+readiness: {exec: {command: [python, -m, cluster.host.ready]}, timeoutSeconds: 10}
+{{- else if eq .name "fraud" }}
+readiness: {tcpSocket: {port: grpc}}
+{{- else if eq .name "review" }}
+readiness:  # The console accepts only known host names, and its listen address is one.
+  httpGet: {port: http, path: /healthz, httpHeaders: [{name: Host, value: "0.0.0.0:{{ .service.ports.http }}"}]}
+  timeoutSeconds: 5
 {{- end }}
 {{- end }}
 
@@ -82,7 +158,7 @@ volumeMounts: [{name: bundles, mountPath: /bundles, readOnly: true}, {name: conf
   {{- include "kibubu.confined" . | nindent 2 }}
 {{- end }}
 
-{{/* The container that runs the `service`, without its probes. */}}
+{{/* The container that runs the `service`. */}}
 {{- define "kibubu.container" -}}
 - name: {{ .name }}
   image: {{ include "kibubu.image" . }}
@@ -92,6 +168,7 @@ volumeMounts: [{name: bundles, mountPath: /bundles, readOnly: true}, {name: conf
     - {name: {{ $name }}, containerPort: {{ $port }}}
     {{- end }}
   resources: {{ toJson (get .root.Values .name).resources }}
+  {{- include "kibubu.envAndProbes" (merge (dict "probes" (include "kibubu.probes" . | fromYaml)) .) | nindent 2 }}
   {{- include "kibubu.confined" . | nindent 2 }}
   {{- include "kibubu.mounts" . | nindent 2 }}
 {{- end }}

@@ -37,9 +37,7 @@ spec:
     spec:
       backoffLimit: 1
       template:
-        metadata: {labels: {app: backup, app.kubernetes.io/part-of: kibubu}}
-        spec:
-          {{- include "kibubu.pod" $ | nindent 10 }}
+        {{- include "kibubu.pod" (dict "root" $ "name" "backup" "labels" (dict "app" "backup")) | nindent 8 }}
           serviceAccountName: {{ $name }}
           restartPolicy: Never
           containers:
@@ -48,6 +46,7 @@ spec:
               command: [kubectl, exec, {{ $pod }}, --container=backup, --]
               args: [nice, python, -m, node.backups, --config, /etc/kibubu/node/config.toml, --work, /backup, store]
               resources: {requests: {cpu: 10m, memory: 64Mi}}
+              {{- include "kibubu.envAndProbes" (dict "root" $ "name" "backup") | nindent 14 }}
               {{- include "kibubu.confined" $ | nindent 14 }}
 {{- end }}
 
@@ -84,9 +83,7 @@ spec:
 {{- /* A pod template that runs `command` with the console's bundle and its backup repository. */}}
 {{- define "kibubu.consoleBackup" -}}
 {{- $own := dict "root" .root "name" "review" "host" "review" -}}
-metadata: {labels: {app: console-backup, app.kubernetes.io/part-of: kibubu}}
-spec:
-  {{- include "kibubu.pod" .root | nindent 2 }}
+{{ include "kibubu.pod" (dict "root" .root "name" "backup" "labels" (dict "app" "console-backup")) }}
   automountServiceAccountToken: false
   initContainers:
     {{- include "kibubu.install" $own | nindent 4 }}
@@ -96,6 +93,7 @@ spec:
       command: {{ toJson .command }}
       envFrom: [{secretRef: {name: {{ quote .root.Values.backup.consoleSecret }}}}]
       resources: {requests: {cpu: 100m, memory: 256Mi}}
+      {{- include "kibubu.envAndProbes" (dict "root" .root "name" "backup") | nindent 6 }}
       {{- include "kibubu.confined" . | nindent 6 }}
       {{- include "kibubu.mounts" . | nindent 6 }}
   volumes:

@@ -25,6 +25,16 @@
     {{- $problems = append $problems (printf "connectors.inboundPorts: %d is below 1024, or is one of the connector's own ports" (int .)) }}
   {{- end }}
 {{- end }}
+{{- $services := .Files.Get "services.yaml" | fromYaml }}
+{{- range $name := concat (keys $services | sortAlpha) (list "backup" "desk") }}
+  {{- $probes := dict }}
+  {{- with get $services $name }}{{ $probes = include "kibubu.probes" (dict "name" $name "service" .) | fromYaml }}{{ end }}
+  {{- range $kind, $_ := dig "pod" "probes" dict (get $.Values $name | default dict) }}
+    {{- if not (hasKey $probes $kind) }}
+      {{- $problems = append $problems (printf "%s.pod.probes.%s: these pods have no such probe" $name $kind) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- $hour := "([01]?[0-9]|2[0-3])" }}
 {{- if not (regexMatch (printf "^(\\*(/([1-9]|1[0-2]))?|%s(,%s)*)$" $hour $hour) .Values.backup.hours) }}
   {{- $problems = append $problems "backup.hours: must be \"*\", a step such as \"*/2\", or a list of hours such as \"1,13\"" }}

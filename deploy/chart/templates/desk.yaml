@@ -6,9 +6,7 @@ spec:
   replicas: 0
   selector: {matchLabels: {app: desk}}
   template:
-    metadata: {labels: {app: desk, app.kubernetes.io/part-of: kibubu}}
-    spec:
-      {{- include "kibubu.pod" . | nindent 6 }}
+    {{- include "kibubu.pod" (dict "root" . "name" "desk" "labels" (dict "app" "desk")) | nindent 4 }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 1
       containers:
@@ -16,7 +14,8 @@ spec:
           image: {{ include "kibubu.image" (dict "root" . "name" "node") }}
           command: [sleep, infinity]
           workingDir: /tmp
-          env: [{name: KIBUBU_CLUSTER, value: /tmp/cluster.toml}]
+          {{- $env := list (dict "name" "KIBUBU_CLUSTER" "value" "/tmp/cluster.toml") }}
+          {{- include "kibubu.envAndProbes" (dict "root" . "name" "desk" "env" $env) | nindent 10 }}
           volumeMounts: [{name: tmp, mountPath: /tmp}]
           {{- include "kibubu.confined" . | nindent 10 }}
       volumes: [{name: tmp, emptyDir: {medium: Memory}}]

@@ -25,24 +25,12 @@ spec:
   {{- end }}
   selector: {matchLabels: {{ toJson $selector }}}
   template:
-    metadata: {labels: {{ toJson (merge (dict "app.kubernetes.io/part-of" "kibubu") $selector) }}}
-    spec:
-      {{- include "kibubu.pod" $ | nindent 6 }}
+    {{- include "kibubu.pod" (merge (dict "labels" $selector) $own) | nindent 4 }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
       {{- if $.Values.backup.enabled }}
       shareProcessNamespace: true  # LMDB's lock file identifies readers, such as a backup, by their process IDs.
       {{- end }}
-      {{- with $values.nodeSelector }}
-      nodeSelector: {{ toJson . }}
-      {{- end }}
-      {{- with $values.tolerations }}
-      tolerations: {{ toJson . }}
-      {{- end }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: {{ quote $values.topologyKey }}, labelSelector: {matchLabels: {app: node}}}
       initContainers:
         {{- if $single }}
         # The secret has every node's bundle, so only this pod's file is mounted. Such a mount is never updated.
@@ -60,9 +48,6 @@ spec:
       containers:
         {{- if not $.Values.restoreMode }}
         {{- include "kibubu.container" $own | nindent 8 }}
-          startupProbe: {tcpSocket: {port: metrics}, failureThreshold: 180}  # Allows time to compile and open the ledger.
-          livenessProbe: {httpGet: {port: metrics, path: /metrics}, timeoutSeconds: 10, failureThreshold: 6}
-          readinessProbe: {exec: {command: [python, -m, cluster.host.ready]}, timeoutSeconds: 10}
         {{- end }}
         {{- if not $single }}
         {{- include "kibubu.renew" $own | nindent 8 }}
@@ -74,6 +59,7 @@ spec:
           command: [sleep, infinity]
           envFrom: [{secretRef: {name: {{ quote $.Values.backup.secret }}}}]
           resources: {requests: {cpu: 100m, memory: 512Mi}}
+          {{- include "kibubu.envAndProbes" (dict "root" $ "name" "backup") | nindent 10 }}
           {{- include "kibubu.confined" $ | nindent 10 }}
           {{- include "kibubu.mounts" $ | nindent 10 }}
             - {name: backup, mountPath: /backup}

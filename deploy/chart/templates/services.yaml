@@ -17,16 +17,9 @@ spec:
       spec: {{- include "kibubu.claim" $values.storage | nindent 8 }}
   {{- end }}
   template:
-    metadata: {labels: {app: {{ $name }}, app.kubernetes.io/part-of: kibubu}}
-    spec:
-      {{- include "kibubu.pod" $ | nindent 6 }}
+    {{- include "kibubu.pod" (merge (dict "labels" (dict "app" $name)) $own) | nindent 4 }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector: {matchLabels: {app: {{ $name }}}}
       initContainers:
         {{- include "kibubu.install" $own | nindent 8 }}
         {{- if and (eq $name "edge") $.Values.redis.host }}
@@ -36,23 +29,7 @@ spec:
         {{- end }}
       containers:
         {{- include "kibubu.container" $own | nindent 8 }}
-          {{- if has $name (list "edge" "api") }}
-          # Readiness does not need a leader. Without one, callers must still get a screen or an error to act on.
-          startupProbe: {httpGet: {port: http, path: /livez}, periodSeconds: 2, failureThreshold: 150}
-          livenessProbe: {httpGet: {port: http, path: /livez}, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {port: http, path: /livez}, timeoutSeconds: 5}
-          {{- else }}
-          startupProbe: {tcpSocket: {port: {{ ternary "grpc" "metrics" (eq $name "fraud") }}}, failureThreshold: 60}
-          livenessProbe: {httpGet: {port: metrics, path: /metrics}, timeoutSeconds: 10, failureThreshold: 6}
-          {{- end }}
-          {{- if eq $name "fraud" }}
-          readinessProbe: {tcpSocket: {port: grpc}}
-          {{- else if eq $name "review" }}
-          readinessProbe:  # The console accepts only known host names, and its listen address is one.
-            httpGet: {port: http, path: /healthz, httpHeaders: [{name: Host, value: "0.0.0.0:{{ $service.ports.http }}"}]}
-            timeoutSeconds: 5
-          {{- end }}
-          {{- if $service.public }}
+          {{- if or $service.public (eq $name "fraud") }}
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}  # Lets the Service stop routing to this pod.
           {{- end }}
         {{- include "kibubu.renew" $own | nindent 8 }}

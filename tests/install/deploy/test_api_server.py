@@ -150,6 +150,12 @@ def test_the_restricted_policy_admits_every_pod_of_the_chart_and_refuses_a_privi
     assert 'violates PodSecurity "restricted' in refusal_of_privileged(installed, pods["node-0"])
 
 
+def test_an_upgrade_prints_the_manuals_commands_that_restart_the_nodes(installed, helm_namespace):
+    notes = upgrade(installed, "--values=deploy/chart/values-pilot.yaml", "--dry-run=server", "--hide-secret")
+    commands = manual_block("for pod in").replace("pod/node-{0,1,2}-0", "pod node-0-0 node-1-0 node-2-0")
+    assert " ".join(commands.split()) in " ".join(notes.replace(f" -n {helm_namespace}", "").split())
+
+
 def test_a_backup_job_may_enter_only_the_pod_of_its_own_node(installed, helm_namespace):
     def may(*action):
         account = f"--as=system:serviceaccount:{helm_namespace}:backup-node-1"

@@ -12,6 +12,7 @@ import yaml
 from cluster.host import bundle, installing
 from cluster.host.services import SERVICES
 from tests.install.deploy.chart import (
+    CHART,
     RefusedError,
     command_of,
     kustomize_manifests,
@@ -21,9 +22,11 @@ from tests.install.deploy.chart import (
     render,
 )
 from tests.install.environments import ROOT, run
+from tests.install.person import PROJECT
 
 pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 INGRESS, PROMETHEUS = {"kibubu-ingress": "true"}, {"kibubu-metrics": "true"}  # Labels of other namespaces.
+ZONE = "topology.kubernetes.io/zone"
 
 
 @functools.cache
@@ -75,6 +78,73 @@ def test_nodes_never_share_a_machine_and_never_restart_together():
     assert budget == {"minAvailable": 4, "selector": {"matchLabels": {"app": "node"}}}
     schedules = [one["spec"]["schedule"] for one in objects if one["kind"] == "CronJob"]
     assert schedules == [f"{minute} * * * *" for minute in (0, 12, 24, 36, 48, 55)]
+
+
+def render_values(folder, values, *settings):
+    (folder / "values.yaml").write_text(yaml.safe_dump(values))
+    return render("prometheus.enabled=false", *settings, options=("--values", folder / "values.yaml"))
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_the_pod_settings_reach_every_workload(tmp_path, is_shared):
+    def settings(name):
+        term = {"matchExpressions": [{"key": name, "operator": "Exists"}]}
+        return {
+            "priorityClassName": name,
+            "nodeSelector": {"pool": name},
+            "tolerations": [{"key": name}],
+            "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}},
+            "annotations": {"owner": name},
+            "env": [{"name": "OWNER", "value": name}],
+            "requireZoneSpread": True,
+        }
+
+    values = {"pod": settings("all")}
+    if not is_shared:
+        values |= {name: {"pod": settings(name)} for name in (*SERVICES, "backup", "desk")}
+    templates = pod_templates(render_values(tmp_path, values, "smpp.replicas=1"))
+    templates |= pod_templates(
+        [named(render_values(tmp_path, values, "restoreMode=true"), "console-restore", "Deployment")]
+    )
+    for template in templates.values():
+        spec, app = template["spec"], template["metadata"]["labels"]["app"]
+        [spread] = spec["topologySpreadConstraints"]
+        found = spec | spec["affinity"] | template["metadata"] | {"env": spec["containers"][0]["env"][-1:]}
+        found["requireZoneSpread"] = spread["whenUnsatisfiable"] == "DoNotSchedule"
+        expected = settings("all" if is_shared else app.removeprefix("console-"))
+        assert {key: found[key] for key in expected} == expected
+        assert (spread["topologyKey"], spread["labelSelector"]) == (ZONE, {"matchLabels": {"app": app}})
+    assert templates["node-0"]["spec"]["containers"][-1]["env"] == settings("all" if is_shared else "backup")["env"]
+
+
+def test_a_workload_overrides_single_settings_and_the_nodes_released_ones_still_apply(tmp_path):
+    values = {
+        "pod": {"tolerations": [{"key": "all"}], "probes": {"liveness": {"periodSeconds": 7, "timeoutSeconds": 8}}},
+        "node": {"nodeSelector": {"disk": "ssd"}, "tolerations": [{"key": "ledger"}]},
+        "edge": {"pod": {"tolerations": [], "probes": {"liveness": {"timeoutSeconds": 9}}}},
+    }
+    pods = {name: one["spec"] for name, one in pod_templates(render_values(tmp_path, values)).items()}
+    assert (pods["node-0"]["nodeSelector"], pods["node-0"]["tolerations"]) == ({"disk": "ssd"}, [{"key": "ledger"}])
+    assert (pods["edge"].get("tolerations"), pods["api"]["tolerations"]) == (None, [{"key": "all"}])
+    for name, timeout_s in (("node-0", 8), ("edge", 9), ("fraud", 8)):
+        probe = pods[name]["containers"][0]["livenessProbe"]
+        assert (probe["periodSeconds"], probe["timeoutSeconds"], probe["failureThreshold"]) == (7, timeout_s, 6)
+
+
+def test_the_pilot_keeps_two_sidecars_and_two_edges_and_fits_two_of_its_machines():
+    objects = render("prometheus.enabled=false", options=("--values", CHART / "values-pilot.yaml"))
+    replicas = {
+        one["metadata"]["name"]: one["spec"]["replicas"] for one in objects if "replicas" in one.get("spec", ())
+    }
+    requests = [
+        container["resources"]["requests"]
+        for name, template in pod_templates(objects).items()
+        for container in template["spec"]["containers"] * replicas.get(name, 0)
+        if name != "node-2"
+    ]
+    assert replicas["fraud"] == replicas["edge"] == 2
+    assert sum(int(one["cpu"].removesuffix("m")) for one in requests) <= 2 * 1_500  # Kubernetes needs the rest.
+    assert sum(int(one["memory"][:-2]) * {"Mi": 1, "Gi": 1_024}[one["memory"][-2:]] for one in requests) <= 2 * 6_144
 
 
 def rules_for(objects, labels, direction):
@@ -179,9 +249,9 @@ def test_an_alert_fires_when_a_nodes_pod_disappears(tmp_path):
 
 
 def test_the_nodes_can_have_a_newer_image_than_the_other_services():
-    templates = pod_templates(render("node.imageTag=0.3.0"))
+    templates = pod_templates(render("node.imageTag=next"))
     tags = {name: one["spec"]["containers"][0]["image"].rpartition(":")[2] for name, one in templates.items()}
-    assert (tags["node-1"], tags["edge"], tags["review"]) == ("0.3.0", "0.2.0", "0.2.0")
+    assert (tags["node-1"], tags["edge"], tags["review"]) == ("next", PROJECT["version"], PROJECT["version"])
 
 
 @pytest.mark.parametrize(("name", "server"), [("edge", "redis"), ("review", "postgresql")])
@@ -223,6 +293,11 @@ def test_a_pod_does_not_start_unless_its_bundle_names_the_server_of_the_values(t
         ("connectors.inboundPorts={7146}", "connectors.inboundPorts: 7146"),
         ("backup.hours=0 * * * *", "backup.hours: must be"),
         ("backup.consoleSecret=backup", "backup.consoleSecret: must differ"),
+        ("pod.priorityClassName=Not A Name", "/pod/priorityClassName"),
+        ("desk.pod.annotation.a=b", "'annotation' not allowed"),
+        ("backup.pod.env[0].value=b", "/backup/pod/env/0"),
+        ("node.pod.probes.startup.periodSeconds=0", "/node/pod/probes/startup/periodSeconds"),
+        ("sms.pod.probes.readiness.periodSeconds=5", "sms.pod.probes.readiness: these pods have no such probe"),
         ("restoreMode=true,backup.enabled=false", "restoreMode: needs"),
     ],
 )

@@ -277,6 +277,27 @@ async def test_a_connection_that_was_forgotten_on_the_way_is_made_anew_after_a_f
     assert await client.score(ROWS) is not None
 
 
+async def test_it_moves_to_another_sidecar_behind_the_same_address_when_its_own_stops(
+    certificates: Callable[[str], TlsPaths],
+) -> None:
+    """The proxy stands for a Kubernetes Service, which sends only new connections to the other sidecar."""
+    evicted, other, mine = Sidecar(), Sidecar(), certificates("node")
+    first, first_port = await serve(evicted, certificates("fraud"))
+    second, second_port = await serve(other, certificates("fraud"))
+    async with Firewall(first_port) as service:
+        client = FraudClient(service.address, mine.ca, mine.cert, mine.key, 10_000, NodeMetrics(CollectorRegistry()))
+        kept = asyncio.create_task(client.keep_connected())
+        assert await client.score(ROWS) is not None
+        service._port = second_port
+        await first.stop(0.1)
+        await asyncio.wait_for(other.first_calls.get(), 30)
+        assert await client.score(ROWS) is not None
+        assert (evicted.calls, other.calls) == (1, 1)
+        kept.cancel()
+        await client.close()
+    await second.stop(None)
+
+
 async def test_a_forgotten_connection_is_found_while_nobody_pays(
     behind_firewall: tuple[Firewall, FraudClient], sidecar: Sidecar, monkeypatch: pytest.MonkeyPatch
 ) -> None:
