@@ -288,8 +288,9 @@ async def test_it_moves_to_another_sidecar_behind_the_same_address_when_its_own_
         client = FraudClient(service.address, mine.ca, mine.cert, mine.key, 10_000, NodeMetrics(CollectorRegistry()))
         kept = asyncio.create_task(client.keep_connected())
         assert await client.score(ROWS) is not None
-        service._port = second_port
+        service._port, stream = second_port, client._connection.stream.open()
         await first.stop(0.1)
+        await stream.code()  # A request on the ending stream would be unscored.
         await asyncio.wait_for(other.first_calls.get(), 30)
         assert await client.score(ROWS) is not None
         assert (evicted.calls, other.calls) == (1, 1)
