@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from sqlalchemy import select
 from sqlalchemy.exc import SQLAlchemyError
 
 from console.access import disabled_users
@@ -41,7 +42,6 @@ from kibubu_admin.access.console_users import OPERATIONS, ConsoleUserError
 from kibubu_admin.calls import Caller, ask_leader
 from kibubu_client import KibubuError
 from kibubu_process import restic
-from kibubu_process.append_only import is_append_only
 from kibubu_process.config import ConfigError
 from kibubu_tables.problems import TableError
 from kibubu_tables.table import ReadOptions
@@ -49,6 +49,8 @@ from kibubu_tables.table import ReadOptions
 _TAG = "kibubu-console"
 _ON_HOST = "(host)"  # the person in the audit log; no user can have this name
 _CURRENT_S = 86_400
+_DAY_NS = 86_400 * 10**9
+_REPAIR_ADVICE = "if the repository is damaged, see docs/operate/console-database.md#repair-the-repository"
 _KEPT = ("--keep-hourly=48", "--keep-daily=35", "--keep-monthly=120")
 
 
@@ -82,24 +84,42 @@ def back_up(config: ConsoleConfig, path: Path) -> dict[str, Any]:
 
 
 def store(config: ConsoleConfig) -> dict[str, Any]:
-    """Add a backup to the restic repository of the environment, read it back, and expire old backups if it may."""
+    """Add a backup to the restic repository of the environment, read it back, and expire old backups if it may.
+
+    The first run of each day also reads the whole repository. A run is recorded only if every step succeeds, so after
+    damage each run checks again, and the alert on the backup's age fires until the repository is repaired.
+    """
     try:
-        may_delete = not is_append_only(os.environ)
+        may_delete = not restic.is_append_only(os.environ)
     except ValueError as error:
         raise MaintenanceError(str(error)) from error
-    taken_ns = time.time_ns()
+    taken_ns, repository = time.time_ns(), restic.Restic()
+    with closing(_existing(config)) as records, records.reading() as db:
+        last_ns = db.scalar(select(access.last_backup.c.time_ns)) or 0
+    try:
+        done = _upload_and_compare(config, repository)
+        if last_ns // _DAY_NS != taken_ns // _DAY_NS:
+            own = [one.id for one in repository.snapshots() if one.tag in (_TAG, restic.UNREADABLE)]
+            if damaged := repository.unreadable(own):
+                raise restic.ResticError(f"these backups cannot be read: {' '.join(sorted(damaged))}")
+        if may_delete:
+            # By default restic keeps the newest backups of each host name, and every container has a new name.
+            restic.run_in_turn("forget", f"--tag={_TAG}", "--group-by=tags", "--prune", *_KEPT)
+    except restic.ResticError as error:
+        raise MaintenanceError(f"{error}; {_REPAIR_ADVICE}") from error
+    with closing(_existing(config)) as records, records.transaction() as db:
+        upsert(db, access.last_backup, {"number": 1, "time_ns": taken_ns})
+    return done
+
+
+def _upload_and_compare(config: ConsoleConfig, repository: restic.Restic) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
         done = back_up(config, path := Path(folder) / FILE_NAME)
-        digest, snapshot_id = _digest(path), restic.upload(path.parent, _TAG)
+        digest, snapshot_id = _digest(path), repository.upload(path.parent, _TAG)
         with path.open("wb") as file:
             restic.run_in_turn("dump", snapshot_id, f"/{FILE_NAME}", output=file.fileno())
         if _digest(path) != digest:
-            raise MaintenanceError(f"the backup {snapshot_id} differs from what was uploaded; run `restic check`")
-    with closing(_existing(config)) as records, records.transaction() as db:
-        upsert(db, access.last_backup, {"number": 1, "time_ns": taken_ns})
-    if may_delete:
-        # By default restic keeps the newest backups of each host name, and every container has a new name.
-        restic.run_in_turn("forget", f"--tag={_TAG}", "--group-by=tags", "--prune", *_KEPT)
+            raise restic.ResticError(f"the backup {snapshot_id} differs from what was uploaded")
     return done
 
 

@@ -520,12 +520,20 @@ groups:
         annotations:
           summary: "The newest verified backup is more than three hours old."
           runbook: "Read `journalctl -u kibubu-backup`, and run `kibubu status` to see whether a node lags. See docs/operate/hosts/backups.md"
+      # A backup can be stored and verified although the repository is too damaged to be pruned.
+      - alert: KibubuBackupFails
+        expr: kibubu_backup_failed > 0
+        for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: "The scheduled backups of node {{ $labels.node }} have ended with an error for three hours."
+          runbook: "Read `journalctl -u kibubu-backup` on the node's host. See docs/operate/hosts/backups.md"
       - alert: KibubuConsoleBackupIsOld
         expr: time() - max(kibubu_review_backup_timestamp_seconds) > 3600
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: "The console's audit log and cases have no readable backup from the last three hours."
+          summary: "The backups of the console's audit log and cases have not succeeded for three hours, or their repository is damaged."
           runbook: "Read `journalctl -u kibubu-console-backup` on the console's host. See docs/operate/console-database.md"
       - alert: KibubuBackupStoreDamaged
         expr: max(kibubu_backup_store_damaged) > 0

@@ -18,19 +18,18 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from kibubu_process.append_only import is_append_only
 from kibubu_process.logs import log_refusal
 from kibubu_process.observability import start_observability
-from kibubu_process.restic import BackupError, ResticError
+from kibubu_process.restic import BackupError, Restic, ResticError, is_append_only
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
 from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
 from node.backups.node_store import FAILURES, store_config
 from node.backups.pruning import KEEP_ALL_DAYS, Protection, prune, record_arrivals
-from node.backups.restic import Restic
 from node.backups.restoring import age_of, plan_restore, restore_copy
 from node.backups.storing import BackupSite, remove_outdated, store_copy
 from node.service.config import load_config
 from node.storage.books.ledger_store import StoreConfig
+from node.storage.ledger_end import BACKUP_FAILED
 
 _PRUNING = ("prune", "prune-repair", "arrivals")
 _log = logging.getLogger("kibubu.backup")
@@ -82,6 +81,18 @@ def _count_in(environment: Mapping[str, str], variable: str, default: int) -> in
 
 
 def run_timed_backup(site: BackupSite, environment: Mapping[str, str]) -> None:
+    """Run the scheduled backup, and set the node's metric for whether it failed at any step."""
+    flag = site.data_folder / BACKUP_FAILED
+    try:
+        _store_check_and_remove(site, environment)
+    except Exception:
+        with suppress(OSError):  # The original error is more useful.
+            flag.touch()
+        raise
+    flag.unlink(missing_ok=True)
+
+
+def _store_check_and_remove(site: BackupSite, environment: Mapping[str, str]) -> None:
     """Store a backup copy, check the repository if a check is due, and remove old copies if this host may."""
     retention = retention_in(environment)
     is_due = is_check_due(site, _count_in(environment, "KIBUBU_CHECK_HOURS", CHECK_HOURS))

@@ -7,7 +7,6 @@ copies. Deleting them is left to a person, because a copy with one bad chunk may
 
 from __future__ import annotations
 
-import logging
 import time
 
 from kibubu_process.restic import BackupError
@@ -18,7 +17,6 @@ from node.storage.ledger_end import STORE_DAMAGED
 
 CHECK_HOURS = 24
 _LAST_CHECK = "last-store-check"  # an empty file in the work folder, whose modification time counts
-_log = logging.getLogger("kibubu.backup")
 
 
 def is_check_due(site: BackupSite, interval_hours: int) -> bool:
@@ -37,13 +35,7 @@ def check_store(site: BackupSite) -> Catalog:
     """Read the whole store and return the catalogue. Mark unreadable copies as damaged, and unmark readable ones."""
     with site.scratch():
         catalog = site.catalog()
-        unreadable: set[str] = set()
-        if errors := site.store.check():
-            _log.warning(
-                "restic found errors in the store, so each copy is now read to find the damaged ones: %s", errors
-            )
-            unreadable = {one.id for one in catalog.copies if not site.store.can_read(one.id)}
-        catalog = _mark_damaged(site, catalog, unreadable)
+        catalog = _mark_damaged(site, catalog, site.store.unreadable(one.id for one in catalog.copies))
         record_check(site)
         return catalog
 

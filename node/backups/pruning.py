@@ -14,10 +14,9 @@ from typing import Literal
 
 import msgspec
 
-from kibubu_process.restic import BackupError
+from kibubu_process.restic import UNREADABLE, BackupError, Snapshot
 from node.backups.catalog import Catalog, Copy, Retention
 from node.backups.damage import check_store, is_check_due, record_check
-from node.backups.restic import UNREADABLE, Snapshot
 from node.backups.storing import BackupSite
 from node.storage.disk.files import write_durably
 

@@ -11,9 +11,8 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from kibubu_process.restic import BackupError, StoreLockedError
+from kibubu_process.restic import BackupError, Restic, StoreLockedError
 from node.backups.catalog import Catalog, Copy, Retention, Upload, tag_of
-from node.backups.restic import Restic
 from node.ledger import generation
 from node.storage.backup import is_running, restore, take
 from node.storage.books.ledger_store import LedgerStore, StoreConfig

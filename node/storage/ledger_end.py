@@ -19,6 +19,7 @@ from node.storage.manifest import DATA, crashes_its_reader
 
 LAST_BACKUP, LAST_CHECKED_BACKUP = "last-backup", "last-checked-backup"  # files in the node's data folder
 STORE_DAMAGED = "backup-store-damaged"  # an empty file there that exists while the backup store has damaged copies
+BACKUP_FAILED = "backup-failed"  # an empty file there that exists if the last scheduled backup failed
 MARK_FORMAT = 1
 
 

@@ -7,6 +7,7 @@ under "References".
 import hashlib
 import json
 import os
+import time
 from base64 import b64encode
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -16,7 +17,8 @@ PASSWORD = "for this test"
 _POLYNOMIAL = "3da3358b4dc173"  # irreducible and of degree 53, as the chunker requires
 
 
-def use_new_repository(folder, monkeypatch, *, is_left_locked=False):
+def use_new_repository(folder, monkeypatch, *, locked_at_s=None):
+    """`locked_at_s` is the time of an exclusive lock, such as a prune leaves when it is killed on another host."""
     master, salt = os.urandom(64), os.urandom(64)
     parts = {"encrypt": master[:32], "mac": {"k": master[32:48], "r": master[48:]}}
     derived = hashlib.scrypt(PASSWORD.encode(), salt=salt, n=2, r=1, p=1)
@@ -26,12 +28,24 @@ def use_new_repository(folder, monkeypatch, *, is_left_locked=False):
     (folder / "keys" / hashlib.sha256(key).hexdigest()).write_bytes(key)
     config = {"version": 2, "id": os.urandom(32).hex(), "chunker_polynomial": _POLYNOMIAL}
     (folder / "config").write_bytes(_encrypted(master, config))
-    if is_left_locked:
-        lock = _encrypted(master, {"time": "2020-01-01T00:00:00Z", "exclusive": True, "hostname": "gone", "pid": 1})
+    if locked_at_s is not None:
+        locked_at = time.strftime("%FT%TZ", time.gmtime(locked_at_s))
+        lock = _encrypted(master, {"time": locked_at, "exclusive": True, "hostname": "gone", "pid": 1})
         (folder / "locks" / hashlib.sha256(lock).hexdigest()).write_bytes(lock)
     monkeypatch.setenv("RESTIC_REPOSITORY", str(folder))
     monkeypatch.setenv("RESTIC_PASSWORD", PASSWORD)
     return folder
+
+
+def files_in(folder):
+    return sorted((path for path in folder.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size)
+
+
+def flip_byte(path):
+    data = bytearray(path.read_bytes())
+    data[40] ^= 1
+    path.chmod(0o600)
+    path.write_bytes(data)
 
 
 def _json(value):

@@ -5,7 +5,7 @@ import shutil
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from node.backups.restic import Snapshot
+from kibubu_process.restic import Restic, Snapshot
 from node.backups.storing import BackupSite, store_copy
 from node.ledger.entry import encode_entry
 from node.storage.disk.host import own_folder
@@ -48,6 +48,8 @@ class FolderStore:
 
     def can_read(self, snapshot_id):
         return snapshot_id not in self.damaged
+
+    unreadable = Restic.unreadable
 
     def rebuild_index(self):
         """Plain folders have no index."""

@@ -2,10 +2,9 @@
 
 import pytest
 
-from kibubu_process.restic import BackupError
+from kibubu_process.restic import UNREADABLE, BackupError, Snapshot
 from node.backups.__main__ import retention_in
 from node.backups.catalog import Catalog, Copy, Restore, Retention, Upload, tag_of
-from node.backups.restic import UNREADABLE, Snapshot
 from node.ledger.generation import Generation
 from tests.backups.sites import START_NS, START_S
 

@@ -10,14 +10,13 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
-from kibubu_process.restic import BackupError, StoreLockedError
+from kibubu_process.restic import LOCKED_PAUSE_S, LOCKED_TRIES_MAX, BackupError, Restic, StoreLockedError
 from node.backups.__main__ import run_timed_backup
 from node.backups.catalog import LATEST, Catalog, Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.damage import check_store, is_check_due, repair_store
-from node.backups.restic import Restic
 from node.service.rpc.metrics import StorageCollector
 from node.storage.disk.free_space import FreeBytes, SpaceLevel
-from tests.backups.repository import use_new_repository
+from tests.backups.repository import files_in, flip_byte, use_new_repository
 from tests.backups.sites import empty_site, go_on, running, site_with_people, stored
 
 needs_restic = pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed")
@@ -28,26 +27,15 @@ def repository(tmp_path, monkeypatch):
     return use_new_repository(tmp_path / "store", monkeypatch)
 
 
-def files_in(folder):
-    return sorted((path for path in folder.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size)
-
-
-def flip_byte(path):
-    data = bytearray(path.read_bytes())
-    data[40] ^= 1
-    path.chmod(0o600)
-    path.write_bytes(data)
-
-
 def truncate(path):
     path.chmod(0o600)
     os.truncate(path, 100)
 
 
-def damage_metric(site):
+def damage_metric(site, name="kibubu_backup_store_damaged"):
     registry = CollectorRegistry()
     registry.register(StorageCollector(SimpleNamespace(free=FreeBytes(7, 8, 9), room=SpaceLevel.LOW), site.data_folder))
-    return registry.get_sample_value("kibubu_backup_store_damaged")
+    return registry.get_sample_value(name)
 
 
 def timed_backup(site, **environment):
@@ -104,6 +92,39 @@ def test_repair_keeps_readable_copies_and_the_record_of_restores(repository, tmp
     assert repair(site) == [bad.id]
     catalog = site.catalog()
     assert (catalog.copies, catalog.restores, site.store.check()) == ([good], [restore], "")
+
+
+@pytest.mark.long
+@needs_restic
+def test_a_backup_waits_until_the_lock_of_a_prune_that_was_killed_elsewhere_expires(tmp_path, monkeypatch, clock):
+    expiry_s = 30 * 60
+    assert expiry_s < (LOCKED_TRIES_MAX - 2) * LOCKED_PAUSE_S  # The last attempt to unlock comes after this time.
+    monkeypatch.setattr("kibubu_process.restic.LOCKED_PAUSE_S", 0.2)
+    site, expires_at_s = site_with_people(tmp_path / "host", Restic()), int(time.time()) + 3
+    use_new_repository(tmp_path / "store", monkeypatch, locked_at_s=expires_at_s - expiry_s)
+    timed_backup(site)
+    assert time.time() > expires_at_s
+    assert len(site.catalog().copies) == 1
+
+
+@pytest.mark.long
+@needs_restic
+def test_a_damaged_index_and_a_failure_to_prune_are_reported_until_they_are_repaired(repository, tmp_path, clock):
+    def fails(reason):
+        with pytest.raises(BackupError, match=reason):
+            timed_backup(site)
+        assert damage_metric(site, "kibubu_backup_failed") == 1
+
+    site = site_with_people(tmp_path / "host", Restic())
+    timed_backup(site)
+    flip_byte(files_in(repository / "index")[0])
+    fails("kibubu backups repair")
+    assert repair(site) == []
+    (snapshot := repository / "snapshots" / ("ab" * 32)).write_bytes(bytes(100))
+    fails("no old copy is removed while snapshot abababab cannot be read")
+    snapshot.unlink()
+    timed_backup(site)
+    assert damage_metric(site, "kibubu_backup_failed") == 0
 
 
 def test_timer_finds_damage_in_an_old_copy_when_the_check_is_due(site):

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.backups.restic import Restic
+from kibubu_process.restic import Restic
 from node.backups.restoring import plan_restore, restore_copy
 from node.service.jobs.personal_data import PersonalDataJob, keep_erasure_lists
 from node.storage.data_folder import open_data_folder

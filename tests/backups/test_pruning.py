@@ -15,12 +15,11 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.commands.backups import backups
-from kibubu_process.restic import BackupError
+from kibubu_process.restic import UNREADABLE, BackupError, Restic, Snapshot
 from node.backups.__main__ import run_pruning, run_timed_backup
 from node.backups.catalog import Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.damage import check_store, repair_store
 from node.backups.pruning import ARRIVALS, Protection, prune, record_arrivals
-from node.backups.restic import UNREADABLE, Restic, Snapshot
 from tests.backups.sites import FolderStore, empty_site, go_on, running, site_with_people
 from tests.ussd_edge.redis_servers import HOST, held_port
 

@@ -6,9 +6,8 @@ import time
 
 import pytest
 
-from kibubu_process.restic import BackupError, StoreLockedError
+from kibubu_process.restic import BackupError, Restic, StoreLockedError
 from node.backups.catalog import Retention
-from node.backups.restic import Restic
 from tests.backups.sites import site_with_people, stored
 
 

@@ -99,6 +99,7 @@ def examined(layout: Layout) -> tuple[int, list[Finding]]:
         ({CHECKED: 0, TAKEN: NOW_S - 48 * 3_600}, (WARNING, "backups")),
         ({CHECKED: 0, TAKEN: NOW_S - 48 * 3_600 - 1}, (PROBLEM, "backups")),
         ({"kibubu_backup_store_damaged": 1}, (PROBLEM, "backups")),
+        ({"kibubu_backup_failed": 1}, (WARNING, "backups")),
         ({"kibubu_certificate_expires_timestamp_seconds": NOW_S + 1}, (WARNING, "certificates")),
         ({"kibubu_certificate_expires_timestamp_seconds": NOW_S}, (PROBLEM, "certificates")),
         ({"kibubu_https_expires_timestamp_seconds": NOW_S + 14 * 86_400}, None),

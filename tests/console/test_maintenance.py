@@ -21,7 +21,7 @@ from console.database.columns import Text
 from console.database.tables import bank, cases, metadata, sanctions
 from console.records import Records
 from console.state import AppState
-from tests.backups.repository import use_new_repository
+from tests.backups.repository import files_in, flip_byte, use_new_repository
 from tests.console.access.invited import is_inside
 from tests.console.conftest import database_table
 from tests.console.database.released import released_file
@@ -175,7 +175,7 @@ def test_the_timed_backup_is_restored_from_restic(run, released, place, tmp_path
 @pytest.mark.long
 @pytest.mark.skipif(shutil.which("restic") is None, reason="restic is not installed")
 def test_the_timed_backup_removes_the_lock_of_a_killed_prune(run, released, tmp_path, monkeypatch):
-    repository = use_new_repository(tmp_path / "repository", monkeypatch, is_left_locked=True)
+    repository = use_new_repository(tmp_path / "repository", monkeypatch, locked_at_s=0)
     monkeypatch.setattr("kibubu_process.restic.LOCKED_PAUSE_S", 0)
     with pytest.raises(maintenance.restic.StoreLockedError):
         maintenance.restic.run("backup", "--stdin", text="any")
@@ -201,17 +201,47 @@ def test_the_timed_backup_expires_the_backups_of_earlier_containers(run, release
     assert "replaced" not in hosts
 
 
+@pytest.mark.long
+@pytest.mark.skipif(shutil.which("restic") is None, reason="restic is not installed")
+@pytest.mark.parametrize("place", ["sqlite"], indirect=True)
+def test_damage_to_an_old_backup_fails_every_run_from_the_next_day_until_it_is_repaired(
+    run, released, place, tmp_path, monkeypatch
+):
+    folder, restic = use_new_repository(tmp_path / "repository", monkeypatch), maintenance.restic
+    monkeypatch.setattr(maintenance, "time", clock := SimpleNamespace(time_ns=lambda: 86_400 * 10**9, time=time.time))
+    run("import", released)
+    restic.run("backup", "--stdin", "--tag=kibubu-console", "--time=2020-01-01 00:00:00", text=os.urandom(999).hex())
+    (old,), pack = restic.Restic().snapshots(), files_in(folder / "data")[-1]
+    assert run("store")["rows"]
+    flip_byte(pack)
+    assert run("store")["rows"]
+
+    before, clock.time_ns = contents(place)["last_backup"], lambda: 2 * 86_400 * 10**9
+    for _ in range(2):
+        assert f"these backups cannot be read: {old.id};" in run("store")
+    flip_byte(files_in(folder / "index")[0])
+    assert "#repair-the-repository" in run("store")
+    assert contents(place)["last_backup"] == before
+
+    for words in (["rebuild-index"], ["forget", old.id], ["prune", "--max-unused", "0"]):
+        restic.run(*words)
+    assert run("store")["rows"]
+    assert (contents(place)["last_backup"] > before, restic.Restic().check()) == (True, "")
+
+
 @pytest.fixture
 def repository(monkeypatch):
-    def run(command, *_, folder, output, **__):
+    def run(command, *_, folder=None, output=None, **__):
         fake.commands.append(command)
         if command == "backup":
             fake.content = (folder / "console.sqlite").read_bytes()
         elif command == "dump":
             os.write(output, fake.content + fake.damage)
-        return SimpleNamespace(stdout='{"snapshot_id": "ab"}')
+        if command == fake.failing:
+            raise maintenance.restic.ResticError(f"restic {command}: a pack is missing")
+        return SimpleNamespace(stdout='{"snapshot_id": "ab"}' if command == "backup" else "[]", stderr="")
 
-    fake = SimpleNamespace(commands=[], damage=b"")
+    fake = SimpleNamespace(commands=[], damage=b"", failing="")
     monkeypatch.setattr(maintenance.restic, "run", run)
     return fake
 
@@ -223,7 +253,10 @@ def test_only_a_backup_that_can_be_read_back_counts_and_expires_others(run, rele
         assert "differs from what was uploaded" in run("store")
         assert registry.get_sample_value("kibubu_review_backup_timestamp_seconds") == 0
         assert "forget" not in repository.commands
-        repository.damage = b""
+        repository.damage, repository.failing = b"", "forget"
+        assert "a pack is missing" in run("store")
+        assert registry.get_sample_value("kibubu_review_backup_timestamp_seconds") == 0
+        repository.failing = ""
         run("store")
         assert began_s < registry.get_sample_value("kibubu_review_backup_timestamp_seconds") < time.time()
 
@@ -234,7 +267,7 @@ def test_the_timed_backup_deletes_nothing_from_an_append_only_repository(run, re
     assert "must be true or false" in run("store")
     monkeypatch.setenv("KIBUBU_APPEND_ONLY", "true")
     run("store")
-    assert repository.commands == ["backup", "dump"]
+    assert repository.commands == ["backup", "dump", "snapshots", "check"]
 
 
 @pytest.mark.parametrize("table", [cases.compliance_trail, cases.case_alerts, sanctions.sanctions_imports], ids=str)

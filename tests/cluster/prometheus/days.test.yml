@@ -90,7 +90,39 @@ tests:
         alertname: KibubuConsoleBackupIsOld
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The console's audit log and cases have no readable backup from the last three hours."}
+            exp_annotations: {summary: "The backups of the console's audit log and cases have not succeeded for three hours, or their repository is damaged."}
+
+  - name: no backup has ever succeeded
+    interval: 5m
+    input_series:
+      - {series: 'kibubu_raft_applied_position{node="n1"}', values: '10x48'}
+      - {series: 'kibubu_backup_checked_position{node="n1"}', values: '0x48'}
+      - {series: 'kibubu_backup_checked_timestamp_seconds{node="n1"}', values: '0x48'}
+      - {series: kibubu_review_backup_timestamp_seconds, values: '0x48'}
+    alert_rule_test:
+      - eval_time: 4h
+        alertname: KibubuBackupIsOld
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "The newest verified backup is more than three hours old."}
+      - eval_time: 4h
+        alertname: KibubuConsoleBackupIsOld
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "The backups of the console's audit log and cases have not succeeded for three hours, or their repository is damaged."}
+
+  - name: one node's backup fails twice, and another's keeps failing
+    interval: 5m
+    input_series:
+      - {series: 'kibubu_backup_failed{node="n1"}', values: '1x24 0x24'}
+      - {series: 'kibubu_backup_failed{node="n2"}', values: '1x48'}
+    alert_rule_test:
+      - {eval_time: 2h, alertname: KibubuBackupFails}
+      - eval_time: 4h
+        alertname: KibubuBackupFails
+        exp_alerts:
+          - exp_labels: {severity: warning, node: n2}
+            exp_annotations: {summary: "The scheduled backups of node n2 have ended with an error for three hours."}
 
   - name: the backup store is damaged, and service discovery loses the only USSD edge
     interval: 5m
