@@ -147,9 +147,7 @@ def _backups(metrics: Metrics, unprotected: str, *, is_whole_cluster: bool) -> I
             PROBLEM, "backups", "the store has damaged copies", "run `kibubu backups repair` on a node's host"
         )
     elif metrics.highest("kibubu_backup_failed"):
-        yield Finding(
-            WARNING, "backups", "a node's last backup failed", "read `kibubu logs backup` on its host"
-        )
+        yield Finding(WARNING, "backups", "a node's last backup failed", "read `kibubu logs backup` on its host")
     if not taken_s:
         remedy = f"run `kibubu backup FOLDER` for a local cluster, or schedule backups on hosts: {_BACKUPS}"
         yield Finding(unprotected, "backups", f"{owner} has no backup", remedy)
