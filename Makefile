@@ -31,7 +31,8 @@ $(UP_STAMP): requirements.lock pyproject.toml
 	test -x $(PY) || $(PYTHON) -m venv $(VENV)
 	sed -n '/^uv==/,/[^\\]$$/p' requirements.lock > $(VENV)/uv.txt
 	$(PIP) --require-hashes -r $(VENV)/uv.txt
-	$(UV_INSTALL) --require-hashes -c requirements.lock -r pyproject.toml hatchling editables || $(PIP_ALL)
+	$(UV_INSTALL) --require-hashes -c requirements.lock -r pyproject.toml \
+		$$(grep -oE '^(hatchling|editables)==[^ ]+' requirements.lock) || $(PIP_ALL)
 	$(UV_INSTALL) --no-deps --no-build-isolation -e .
 	@touch $@
 

@@ -15,7 +15,7 @@ SHOWN = (
     "api_edge/**/*", "connectors/**/*", "console/**/*", "kibubu_admin/**/*", "kibubu_tables/*", "node/payments/**/*",
     "node/service/**/*", "fraud/words.py", "ussd_edge/locale/*/*/console.po",
 )  # fmt: skip
-FOR_INSTALLERS = {"kibubu_admin/access/certificate_authority.py", "kibubu_process/extras.py"}
+FOR_INSTALLERS = {"kibubu_admin/access/certificate_authority.py"}
 NAME = re.compile(r"Kibubu(?!-Applied|-Relayed)")  # Header names are released.
 
 
