@@ -72,7 +72,7 @@ class AppState:
         ).set_function(lambda: (checked_until_ns(self.records) or started_ns) / 1e9)
         Gauge(
             "kibubu_review_backup_timestamp_seconds",
-            "Time of the console's last scheduled backup that was read back and found no damage",
+            "Time of the console's last scheduled backup after which every backup could be read",
             registry=registry,
         ).set_function(lambda: self._highest(access.last_backup.c.time_ns) / 1e9)
         Gauge(

@@ -18,6 +18,7 @@ from fraud.compiled import as_received, njit
 from node.ledger.prefetch import prefetch_item
 
 DEPTH_MAX = 16
+LEAVES_MAX = 1 << 22  # limits the memory of the Shapley values, which a running sidecar computes
 BLOCK_ROWS = 128  # rows that are scored together
 TREES_AHEAD = 4  # how far ahead leaves are prefetched, since caches are cold between calls
 _NUMBER_MAX = 1e30  # far above any leaf value or weight, and low enough that their products do not overflow
@@ -67,10 +68,13 @@ def trees_from(
     scale: float, bias: float,
 ) -> Trees:  # fmt: skip
     """Build Trees from the splits and the leaves of all trees, in order. Raises TreesError if they do not fit."""
-    for depth in depths[(depths < 0) | (depths > DEPTH_MAX)][:1]:
-        raise TreesError(f"a tree is {depth} deep, but at most {DEPTH_MAX} levels are supported")
+    if depths.max() > DEPTH_MAX:
+        raise TreesError(f"a tree is {depths.max()} deep, but at most {DEPTH_MAX} levels are supported")
+    if len(leaves) > LEAVES_MAX:
+        raise TreesError(f"has {len(leaves)} leaves, must have at most {LEAVES_MAX}")
     sizes = 1 << depths
-    if len(borders) != depths.sum() or len(leaves) != sizes.sum() or len(weights) not in (0, len(leaves)):
+    counts_fit = len(borders) == depths.sum() and len(leaves) == sizes.sum() and len(weights) in (0, len(leaves))
+    if depths.min() < 0 or not counts_fit:
         raise TreesError("a tree's leaves do not fit its depth: only one number per leaf is supported")
     weights = weights if len(weights) else np.ones(len(leaves))
     if not (np.abs(np.concatenate([[scale, bias], leaves, weights])) < _NUMBER_MAX).all() or (weights < 0).any():

@@ -18,6 +18,7 @@ from typing import Any
 from cluster.host.services import ETC, NODE, PROGRAM, ROOT, SERVICES, HostError, Service, under
 
 ANSWER_S_MAX = 2.0
+COMPILE_S_MAX = 300  # half of what `kibubu restart --with` allows its command
 _READ_FILES = """
 import importlib, json, pathlib, sys, tomllib
 refusals = {}
@@ -84,9 +85,15 @@ def _compile_kernels(release: Path) -> str:
     if not any(release.glob("lib/python*/site-packages/cluster/kernels.py")):  # Releases before 0.4.0 lack it.
         return ""
     command = ["nice", str(release / "bin" / "python"), "-m", "cluster.kernels"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
-    reason = done.stderr.strip().rpartition("\n")[2]
-    return f"the services will compile their kernels when they start: {reason}" if done.returncode else ""
+    try:
+        subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT, timeout=COMPILE_S_MAX)
+    except subprocess.CalledProcessError as error:
+        reason = error.stderr.strip().rpartition("\n")[2]
+    except subprocess.TimeoutExpired:
+        reason = f"compiling took more than {COMPILE_S_MAX} s"
+    else:
+        return ""
+    return f"the services will compile their kernels when they start: {reason}"
 
 
 def configuration_of(service: Service, root: Path) -> dict[str, Any]:

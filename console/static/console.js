@@ -8,7 +8,9 @@ async function refresh(id, seconds) {
   if (!document.hidden && (waitsForJob || ((!live || live.checked) && !part.contains(document.activeElement)))) {
     try {
       const answer = await fetch(location.href, { headers: { "x-refresh": document.body.dataset.refresh ?? "1" } });
-      const fresh = new DOMParser().parseFromString(await answer.text(), "text/html").getElementById(id);
+      const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+      const fresh = page.getElementById(id);
+      if (page.body.dataset.refresh) document.body.dataset.refresh = page.body.dataset.refresh;  // a new session has another
       if (!fresh && answer.ok) return location.assign(location.href.split("#")[0]);
       if (fresh && fresh.innerHTML !== part.innerHTML) part.replaceChildren(...fresh.childNodes);
       part.classList.toggle("stale", !fresh);

@@ -154,7 +154,7 @@ def test_a_damaged_file_is_refused_or_keeps_the_kernels_within_their_arrays() ->
     assert 300 < refused < 3_000
 
 
-def test_the_deepest_tree_that_is_read() -> None:
+def test_the_deepest_tree_and_the_most_leaves_that_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
     def tree(depth: int) -> Trees:
         return trees_from(
             depths=np.array([depth]), split_features=np.zeros(depth, np.int64), borders=np.arange(depth, dtype="f"),
@@ -166,3 +166,6 @@ def test_the_deepest_tree_that_is_read() -> None:
     assert tree(DEPTH_MAX).raw(rows).tolist() == [0, (1 << DEPTH_MAX) - 1]
     with pytest.raises(TreesError, match=f"{DEPTH_MAX + 1} deep"):
         tree(DEPTH_MAX + 1)
+    monkeypatch.setattr("fraud.trees.LEAVES_MAX", 7)
+    with pytest.raises(TreesError, match="has 8 leaves, must have at most 7"):
+        tree(3)

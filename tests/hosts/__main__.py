@@ -45,7 +45,7 @@ def sync(site: Site) -> None:
                 target.unlink(missing_ok=True)  # It may be a hard link into uv's cache.
                 shutil.copy(ROOT / name, target)
     for cache in (folder / place / "__pycache__" for folder in installed for place in WARM_UP):
-        shutil.copytree(kernels(), cache, dirs_exist_ok=True, ignore=shutil.ignore_patterns("lock"))
+        shutil.copytree(kernels(), cache, dirs_exist_ok=True, ignore=shutil.ignore_patterns("lock*"))
     run(sys.executable, "-m", "compileall", "-q", *(path for one in installed for path in software.own_packages(one)))
 
 

@@ -1,12 +1,15 @@
 """What is in the three distributions, and what they say of themselves."""
 
 import email
+import os
+import re
 import runpy
+import sys
 import zipfile
 
 import pytest
 
-from tests.install.environments import ROOT, build_wheel, run, sdist, wheel
+from tests.install.environments import ROOT, build_wheel, run, sdist, uv_variables, wheel
 from tests.install.person import PROJECT, VERSIONS
 
 pytestmark = [pytest.mark.long, pytest.mark.unhurried]
@@ -41,6 +44,15 @@ def test_a_host_with_all_extras_has_the_whole_application():
     of_extras = [pin for extra, pins in PROJECT["optional-dependencies"].items() if extra != "dev" for pin in pins]
     of_host = {line.partition(";")[0] for line in requirements_of(wheel("kibubu-host"))}
     assert of_host == {*PROJECT["dependencies"], *of_extras}
+
+
+def test_the_hosts_wheel_has_the_kernels_that_were_compiled_for_it(tmp_path, monkeypatch):
+    run(sys.executable, "-m", "cluster.kernels", tmp_path / "kernels", env=os.environ, cwd=ROOT)
+    source = sdist("kibubu-host")
+    monkeypatch.setitem(uv_variables(), "KIBUBU_WHEEL_KERNELS", str(tmp_path / "kernels"))
+    names = "\n".join(files_of(build_wheel(source, tmp_path)))
+    for folder, kernel in {"node/ledger": "node.ledger.kernel.apply_batch", "fraud": "fraud.trees._evaluate"}.items():
+        assert re.search(rf"^{folder}/__pycache__/kernels-\w+-0/{kernel}-", names, re.MULTILINE)
 
 
 def test_the_client_takes_no_common_name_and_pins_nothing():
