@@ -7,7 +7,7 @@ from tests.hosts import software
 from tests.hosts.manual import Page
 from tests.hosts.sites import Site, until
 
-_OLD, _NEW = "/opt/kibubu/0.2.0", "/opt/kibubu/0.3.0"
+_OLD, _NEW = "/opt/kibubu/0.2.0", "/opt/kibubu/0.4.0"
 
 
 def install_release(site: Site) -> None:

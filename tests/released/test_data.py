@@ -17,7 +17,7 @@ from tests.cluster import command
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/data.tar.xz"))
 # An API edge would deliver the callback to a fixed local port, which does not belong to this test.
-WITH_PENDING_CALLBACK = ("0.2.0",)
+WITH_PENDING_CALLBACK = ("0.2.0", "0.3.0")
 COLUMNS = ("time", "transfer_id", "amount", "balance", "receipt")
 
 
@@ -65,6 +65,15 @@ def test_its_customers_get_a_statement(release: Path, kibubu: Callable[..., str]
         assert not receipt or told.count(f",{receipt},") == 1
     assert ",Bill paid,Kibubu Power,888880,METER-7,0.00,130.00,5.00," in told
     assert ",Opening balance,,,,,,,,0.00," in told
+
+
+def test_products_keep_their_records(release: Path, kibubu: Callable[..., str]) -> None:
+    if release.name < "0.3.0":
+        pytest.skip("this release had none of these products")
+    assert "ULRFIBQVWO" in kibubu("statement", "#41", "-o", "json"), "the savings deposit"
+    assert "254712000002" in kibubu("overdraft", "report")
+    assert "1234567890" in kibubu("rails", "show", "ULRMUPCGKZ"), "the bank transfer"
+    assert "Zawadi" in kibubu("balance", "254712000077"), "the encrypted name"
 
 
 def test_what_waited_waits_and_the_old_pin_pays(kibubu: Callable[..., str]) -> None:

@@ -1,4 +1,4 @@
-"""Each release's personal data is migrated while the cluster pays, even if the leader is killed halfway."""
+"""Personal data from before 0.3.0 is encrypted while the cluster pays, even if the leader is killed halfway."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ from tests.released.test_data import RELEASES
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 ACCOUNTS = 15_000  # enough that the migration is still running when the leader is killed
 CALL = 1_000
+UNENCRYPTED = [release for release in RELEASES if release.name < "0.3.0"]
 
 
 def add_accounts(caller) -> None:
@@ -56,7 +57,7 @@ def names_in(layout: Layout, node_id: str) -> tuple[list[str], list[str]]:
         store.close()
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
+@pytest.mark.parametrize("release", UNENCRYPTED, ids=lambda release: release.name)
 def test_migration_survives_a_killed_leader(release, tmp_path) -> None:
     layout = Layout(home=tmp_path, port_base=free_port_base())
     with tarfile.open(release / "data.tar.xz") as archive:
