@@ -42,7 +42,7 @@ from node.service.limits import (
 from node.service.rpc.actors import Authors, authors_of
 from node.service.rpc.audit_records import AuditWriter, bytes_max
 from node.service.rpc.encrypting import CommandEncryption, NewKey
-from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from node.service.rpc.errors import InvalidRequestError, NotLeaderError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Revocations
 from node.storage.books.customer_keys import ENVELOPE_BYTES_PER_KEY, with_keys
@@ -389,8 +389,8 @@ class Admission:
             metrics.stage_admit.observe(proposed_at - item.admitted_at)
             metrics.stage_total.observe(settled_at - item.admitted_at)
 
-    def not_leader(self) -> NotAppliedError:
-        return NotAppliedError("this node is not the leader; nothing was applied", self._leader_address())
+    def not_leader(self) -> NotLeaderError:
+        return NotLeaderError("this node is not the leader; nothing was applied", self._leader_address())
 
     def _error(self, status: ProposalStatus) -> Callable[[], Exception]:
         leader = self._leader_address()

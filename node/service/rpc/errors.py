@@ -2,6 +2,7 @@
 
 ServiceError
 +-- NotAppliedError      nothing happened, so a retry is safe            UNAVAILABLE
+|   +-- NotLeaderError   the leadership moved before an entry was logged UNAVAILABLE
 |   +-- QueueFullError   one of this node's queues is full               RESOURCE_EXHAUSTED
 +-- UnknownOutcomeError  it may have happened; retry the same ID         DEADLINE_EXCEEDED
 +-- InvalidRequestError  the request is malformed or invalid             INVALID_ARGUMENT
@@ -36,6 +37,10 @@ class NotAppliedError(ServiceError):
     def trailing_metadata(self) -> tuple[tuple[str, str], ...]:
         leader = ((LEADER_ADDRESS_KEY, self.leader_address),) if self.leader_address else ()
         return ((NOT_APPLIED_KEY, "1"), *leader)
+
+
+class NotLeaderError(NotAppliedError):
+    """An entry was not logged, because this node no longer leads."""
 
 
 class QueueFullError(NotAppliedError):

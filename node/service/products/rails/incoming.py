@@ -38,7 +38,13 @@ from node.service.products.rails.take_backs import REVIEW, Review
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType, always
 from node.service.records.transaction import Transaction
-from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
+from node.service.rpc.errors import (
+    InvalidRequestError,
+    NotAppliedError,
+    NotLeaderError,
+    ServiceError,
+    UnknownOutcomeError,
+)
 
 REFERENCE_LENGTH_MAX, PAYEE_LENGTH_MAX, ACCOUNT_LENGTH_MAX, DIGEST_BYTES_MAX = 100, 140, 34, 32
 AMOUNT_MINOR_MAX = 10**15
@@ -54,6 +60,16 @@ _AUTHOR = "connector"
 def _check_reference(reference: str) -> None:
     if not 0 < len(reference) <= REFERENCE_LENGTH_MAX or not reference.isprintable():
         raise InvalidRequestError(f"reference: must have 1 to {REFERENCE_LENGTH_MAX} printable characters")
+
+
+def _try_again(error: ServiceError) -> pb.Received:
+    """Return the result that has the partner repeat its message.
+
+    After a change of leader, fail the whole call instead, which the connector repeats at the next leader.
+    """
+    if isinstance(error, NotLeaderError):  # Earlier steps, or other payments of the call, may have been applied.
+        raise UnknownOutcomeError("leadership has moved, so the outcome is unknown; repeat the call") from error
+    return pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, detail=str(error))
 
 
 class IncomingPayments:
@@ -90,7 +106,7 @@ class IncomingPayments:
         except InvalidRequestError as error:
             return pb.Received(result=pb.INCOMING_RESULT_INVALID, detail=str(error))
         except ServiceError as error:
-            return pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, detail=str(error))
+            return _try_again(error)
         received.is_repeat = is_repeat
         return received
 
@@ -121,7 +137,7 @@ class IncomingPayments:
         except InvalidRequestError as error:
             return pb.Received(result=pb.INCOMING_RESULT_INVALID, detail=str(error))
         except ServiceError as error:
-            return pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, detail=str(error))
+            return _try_again(error)
         return pb.Received(result=pb.INCOMING_RESULT_TRY_AGAIN, detail="other messages are changing the payment")
 
     def _named_in(self, amendment: pb.Amendment) -> Facts:

@@ -12,6 +12,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from kibubu_client.country_clock import HOME
+from node.consensus.contract import ProposalOutcome, ProposalStatus
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
@@ -123,6 +124,17 @@ async def test_deadline_applies_only_when_the_reference_is_first_seen(hub: Hub):
         "request_expired",
     )
     assert (await hub.receive(reference="LATE", may_refuse=True)).result == REFUSED
+
+
+@pytest.mark.parametrize("message", [Hub.receive, Hub.amend])
+async def test_call_fails_if_the_leadership_moves_so_that_the_connector_asks_the_next_leader(hub: Hub, message):
+    hub.node.immediate = False
+    calling = asyncio.create_task(message(hub, amount_minor=AMOUNT_MINOR, currency="KES"))
+    await hub.node.until_waiting()
+    _, callback = hub.node.waiting.pop()
+    callback(ProposalOutcome(ProposalStatus.REFUSED_NOT_LEADER))
+    with pytest.raises(AbortedError, match="the outcome is unknown"):
+        await calling
 
 
 async def test_payment_that_was_interrupted_is_not_credited_after_its_deadline(hub: Hub):
