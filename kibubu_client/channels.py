@@ -45,6 +45,7 @@ _EVERY = {
     "grpc.initial_reconnect_backoff_ms": 50,
     "grpc.min_reconnect_backoff_ms": 200,  # this also limits the time for a handshake
     "grpc.max_reconnect_backoff_ms": 500,
+    "grpc.dns_min_time_between_resolutions_ms": 1_000,  # a restarted container may have a new address
     "grpc.keepalive_time_ms": int(KEEPALIVE_S * 1_000),
     "grpc.keepalive_timeout_ms": 2_000,  # this also limits the wait for unacknowledged data
     "grpc.max_receive_message_length": 16 * _MIB,
