@@ -4,9 +4,9 @@ FROM scratch AS source
 COPY . /
 
 FROM python:3.13-slim-bookworm
-# restic stores the backups of the ledger and of the console.
+# restic stores the backups of the ledger and of the console, and curl runs the health checks of compose.yaml.
 # `kibubu host install BUNDLE --root /config` needs no root, and its files appear where a host has them.
-RUN apt-get update && apt-get install -y --no-install-recommends restic && rm -rf /var/lib/apt/lists/* \
+RUN apt-get update && apt-get install -y --no-install-recommends curl restic && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 10001 --user-group --home-dir /var/lib/kibubu --shell /usr/sbin/nologin kibubu \
     && install -d -o kibubu -g kibubu -m 700 /backup /config /var/lib/kibubu \
     && ln -s /config/etc/kibubu /etc/kibubu \

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -119,14 +120,37 @@ def test_a_node_in_compose_repeats_the_backup_of_the_chart_after_a_failure(tmp_p
     assert calls.read_text().splitlines()[:2] == [" ".join(job["args"])] * 2
 
 
-def test_compose_runs_the_images_and_commands_of_the_chart():
-    """test_images.py starts only the chart's services, so Compose must not differ from them."""
+def test_every_compose_service_rotates_its_log_and_every_lasting_one_has_a_health_check():
+    for name, service in COMPOSE.items():
+        assert set(service["logging"]["options"]) == {"max-size", "max-file"}, name
+        assert service["restart"] == "no" or service["healthcheck"]["test"], name
+
+
+def test_the_consoles_backup_in_compose_is_unhealthy_from_a_failure_until_the_next_success(tmp_path):
+    """The loop runs three times, and its stand-in for a backup records the health that the run before it left."""
+    service = json.loads(json.dumps(COMPOSE["console-backup"]).replace("$$", "$").replace("/tmp/", f"{tmp_path}/"))
+    (tmp_path / "sleep").symlink_to("/bin/true")
+    check = shlex.join(service["healthcheck"]["test"][1:])
+    backup = f"{check}; echo $? >> health; case $(wc -l < health) in 1) exit 1;; 3) kill $LOOP;; esac"
+    loop = ("sh", "-c", 'LOOP=$$ exec "$@"', "sh", *service["entrypoint"], "sh", "-c", backup)
+    run(*loop, env={"PATH": f"{tmp_path}:{os.defpath}"}, cwd=tmp_path, status=-signal.SIGTERM)
+    assert (tmp_path / "health").read_text().split() == ["0", "1", "0"]
+
+
+def test_compose_runs_the_images_commands_and_probes_of_the_chart():
     objects = render("smpp.replicas=1")
     for name, template in pod_templates(objects).items():
         container = template["spec"]["containers"][0]
         if not name.startswith(("backup-node-", "desk")):
             assert COMPOSE[name]["command"] == command_of(container)
             assert container["image"].endswith(f"/{COMPOSE[name]['image']}")
+        if probe := container.get("readinessProbe") or container.get("livenessProbe"):
+            check = " ".join(COMPOSE[name]["healthcheck"]["test"])
+            if request := probe.get("httpGet") or probe.get("tcpSocket"):
+                port = SERVICES[name].ports[request["port"]]
+                assert re.search(rf"127.0.0.1[:/]{port}{request.get('path', '')}'?$", check), name
+            else:
+                assert check == " ".join(["CMD", *probe["exec"]["command"]])
     assert named(objects, "sms", "StatefulSet")  # The outbox's file must outlive its container in both forms.
     assert "sms-data:/var/lib/kibubu" in COMPOSE["sms"]["volumes"]
 
