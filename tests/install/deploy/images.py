@@ -33,7 +33,7 @@ root=$(buildah mount $container)
 cp -a "$1/." "$root"
 cp -r etc "$root"
 ln -s python3 "$root/usr/bin/python"
-chroot "$root" dpkg --purge restic
+chroot "$root" dpkg --purge curl restic
 buildah commit --quiet --rm $container stand-in
 """
 
@@ -51,8 +51,7 @@ class Images:
         `mounts` maps each path in the container to `FOLDER` or `FOLDER:ro`.
         """
         image = image.rpartition("/")[2]
-        if not _is_wanted(image):
-            pytest.skip(f"building {image} takes a minute or two; {_ALL_VARIABLE}=1 builds it")
+        skip_without(image)
         mounts = dict.fromkeys(_WRITABLE, f"{self.folder / 'empty'}:ro") | dict(mounts)
         words = [str(self.buildah), "run", "--network=host", "--no-hosts", "--cap-drop=all", *options]
         for target, source in sorted(mounts.items()):
@@ -66,6 +65,11 @@ class Images:
 def _is_wanted(image: str) -> bool:
     """Return whether this run builds an image. The smallest is always built, and it runs five of the eight services."""
     return image == COMPOSE["edge"]["image"] or os.environ.get(_ALL_VARIABLE) == "1"
+
+
+def skip_without(image: str) -> None:
+    if not _is_wanted(image):
+        pytest.skip(f"building {image} takes minutes; {_ALL_VARIABLE}=1 builds it")
 
 
 def built_images() -> Images:

@@ -1,10 +1,10 @@
-"""Builds the images, and runs in them the commands of the chart, of the Compose files and of the manual.
+"""Builds the images, and runs in them the commands of the chart and of the manual.
 
-No test initialises a cluster. Each starts only one pod's service, which must run even though it finds no leader.
+Unlike test_compose.py, no test initialises a cluster. Each starts only one pod's service, which must run even
+though it finds no leader.
 """
 
 import functools
-import os
 import re
 import shutil
 
@@ -19,7 +19,6 @@ from cluster.host.plan_state import read_record, write_record
 from cluster.host.services import SERVICES
 from tests.console.postgres import reachable_folder
 from tests.install.deploy.chart import (
-    DEPLOY,
     KUSTOMIZE,
     command_of,
     make_plan,
@@ -69,30 +68,6 @@ def test_an_image_runs_as_its_user_and_fails_a_command_that_needs_another_images
 def test_the_consoles_image_can_export_pdf_files(images, network):
     check = "from kibubu_process import extras; print(extras.missing('pdf'))"
     assert network.run(*images.command(COMPOSE["review"]["image"], {}, {}), "python", "-c", check) == "[]\n"
-
-
-@pytest.mark.unhurried
-def test_compose_makes_the_bundles_as_the_plans_owner_and_installs_one_from_standard_input(images, network, tmp_path):
-    plan, config, scratch, owner = tmp_path / "plan", tmp_path / "config", tmp_path / "tmp", 1234
-    write_plan(plan, "plan.toml", "plan-services.toml")
-    for folder, user in ((config, USER_ID), (scratch, owner)):
-        folder.mkdir(mode=0o700)
-        os.chown(folder, user, user)
-    network.run("chown", "-R", f"{owner}:{owner}", plan)
-    service = COMPOSE["desk"]
-    options = (f"--user={owner}:{owner}", f"--workingdir={service['working_dir']}")
-    desk = images.command(
-        service["image"], {"/plan": str(plan), "/tmp": str(scratch)}, service["environment"], *options
-    )
-    network.run(*desk, *manual_block("docker compose build").partition("--rm desk ")[2].split())
-
-    entrypoint = yaml.safe_load((DEPLOY / "compose.backups.yaml").read_text())["x-backups"]["entrypoint"]
-    node = images.command(COMPOSE["node-0"]["image"], {"/config": str(config)}, {})
-    install = re.search(r"\.tar\) (kibubu .*) < ", manual_block("COMPOSE_PROFILES"))[1].split()
-    # As in a container, the backups' loop ends with the command, because they have a process namespace of their own.
-    alone = ("unshare", "--pid", "--fork", "--mount-proc", *node, *(word.replace("$$", "$") for word in entrypoint))
-    network.run("sh", "-c", '"$@" < plan/bundles/node-0.tar', "install", *alone, *install)
-    assert (config / "etc/kibubu/node/master.key").read_bytes() == (plan / "keys/master.key").read_bytes()
 
 
 @pytest.mark.unhurried
@@ -171,8 +146,7 @@ def test_the_edge_is_ready_without_a_leader_and_its_pod_installs_a_changed_secre
     network.start("redis", "redis-server", "--bind", "127.0.0.1", "--save", "", "--requirepass", "redis" * 8)
     pod = start(network, pods, "edge", "readinessProbe")
     pods.start(pod, "renew")
-    healthcheck = COMPOSE["edge"]["healthcheck"]["test"][1:]
-    assert "HTTP Error 503" in network.run("kubectl", "exec", pod, "--", *healthcheck, status=1)  # It needs a leader.
+    network.run("kubectl", "exec", pod, "--", *COMPOSE["edge"]["healthcheck"]["test"][1:])
 
     (tmp_path / "plan/gateway.secret").write_text("renewed" * 8)
     generation.make(read_plan(tmp_path / "plan/plan.toml"))
@@ -188,7 +162,7 @@ def test_the_console_starts_and_the_manual_restores_what_its_job_stored(network,
     network.run(*pods.command(pods.create(chart(), "console-backup"), "backup"))
     network.shell("dropdb --force console; createdb console")
     pods.create(render("restoreMode=true"), "console-restore")
-    assert "Imported" in network.shell(manual_block("kibubu console import"))
+    assert "Imported" in network.shell(manual_block("console-restore -- kibubu console import"))
 
 
 @pytest.mark.cluster
