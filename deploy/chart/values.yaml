@@ -16,7 +16,8 @@ postgresql: {host: "", ports: [5432]}  # Required for the console.
 pod:
   priorityClassName: ""  # The name of a PriorityClass that you have created.
   annotations: {}
-  env: []  # Extra variables for the main container, such as {name: HTTPS_PROXY, value: "http://proxy:3128"}.
+  env: []  # Extra variables for the main container, such as {name: TZ, value: UTC}.
+  # The backup jobs run kubectl with them, so a proxy variable needs NO_PROXY for the API server.
   nodeSelector: {}
   nodeAffinity: {}
   tolerations: []

@@ -26,7 +26,7 @@ from tests.released.test_data import RELEASES
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 ACCOUNTS = 15_000  # enough that the migration is still running when the leader is killed
 CALL = 1_000
-UNENCRYPTED = [release for release in RELEASES if release.name < "0.3.0"]
+UNENCRYPTED = [release for release in RELEASES if release.name in ("0.1.0", "0.2.0")]
 
 
 def add_accounts(caller) -> None:

@@ -29,6 +29,12 @@ secret_file = "/tmp/secret"
 listen = {{http = "{SIMULATOR_ADDRESS}", metrics = "127.0.0.1:7148"}}
 operator.country = "GH"
 """
+# Each new database of the console draws its own secret.
+CONSOLE_SECRET = """python -c "
+import sqlite3
+[row] = sqlite3.connect('/var/lib/kibubu/review/console.sqlite').execute('SELECT value FROM secret')
+print(row)"
+"""
 RAILS = """
 currency = "GHS"
 effective = 2020-01-01T00:00:00Z
@@ -199,15 +205,18 @@ def kill_the_leader_and_pay(operator: Operator) -> None:
 
 
 def restore(operator: Operator) -> None:
+    secret = operator.inside("review", CONSOLE_SECRET)
     operator.run(manual_block("--entrypoint python"))
+    operator.run("docker compose run --rm --entrypoint rm console-backup -r /var/lib/kibubu/review")
+    operator.run(manual_block("before-XXXX"))
+    operator.run("docker compose up -d")
     operator.await_health(*RUNNING)
+    operator.inside("review", "kibubu console confirm-users --yes")
+    assert operator.inside("review", CONSOLE_SECRET) == secret
     assert operator.balances() == ["139.62", "50.00"]
     operator.on_phones(f"dial 233{AMA[1:]} 1 {KOFI} 40 {AMAS_PIN}")
     assert operator.balances() == ["99.32", "90.00"]
     operator.at_desk("kibubu verify")
-    output = operator.run(manual_block("before-$file").replace("confirm-users", "confirm-users --yes"))
-    assert "Imported" in output
-    operator.await_health("review")
 
 
 def test_the_manual_leads_to_payments_that_survive_the_leader_and_to_a_restored_backup(operator):

@@ -65,7 +65,7 @@ def _check_reference(reference: str) -> None:
 def _try_again(error: ServiceError) -> pb.Received:
     """Return the result that has the partner repeat its message.
 
-    After a change of leader, fail the whole call instead, which the connector repeats at the next leader.
+    After a planned handover, fail the whole call instead, which the connector repeats at the next leader.
     """
     if isinstance(error, NotLeaderError):  # Earlier steps, or other payments of the call, may have been applied.
         raise UnknownOutcomeError("leadership has moved, so the outcome is unknown; repeat the call") from error
