@@ -21,7 +21,7 @@ from node.service.limits import (
 )
 from node.service.rpc import admission as admission_module
 from node.service.rpc.admission import Admission, Applied
-from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
+from node.service.rpc.errors import NotAppliedError, NotLeaderError, QueueFullError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from tests.service.hand_driven import HandDriven
 
@@ -186,9 +186,9 @@ async def test_first_leg_offsets_move_with_the_transfers(engine: HandDriven, adm
 @pytest.mark.parametrize(
     ("status", "error"),
     [
-        (ProposalStatus.REFUSED_NOT_LEADER, NotAppliedError),
-        (ProposalStatus.REFUSED_STOPPING, NotAppliedError),
-        (ProposalStatus.DISCARDED, NotAppliedError),
+        (ProposalStatus.REFUSED_NOT_LEADER, NotLeaderError),
+        (ProposalStatus.REFUSED_STOPPING, NotLeaderError),
+        (ProposalStatus.DISCARDED, NotLeaderError),
         (ProposalStatus.REFUSED_QUEUE_FULL, QueueFullError),
         (ProposalStatus.REFUSED_NO_ROOM, QueueFullError),
         (ProposalStatus.UNKNOWN, UnknownOutcomeError),

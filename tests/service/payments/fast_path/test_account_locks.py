@@ -18,7 +18,7 @@ from node.service.payments.fast_path import validation
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.payments.scheduling import BATCHES_IN_FLIGHT_MAX
 from node.service.products.bills.keys import BILL, BILLS, PAYMENTS, bill_key
-from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
+from node.service.rpc.errors import NotLeaderError, QueueFullError, UnknownOutcomeError
 from tests.service.one_node import PIN, raw
 from tests.service.town import Town
 
@@ -115,7 +115,7 @@ async def test_nothing_is_proposed_in_a_later_term(street: Street) -> None:
         return await score(*asked)
 
     street.town.check.score = meanwhile_elected_again
-    assert [type(one) for one in await street.call(street.request(1))] == [NotAppliedError]
+    assert [type(one) for one in await street.call(street.request(1))] == [NotLeaderError]
     assert street.node.proposed == 0
 
 
@@ -125,7 +125,7 @@ async def test_a_former_leader_does_not_say_whether_the_pin_of_a_waiting_retry_i
     await asyncio.sleep(0)
     street.node.is_leader = False
     street.go_on()
-    assert [type(one) for one in await retry] == [NotAppliedError]
+    assert [type(one) for one in await retry] == [NotLeaderError]
     await asyncio.gather(*others)
 
 

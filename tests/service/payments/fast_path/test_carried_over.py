@@ -18,7 +18,7 @@ from node.service.accounts import customer_records
 from node.service.fraud.client import SCORED_STEPS
 from node.service.payments.calls import response_of
 from node.service.rpc import admission
-from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
+from node.service.rpc.errors import NotLeaderError, UnknownOutcomeError
 from tests.service.one_node import raw
 from tests.service.payments.fast_path.twins import PickyPayee
 from tests.service.payments.fast_path.ways import COLUMN, Ways
@@ -135,9 +135,9 @@ async def test_an_order_that_waited_since_an_earlier_term_is_not_proposed(
     if is_beside_a_new_row:
         await asyncio.sleep(0)
         beside = ways.start(payer_msisdn=ways.other.phone, kind=p.PAYMENT_KIND_SEND_MONEY)
-    assert [type(one) for call in (first, waiting) for one in await call] == [UnknownOutcomeError, NotAppliedError]
+    assert [type(one) for call in (first, waiting) for one in await call] == [UnknownOutcomeError, NotLeaderError]
     if is_beside_a_new_row:
-        assert [type(one) for one in await beside] == [NotAppliedError]  # they shared the round
+        assert [type(one) for one in await beside] == [NotLeaderError]  # they shared the round
     assert await ways.pay(amount_minor=20_000) == (COLUMN, "ok")
 
 
