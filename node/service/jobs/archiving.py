@@ -41,7 +41,7 @@ class Archiver:
 
     def __init__(self, store: LedgerStore, after_days: int = 0, reserve_bytes: int = 0) -> None:
         if (after_days or store.database.newest_segment()) and (advice := extras.lacking("archive")):
-            raise ConfigError(f"the archive: {advice}")
+            raise ConfigError(" ".join(["the archive:", *advice.split()]))  # A log message has one line.
         self._store, self._after_days = store, after_days
         self._mover = Mover(store, reserve_bytes, self._rest, RETENTIONS)
         self.scrubber = ArchiveScrubber(store)
