@@ -124,7 +124,7 @@ OF_THE_REVIEW_PAGE = ("kibubu_review_answers_total{", "kibubu_fraud_matured_rows
 UNITS = (
     "seconds", "bytes", "total", "entries", "position", "transfers", "rows", "length", "term", "role", "info",
     "connected", "accounts", "psi", "share", "room", "voter", "differs", "refused", "problems", "version", "damaged",
-    "payments", "minor", "encrypted", "migrated", "full", "paused", "rotating",
+    "payments", "minor", "encrypted", "migrated", "full", "paused", "rotating", "failed",
 )  # fmt: skip
 
 
