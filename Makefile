@@ -6,7 +6,7 @@ VENV := .venv
 PY := $(VENV)/bin/python
 KIBUBU := $(VENV)/bin/kibubu
 PIP := $(PY) -m pip install --quiet --disable-pip-version-check --no-deps
-UV := $(PY) packaging/uv_as_pip.py
+UV := $(PY) deploy/packaging/uv_as_pip.py
 STAMP := $(VENV)/.kibubu-setup
 UP_STAMP := $(VENV)/.kibubu-up
 PIP_ALL := $(PIP) --no-compile --use-pep517 --require-hashes -r requirements.lock
@@ -69,7 +69,7 @@ endif
 lint: setup  ## check formatting, lint, types and import directions
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
-	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables kibubu_admin ussd_edge api_edge connectors fraud cluster console
+	$(VENV)/bin/mypy node kibubu_client kibubu_shared ussd_edge api_edge connectors fraud cluster console
 	$(VENV)/bin/lint-imports
 
 check: lint  ## run lint and the structure tests: generated files, links and import rules
@@ -100,7 +100,7 @@ lock:  ## regenerate requirements.lock, for every Python from 3.11 on
 wheels: setup  ## build kibubu, kibubu-host and kibubu-client as wheel and sdist, in dist/
 	rm -rf build/kernels && $(PY) -m cluster.kernels build/kernels
 	export KIBUBU_WHEEL_KERNELS=$(CURDIR)/build/kernels; \
-	for project in . packaging/host packaging/client; do $(UV) build --python $(PY) --out-dir dist $$project || exit; done
+	for project in . deploy/packaging/host deploy/packaging/client; do $(UV) build --python $(PY) --out-dir dist $$project || exit; done
 
 clean:  ## remove the virtual environment and caches; the cluster's state in .kibubu stays
 	rm -rf $(VENV) build dist .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis

@@ -4,7 +4,7 @@ site_dir: build/manual
 strict: true
 use_directory_urls: false
 hooks:
-  - packaging/manual_site.py
+  - deploy/packaging/manual_site.py
 plugins:
   - search
 validation:

@@ -23,7 +23,7 @@ from api_edge.routing import add_routes, write
 from api_edge.settings import EdgeSettings
 from kibubu_client import Client
 from kibubu_client.errors import InvalidRequestError, KibubuError, OlderReleaseError
-from kibubu_process.readiness import NO_LEADER, Readiness
+from kibubu_shared.process.readiness import NO_LEADER, Readiness
 
 Worker = Callable[[Edge], Coroutine[Any, Any, None]]  # a background task that runs until it is cancelled
 _log = logging.getLogger("kibubu.api")

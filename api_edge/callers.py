@@ -19,7 +19,7 @@ from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key
 from api_edge import limits
 from api_edge.refusals import rate_limited, unauthenticated
 from kibubu_client import Client, NotAppliedError, UnknownOutcomeError
-from kibubu_process.rates import RateLimit
+from kibubu_shared.process.rates import RateLimit
 
 Value = TypeVar("Value")
 

@@ -17,11 +17,11 @@ from api_edge.sandbox.sandbox import Sandbox
 from api_edge.settings import PUSH_EXPIRE_S_DEFAULT, EdgeSettings
 from kibubu_client import Client, TlsFiles
 from kibubu_client.phones import currency_of_phone
-from kibubu_process.addresses import is_loopback
-from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.https import Https, ServerContext, server_context
-from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import Address, Listen, Log, Networks, Nodes, Text, TlsPaths, Traces, host_and_port
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.config import ConfigError, Table, reading
+from kibubu_shared.process.https import Https, ServerContext, server_context
+from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import Address, Listen, Log, Networks, Nodes, Text, TlsPaths, Traces, host_and_port
 
 _Prefix = Annotated[str, Meta(pattern=r"\A(/[0-9A-Za-z_.-]+)+\Z", title="a path such as /v1.2/mm")]
 

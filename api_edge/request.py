@@ -26,9 +26,9 @@ from api_edge.refusals import RefusedError, invalid, not_found, unauthenticated
 from api_edge.sandbox.sandbox import Sandbox
 from api_edge.settings import EdgeSettings
 from kibubu_client import Client
-from kibubu_process.addresses import caller_address
-from kibubu_process.payment_tracing import TRACER, submission_span_id
-from kibubu_process.readiness import Readiness
+from kibubu_shared.process.addresses import caller_address
+from kibubu_shared.process.payment_tracing import TRACER, submission_span_id
+from kibubu_shared.process.readiness import Readiness
 
 _NO_CREDENTIAL, _NO_KEY = Credential(), Key()
 _url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always use the same URL

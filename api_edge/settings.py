@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from api_edge.callback_addresses import AddressRules
 from api_edge.sandbox.sandbox import Sandbox
-from kibubu_process.addresses import Network
+from kibubu_shared.process.addresses import Network
 
 PUSH_EXPIRE_S_DEFAULT = 60
 

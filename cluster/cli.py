@@ -10,7 +10,7 @@ import click
 
 from cluster import output
 from cluster.command_tree import HELP_OPTIONS, Root
-from kibubu_process import release
+from kibubu_shared.process import release
 
 COMMANDS = {
     "account": ".account:account",

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from kibubu_admin.calls import operator_tls
-from kibubu_admin.layout import Layout
 from kibubu_client import Client, TlsFiles
+from kibubu_shared.admin.calls import operator_tls
+from kibubu_shared.admin.layout import Layout
 
 
 def operator_client(layout: Layout, *, deadline_s: float = 10.0, address: str = "") -> Client:

@@ -18,7 +18,7 @@ from typing import Any, NoReturn
 import click
 
 from cluster import errors, output
-from kibubu_admin import progress
+from kibubu_shared.admin import progress
 
 HELP_OPTIONS = ["-h", "--help"]
 _VARIABLES = {"home": "KIBUBU_HOME", "cluster": "KIBUBU_CLUSTER"}

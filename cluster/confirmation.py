@@ -8,7 +8,7 @@ from collections.abc import Callable
 import click
 
 from cluster.errors import CommandError, ExitCode
-from kibubu_admin import progress
+from kibubu_shared.admin import progress
 
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 

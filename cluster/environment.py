@@ -10,7 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from cluster.home import IN_PROGRAM, MOVED_FROM, PROGRAM_FOLDER, is_checkout, users_folder
-from kibubu_admin.layout import (
+from kibubu_client.operator import current_operator
+from kibubu_shared.admin.layout import (
     CLUSTER_VARIABLE,
     HOME_VARIABLE,
     PORT_BASE_DEFAULT,
@@ -20,7 +21,6 @@ from kibubu_admin.layout import (
     LayoutError,
     needs_local_processes,
 )
-from kibubu_client.operator import current_operator
 
 
 def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layout:
@@ -40,8 +40,8 @@ def _apply_operator(node_file: Path) -> None:
     """Make the command serve the same operator as the local cluster's nodes."""
     if not os.access(node_file, os.R_OK) or b"[operator]" not in node_file.read_bytes():
         return  # without the time that the imports below take
-    from kibubu_process.config import ConfigError
-    from kibubu_process.operator_table import apply_operator_in
+    from kibubu_shared.process.config import ConfigError
+    from kibubu_shared.process.operator_table import apply_operator_in
 
     try:
         apply_operator_in(node_file)
@@ -55,7 +55,7 @@ def existing_layout() -> Layout:
     Raises LayoutError if it is missing.
     """
     if file := os.environ.get(CLUSTER_VARIABLE):
-        from kibubu_admin.remote_layout import read_cluster_file  # too slow to import for `kibubu --help`
+        from kibubu_shared.admin.remote_layout import read_cluster_file  # too slow to import for `kibubu --help`
 
         return read_cluster_file(Path(file))
     layout = layout_from_environment()

@@ -11,8 +11,8 @@ import click
 
 from cluster import output
 from cluster.home import HomeError
-from kibubu_admin.status_texts import StatusKind, refusal_text
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
+from kibubu_shared.admin.status_texts import StatusKind, refusal_text
 
 _OUTCOME_UNKNOWN = "\n  the outcome is unknown: the request may have been applied"
 
@@ -78,7 +78,7 @@ def installation_errors() -> Iterator[None]:
         with expected(HomeError):
             yield
     except ModuleNotFoundError as error:
-        from kibubu_process.extras import advice
+        from kibubu_shared.process.extras import advice
 
         if line := advice(error):
             raise CommandError(line) from error

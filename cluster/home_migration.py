@@ -19,8 +19,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from cluster.home import MOVED_FROM, HomeError
-from kibubu_admin.command_name import command_name
-from kibubu_admin.nodes import processes
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.nodes import processes
 
 SPARE_BYTES_MIN = 1 << 30  # Nodes refuse payments when the disk is nearly full.
 

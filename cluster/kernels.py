@@ -10,10 +10,10 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kibubu_process import extras
+from kibubu_shared.process import extras
 
 if TYPE_CHECKING:
-    from kibubu_process.kernel_cache import KernelCache
+    from kibubu_shared.process.kernel_cache import KernelCache
 
 _INSTALLATION = Path(__file__).parents[1]
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator
 from typing import Any, TextIO
 
-from kibubu_admin import progress
+from kibubu_shared.admin import progress
 
 DELAY_S = 1.0  # a command that ends sooner shows no bar
 _REDRAW_S = 0.1

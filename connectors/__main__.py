@@ -21,7 +21,7 @@ from connectors.partner import Partner
 from connectors.serving import serving
 from kibubu_client.leader import LeaderCaller
 from kibubu_client.tls_source import source_of
-from kibubu_process.start import begin, refuse, until_stopped
+from kibubu_shared.process.start import begin, refuse, until_stopped
 
 LEADER_DEADLINE_S = 20.0  # for all attempts of one call; the client gives each attempt at most 3 s
 

@@ -24,9 +24,9 @@ from connectors.leader_link import LeaderLink
 from connectors.partner_tls import InboundTls, Listener, OutboundTls
 from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request
 from kibubu_client.currencies import CURRENCIES
-from kibubu_process.addresses import is_loopback
-from kibubu_process.config import ConfigError, Table
-from kibubu_process.settings import between, secret_in
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.config import ConfigError, Table
+from kibubu_shared.process.settings import between, secret_in
 
 CONCURRENCY_MAX = 1_000
 # A send starts within its lease of 60 s, and staff may refund after 120 s. The call must have ended by then.

@@ -10,10 +10,10 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from kibubu_process.addresses import is_loopback
-from kibubu_process.config import ConfigError, Table
-from kibubu_process.http_client import tls_context
-from kibubu_process.settings import Address, OptionalPath, Text, host_and_port
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.config import ConfigError, Table
+from kibubu_shared.process.http_client import tls_context
+from kibubu_shared.process.settings import Address, OptionalPath, Text, host_and_port
 
 
 class OutboundTls(Table, frozen=True, forbid_unknown_fields=True):

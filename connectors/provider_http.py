@@ -17,8 +17,8 @@ import msgspec
 from msgspec import Struct
 from yarl import URL
 
-from kibubu_process.addresses import is_loopback
-from kibubu_process.http_client import open_session
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.http_client import open_session
 
 ANSWER_BYTES_MAX = 64 * 1_024
 Shape = TypeVar("Shape")

@@ -17,7 +17,7 @@ from connectors.partner import without_leader
 from connectors.provider_http import ProviderError
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 
 NUMBERS_MAX = 400  # in one request, so that its callback fits into the listener's limit
 

@@ -20,7 +20,7 @@ from connectors.partner import without_leader
 from connectors.provider_http import ProviderError
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import CURRENCIES
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 
 
 async def fetch(name: str, config: PartnerConfig, currency: str, days: tuple[date, date], output: Path) -> int:

@@ -11,8 +11,8 @@ from console.config import load_config
 from console.limits import CONNECTIONS_MAX, REQUEST_S
 from console.state import AppState
 from kibubu_client.tls_source import source_of
-from kibubu_process import http
-from kibubu_process.start import begin, refuse
+from kibubu_shared.process import http
+from kibubu_shared.process.start import begin, refuse
 
 
 def main() -> int:

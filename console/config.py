@@ -10,12 +10,12 @@ from urllib.parse import urlsplit
 from msgspec import Meta
 
 from console.database.engine import Postgres
-from kibubu_admin.access.certificates import INDEX_KEY, INDEX_KEY_BYTES
 from kibubu_client import TlsFiles
-from kibubu_process.addresses import is_loopback
-from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import (
+from kibubu_shared.admin.access.certificates import INDEX_KEY, INDEX_KEY_BYTES
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.config import ConfigError, Table, reading
+from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import (
     IS_CURRENCY,
     Address,
     FilePath,

@@ -22,11 +22,11 @@ from console.languages import N_, Sentence
 from console.limits import JOB_REPORT_S, JOB_WAIT_S, JOBS_MAX, JOBS_RUNNING_MAX
 from console.records import Records
 from console.shared_jobs import Progress, SharedJobs
-from kibubu_admin.bulk.batches import BatchStoppedError
-from kibubu_admin.calls import Caller
-from kibubu_admin.nodes.services import ClusterError
 from kibubu_client.errors import KibubuError
-from kibubu_tables.problems import TableError
+from kibubu_shared.admin.bulk.batches import BatchStoppedError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.nodes.services import ClusterError
+from kibubu_shared.tables.problems import TableError
 
 _log = logging.getLogger("kibubu.console")
 

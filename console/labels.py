@@ -13,7 +13,7 @@ from kibubu.rails.v1 import rails_pb2
 
 from console.languages import N_, Sentence
 from console.navigation import MENUS
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 
 ROLES = {

@@ -1,6 +1,6 @@
 """This module defines the limits and timeouts of the console."""
 
-from kibubu_tables.limits import FILE_BYTES_MAX
+from kibubu_shared.tables.limits import FILE_BYTES_MAX
 
 CONNECTIONS_MAX = 1_000
 REQUEST_S = 120.0  # for a request to arrive, which may be an upload on a slow connection

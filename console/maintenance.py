@@ -37,14 +37,14 @@ from console.database.transfer import export_file, import_file, lock_users
 from console.index import search_index
 from console.limits import LEDGER_DEADLINE_S
 from console.records import FILE_NAME, Records
-from kibubu_admin.access.certificates import TlsPaths
-from kibubu_admin.access.console_users import OPERATIONS, ConsoleUserError
-from kibubu_admin.calls import Caller, ask_leader
 from kibubu_client import KibubuError
-from kibubu_process import restic
-from kibubu_process.config import ConfigError
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import ReadOptions
+from kibubu_shared.admin.access.certificates import TlsPaths
+from kibubu_shared.admin.access.console_users import OPERATIONS, ConsoleUserError
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.process import restic
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.tables.problems import TableError
+from kibubu_shared.tables.table import ReadOptions
 
 _TAG = "kibubu-console"
 _ON_HOST = "(host)"  # the person in the audit log; no user can have this name

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from console.languages import N_
-from kibubu_admin.access.console_users import ANALYST, AUDITOR, BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS
+from kibubu_shared.admin.access.console_users import ANALYST, AUDITOR, BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS
 
 STAFF = (CARE, ANALYST, FINANCE, OPERATIONS)
 READ_ONLY = (AUDITOR, COMPLIANCE)  # change nothing in the ledger

@@ -26,7 +26,7 @@ from console.monitoring.calibration import CalibrationWatch
 from console.monitoring.meters import Meters
 from console.pending_uploads import PendingUploads
 from console.records import Records
-from kibubu_admin.access.console_users import ConsoleUserError
+from kibubu_shared.admin.access.console_users import ConsoleUserError
 
 _log = logging.getLogger("kibubu.console")
 

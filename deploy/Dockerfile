@@ -16,7 +16,7 @@ ARG EXTRAS=node,edge,fraud
 # The sources are only mounted, so they do not become part of the image.
 RUN --mount=type=bind,from=source,target=/source \
     sed -n 's/^\([a-z].*\) \\$/\1/p' /source/requirements.lock > /tmp/versions.txt \
-    && pip install --no-cache-dir -c /tmp/versions.txt "/source/packaging/host[$EXTRAS]" \
+    && pip install --no-cache-dir -c /tmp/versions.txt "/source/deploy/packaging/host[$EXTRAS]" \
     && rm /tmp/versions.txt
 # With the compiled kernels in the image, a node starts in seconds.
 RUN KIBUBU_CACHE=/tmp/kernels python -m cluster.kernels && rm -rf /tmp/kernels

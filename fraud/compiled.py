@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import numpy.typing as npt
 
-from kibubu_process.kernel_cache import KernelCache
+from kibubu_shared.process.kernel_cache import KernelCache
 from node.ledger import compiled
 
 # No kernel uses fraud/recovery, so trying other defences there compiles nothing.

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-from kibubu_process.config import Table, reading
-from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import Address, FilePath, Listen, Log, TlsPaths, Traces
+from kibubu_shared.process.config import Table, reading
+from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import Address, FilePath, Listen, Log, TlsPaths, Traces
 
 
 class FraudListen(Listen, frozen=True):

@@ -33,15 +33,15 @@ from fraud.slots import Slots, disagreements
 from fraud.tracing import note_scores
 from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
-from kibubu_process.certificates import note_certificate
-from kibubu_process.config import ConfigError
-from kibubu_process.logs import log_refusal
-from kibubu_process.observability import start_observability
-from kibubu_process.payment_tracing import TRACER
-from kibubu_process.reloading import Reloader, survive_sighup
-from kibubu_process.settings import host_and_port
-from kibubu_process.small_calls import freeze_startup_objects, poll_in_serving_thread
-from kibubu_process.start import serve_metrics
+from kibubu_shared.process.certificates import note_certificate
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.logs import log_refusal
+from kibubu_shared.process.observability import start_observability
+from kibubu_shared.process.payment_tracing import TRACER
+from kibubu_shared.process.reloading import Reloader, survive_sighup
+from kibubu_shared.process.settings import host_and_port
+from kibubu_shared.process.small_calls import freeze_startup_objects, poll_in_serving_thread
+from kibubu_shared.process.start import serve_metrics
 from node.ledger import features
 from node.ledger.fraud_costs import Costs, CostsError, costs_from, hold_probability
 from node.ledger.statuses import FraudDecision

@@ -1,4 +1,4 @@
-"""Records the sidecar's scoring step in each payment's trace (kibubu_process/payment_tracing.py)."""
+"""Records the sidecar's scoring step in each payment's trace (kibubu_shared/process/payment_tracing.py)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 
 from kibubu.fraud.v1 import fraud_pb2
 
-from kibubu_process.payment_tracing import TRACER
+from kibubu_shared.process.payment_tracing import TRACER
 from node.ledger.statuses import FraudDecision
 
 _ID_BYTES = 16

@@ -6,13 +6,13 @@ import argparse
 import sys
 from pathlib import Path
 
-from kibubu_process.config import ConfigError
-from kibubu_process.logs import log_refusal
-from kibubu_process.memory import keep_memory
-from kibubu_process.observability import start_observability
-from kibubu_process.open_files import allow_files
-from kibubu_process.reloading import survive_sighup
-from kibubu_process.small_calls import collect_seldom, poll_in_serving_thread
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.logs import log_refusal
+from kibubu_shared.process.memory import keep_memory
+from kibubu_shared.process.observability import start_observability
+from kibubu_shared.process.open_files import allow_files
+from kibubu_shared.process.reloading import survive_sighup
+from kibubu_shared.process.small_calls import collect_seldom, poll_in_serving_thread
 
 
 def main() -> int:
@@ -33,7 +33,7 @@ def main() -> int:
         log_refusal("node", error)
         return 2
     # These are imported late, so that a configuration error is reported before the slow loading of the kernels.
-    from kibubu_process.kernel_cache import also_keep_in
+    from kibubu_shared.process.kernel_cache import also_keep_in
     from node.wiring import run
 
     also_keep_in(config.data_dir / "compiled")

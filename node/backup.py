@@ -14,8 +14,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from kibubu_process.master_key_file import master_fingerprints_in
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.master_key_file import master_fingerprints_in
+from kibubu_shared.process.restic import BackupError
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import loss_of
 from node.ledger.generation import Generation, parse_generation

@@ -9,10 +9,10 @@ from __future__ import annotations
 import json
 import sys
 
-from kibubu_process.config import table_of
-from kibubu_process.operator_table import OperatorTable
+from kibubu_shared.process.config import table_of
+from kibubu_shared.process.operator_table import OperatorTable
+from node import installed  # noqa: F401 (it adds the products' documents and kinds of payment)
 from node.ledger.tiers import parse_tiers
-from node.service import installed  # noqa: F401 (it adds the products' documents and kinds of payment)
 from node.service.accounts import customer_settings
 from node.service.settings.kinds import KINDS
 

@@ -6,7 +6,7 @@ import argparse
 import sys
 from pathlib import Path
 
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from node.service.config import load_config
 from node.service.settings.key_files import KeyFileError, hsm_of, read_keys, read_master_keys
 

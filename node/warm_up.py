@@ -14,7 +14,7 @@ from pathlib import Path
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from node.consensus.contract import LogEntry
 from node.ledger import fraud_stops, relations, scoring_context, tables, tiers
 from node.ledger.columns import AccountKind, Column

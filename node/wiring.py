@@ -17,33 +17,33 @@ from kibubu.admin.v1 import admin_pb2_grpc
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
 from kibubu_client.tls_source import source_of
-from kibubu_process.certificates import note_certificate
-from kibubu_process.config import ConfigError
-from kibubu_process.hsm import HsmPinError
-from kibubu_process.logs import log_refusal
-from kibubu_process.master_key_file import MASTER_KEY_SETTING
-from kibubu_process.metrics_page import MetricsPage
-from kibubu_process.reloading import Reloader
-from kibubu_process.settings import host_and_port
-from kibubu_process.small_calls import freeze_startup_objects
-from kibubu_process.start import serve_metrics
+from kibubu_shared.process.certificates import note_certificate
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.hsm import HsmPinError
+from kibubu_shared.process.logs import log_refusal
+from kibubu_shared.process.master_key_file import MASTER_KEY_SETTING
+from kibubu_shared.process.metrics_page import MetricsPage
+from kibubu_shared.process.reloading import Reloader
+from kibubu_shared.process.settings import host_and_port
+from kibubu_shared.process.small_calls import freeze_startup_objects
+from kibubu_shared.process.start import serve_metrics
+from node.assembly import Services, Surroundings
 from node.consensus.engine import EXIT_FATAL
 from node.consensus.interfaces import FatalRaftError
 from node.consensus.peer_settings import PeerSettings
+from node.jobs.archiving import Archiver
+from node.jobs.expiry import Expiry
+from node.jobs.personal_data import keep_erasure_lists
+from node.jobs.scrubbing import ScrubThread
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import UnknownRulesError
 from node.ledger.statuses import TransferCode
 from node.payments.tariffs import TariffError
 from node.replica import build_engine, die
 from node.service import background
-from node.service.assembly import Services, Surroundings
 from node.service.config import NodeConfig, erasure_lists
 from node.service.fraud.client import FraudClient
 from node.service.fraud.thresholds import Thresholds, thresholds_in_force
-from node.service.jobs.archiving import Archiver
-from node.service.jobs.expiry import Expiry
-from node.service.jobs.personal_data import keep_erasure_lists
-from node.service.jobs.scrubbing import ScrubThread
 from node.service.limits import (
     FEED_FOLLOWERS_MAX,
     HELD_ENDING_S,
@@ -60,14 +60,14 @@ from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
 from node.service.rpc.roles import ROLES_BY_SERVICE
 from node.service.rpc.tls import load_server_credentials
-from node.service.servicers.admin import AdminServicer
-from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
 from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_keys
 from node.service.settings.master_key import MasterKeyCheck
 from node.service.settings.pin_key import KeyFile, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import TransferPipeline
+from node.servicers.admin import AdminServicer
+from node.setting_digests import PIN_KEY, SettingsCollector, settings_of
 from node.storage.books.checkpoint_times import turn_of
 from node.storage.books.day_backfill import BYTES_PER_S, PASS_S_MIN, DayBackfill
 from node.storage.books.ledger_db import ForeignDataError

@@ -7,13 +7,13 @@ import os
 import pytest
 from hypothesis import HealthCheck, settings
 
-import node.service.installed  # noqa: F401 (tests of the lower layers use the products' payment kinds and settings)
+import node.installed  # noqa: F401 (tests of the lower layers use the products' payment kinds and settings)
 from kibubu_client.operator import DEFAULT_OPERATOR, current_operator, operator_of, use_operator
 from tests.fork_server import forking
 
 _ONLY_COMPUTE = (
     "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
-    "tests/kibubu_tables/", "tests/fraud/simulate/", "tests/kibubu_process/test_kernel_cache.py",
+    "tests/kibubu_shared/tables/", "tests/fraud/simulate/", "tests/kibubu_shared/process/test_kernel_cache.py",
     *(f"tests/fraud/test_{name}.py" for name in ("comparison", "journeys", "holdout", "model", "trees", "tuning")),
     *(f"tests/storage/books/test_{name}.py" for name in ("closings", "id_runs", "row_chunks", "row_store", "verify")),
     *(f"tests/cluster/chaos/test_{name}.py" for name in ("checker", "saved_run")),

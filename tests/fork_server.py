@@ -34,7 +34,7 @@ def _read_at_start(environment):
 
 
 class Forks:
-    """Replaces the `subprocess` module of `kibubu_admin.nodes.processes`."""
+    """Replaces the `subprocess` module of `kibubu_shared.admin.nodes.processes`."""
 
     DEVNULL, STDOUT = subprocess.DEVNULL, subprocess.STDOUT
 
@@ -71,7 +71,7 @@ class Forks:
 
 @contextmanager
 def forking():
-    from kibubu_admin.nodes import processes, services
+    from kibubu_shared.admin.nodes import processes, services
 
     with ExitStack() as stack:
         processes.subprocess = Forks(services.process_environment(), stack)

@@ -14,7 +14,7 @@ from cluster.kernels import load_all
 from cluster.packages import TEST_CACHE
 
 # The kernels' own digest covers their sources, Numba and Python. These two also affect the compiled code.
-_TOOLS = (Path(__file__).parents[1] / "kibubu_process/kernel_cache.py").read_bytes() + version("numpy").encode()
+_TOOLS = (Path(__file__).parents[1] / "kibubu_shared/process/kernel_cache.py").read_bytes() + version("numpy").encode()
 KEPT = TEST_CACHE / "kernels" / hashlib.sha256(_TOOLS).hexdigest()[:8]
 UNUSED_S_MAX = 7 * 86_400
 

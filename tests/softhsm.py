@@ -11,7 +11,7 @@ import pytest
 import tomli_w
 
 from cluster.packages import ensure_packages
-from kibubu_admin.access.certificates import write_secret
+from kibubu_shared.admin.access.certificates import write_secret
 
 MODULE = "/usr/lib/softhsm/libsofthsm2.so"
 PIN = "user-pin-7391"

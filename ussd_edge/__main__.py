@@ -14,8 +14,8 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_client import Client
 from kibubu_client.tls_source import source_of
-from kibubu_process.small_calls import freeze_startup_objects
-from kibubu_process.start import begin, refuse, until_stopped
+from kibubu_shared.process.small_calls import freeze_startup_objects
+from kibubu_shared.process.start import begin, refuse, until_stopped
 from ussd_edge import workers
 from ussd_edge.app import UssdApp
 from ussd_edge.config import EdgeConfig, load_config

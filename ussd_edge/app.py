@@ -14,9 +14,9 @@ from prometheus_client import CollectorRegistry
 
 from kibubu_client import Client
 from kibubu_client.currencies import currency_of
-from kibubu_process.addresses import Network, caller_address
-from kibubu_process.rates import RateLimit
-from kibubu_process.readiness import Readiness
+from kibubu_shared.process.addresses import Network, caller_address
+from kibubu_shared.process.rates import RateLimit
+from kibubu_shared.process.readiness import Readiness
 from ussd_edge import browser
 from ussd_edge.activity import is_active, note_activity
 from ussd_edge.browser import BrowserPhone

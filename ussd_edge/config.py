@@ -13,11 +13,11 @@ from redis.asyncio.connection import parse_url
 
 from kibubu_client import TlsFiles
 from kibubu_client.operator import current_operator
-from kibubu_process.addresses import is_loopback
-from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.https import Https, ServerContext, server_context
-from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import (
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.config import ConfigError, Table, reading
+from kibubu_shared.process.https import Https, ServerContext, server_context
+from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import (
     IS_CURRENCY,
     Address,
     CustomerCare,

@@ -10,10 +10,10 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from kibubu_process.addresses import is_loopback, is_within
-from kibubu_process.config import ConfigError, Table
-from kibubu_process.https import Issuers
-from kibubu_process.settings import Networks, OptionalPath, Text, between, secret_in
+from kibubu_shared.process.addresses import is_loopback, is_within
+from kibubu_shared.process.config import ConfigError, Table
+from kibubu_shared.process.https import Issuers
+from kibubu_shared.process.settings import Networks, OptionalPath, Text, between, secret_in
 from ussd_edge.app import GatewaySettings
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access

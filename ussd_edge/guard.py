@@ -12,7 +12,7 @@ from enum import Enum
 
 from msgspec.structs import replace
 
-from kibubu_process.addresses import Network, is_within
+from kibubu_shared.process.addresses import Network, is_within
 from ussd_edge.gateways.interface import Gateway, HttpCall
 from ussd_edge.https import ClientIdentity, is_proved
 

@@ -24,7 +24,7 @@ from urllib.parse import unquote
 import httptools
 from msgspec import Struct
 
-from kibubu_process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, STOP_S
+from kibubu_shared.process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, STOP_S
 from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
 
 PLAIN_TEXT = b"text/plain; charset=utf-8"

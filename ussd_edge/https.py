@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from cryptography import x509
 
 from kibubu_client.certificates import has_signed
-from kibubu_process.https import Issuers
+from kibubu_shared.process.https import Issuers
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,8 @@ from typing import Annotated, Any
 
 from msgspec import Meta, field
 
-from kibubu_process.config import ConfigError, Table, table_of
-from kibubu_process.settings import one_of
+from kibubu_shared.process.config import ConfigError, Table, table_of
+from kibubu_shared.process.settings import one_of
 from ussd_edge.catalogues import MENU_DOMAIN, load_catalogue
 from ussd_edge.menu import journeys, layouts, texts
 from ussd_edge.menu.layouts import ITEMS, RELEASED, STANDARD_GROUPS, STANDARD_MAIN, Item, Items, Layout, with_all_below

@@ -9,7 +9,7 @@ import grpc
 from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_client import Client, InvalidRequestError, KibubuError
-from kibubu_process.readiness import NO_LEADER
+from kibubu_shared.process.readiness import NO_LEADER
 from ussd_edge.store import SessionStore, StoreDownError
 
 _NOBODYS_PAYMENT = hashlib.sha256(b"kibubu edge: is there a leader").digest()[:16]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 
-from kibubu_process.rates import RateLimit
+from kibubu_shared.process.rates import RateLimit
 from ussd_edge.limits import RESUME_S_MAX, STORE_LOSS_RECAPS_PER_S_MAX
 from ussd_edge.store import SessionStore
 

@@ -19,7 +19,7 @@ import msgspec
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import Metric
 
-from kibubu_process.http import STOP_S
+from kibubu_shared.process.http import STOP_S
 
 # set in an additional worker: the descriptor of its link to the first process, and the port
 _VARIABLE = "KIBUBU_EDGE_WORKER"

@@ -18,11 +18,11 @@ from cluster.bench.workloads import ACCOUNTS, API_ROWS, BULK, CUSTOMERS, PAYMENT
 from cluster.clients import operator_client
 from cluster.harness.packed_transfers import IdSource
 from cluster.setup.demo import DEMO_PIN, DemoAccount, create_accounts
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.admin.vocabulary import AccountKind
 
 FILL_DEADLINE_S = 60.0
 BUFFERED = 1_200_000  # More transfers than two checkpoints and the in-memory log hold.

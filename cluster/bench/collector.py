@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from kibubu_admin.layout import LOOPBACK
+from kibubu_shared.admin.layout import LOOPBACK
 
 
 class Collector(ThreadingHTTPServer):

@@ -14,7 +14,7 @@ import click
 from cluster import output
 from cluster.environment import layout_from_environment
 from cluster.output import Report
-from kibubu_admin.vocabulary import BATCH_ROWS_MAX
+from kibubu_shared.admin.vocabulary import BATCH_ROWS_MAX
 
 ACCOUNTS_MAX = 20_000_000
 STORED_MAX = 1_000_000_000
@@ -212,8 +212,8 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     from cluster.bench.repeats import Timing
     from cluster.bench.run import WrongBooksError
     from cluster.harness.temporary_cluster import temporary_cluster
-    from kibubu_admin.nodes.services import ClusterError
-    from kibubu_process.small_calls import poll_in_serving_thread
+    from kibubu_shared.admin.nodes.services import ClusterError
+    from kibubu_shared.process.small_calls import poll_in_serving_thread
 
     # Use the same gRPC settings as the nodes, whose calls to the sidecar are measured.
     poll_in_serving_thread()
@@ -234,7 +234,7 @@ def _outgoing(options: dict[str, Any]) -> None:
     from cluster.bench.repeats import Timing
     from cluster.harness.temporary_cluster import temporary_cluster
     from cluster.setup.first_accounts import SeedError
-    from kibubu_admin.nodes.services import ClusterError
+    from kibubu_shared.admin.nodes.services import ClusterError
 
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
     try:
@@ -250,7 +250,7 @@ def _mix(options: dict[str, Any]) -> None:
     from cluster.bench.mix.run import MixPlan, measure_mix
     from cluster.harness.temporary_cluster import temporary_cluster
     from cluster.setup.first_accounts import SeedError
-    from kibubu_admin.nodes.services import ClusterError
+    from kibubu_shared.admin.nodes.services import ClusterError
 
     if (customers := options["accounts"]) not in MIX_CUSTOMERS:
         raise click.UsageError(f"--mix: --accounts must be {MIX_CUSTOMERS[0]} to {MIX_CUSTOMERS[-1]}, is {customers}")

@@ -39,12 +39,12 @@ from console.database.engine import Postgres
 from console.index.follower import Follower
 from console.index.search_index import SearchIndex
 from console.state import AppState
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import REVIEW, Layout
-from kibubu_admin.nodes import processes
 from kibubu_client import Client
 from kibubu_client.leader import LeaderCaller
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import REVIEW, Layout
+from kibubu_shared.admin.nodes import processes
 
 _REPEATS = 9
 _POSTGRESQL_SETTINGS = (

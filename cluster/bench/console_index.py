@@ -27,9 +27,9 @@ from console.index.name_key import KEYS
 from console.index.queries import PaymentFilter, Span
 from console.index.search_index import SearchIndex
 from console.index.tables import HOUR_NS, OFFSET_BITS
-from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
 from kibubu_client.country_clock import HOME
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.admin.vocabulary import LEDGER_KES, AccountKind
 
 BUSY = 10  # the demo's till
 _DAYS, _DAY_NS, _REPEATS = 100, 24 * HOUR_NS, 9

@@ -6,8 +6,8 @@ from collections import Counter
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from kibubu_admin.layout import Layout
 from kibubu_client.proxies import open_cluster_url
+from kibubu_shared.admin.layout import Layout
 
 DECIDED = "decided: "
 _COUNTED = {"kibubu_fraud_decisions": (DECIDED, "decision"), "kibubu_fraud_misses": ("sidecar: ", "reason")}

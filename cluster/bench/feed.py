@@ -12,8 +12,8 @@ from collections.abc import Callable
 import numpy as np
 
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
-from kibubu_admin.vocabulary import CODE_BENCH, CODE_PRINCIPAL, LEDGER_KES
 from kibubu_client.records import TRANSFER, Records
+from kibubu_shared.admin.vocabulary import CODE_BENCH, CODE_PRINCIPAL, LEDGER_KES
 
 BLOCK_TRANSFERS = 4_096  # Transfers built at a time, unless one batch is larger.
 AMOUNT_MINOR = 1

@@ -31,13 +31,13 @@ from cluster.bench.run import check_books, line_of, load_of
 from cluster.bench.workloads import PAYMENTS, Workload
 from cluster.clients import operator_client
 from cluster.harness.temporary_cluster import temporary_cluster
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import OPERATOR, Layout
-from kibubu_admin.nodes import rolling_restart
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.progress import Say
 from kibubu_client.channels import COMMAND_TO_SIDECAR, TlsIdentity
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import OPERATOR, Layout
+from kibubu_shared.admin.nodes import rolling_restart
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.progress import Say
 from node.ledger.features import COUNTS_BY_SCHEMA
 
 SHARE_MIN = 0.95  # The target, as a share of the throughput without the check.

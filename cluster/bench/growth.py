@@ -16,9 +16,9 @@ from cluster.bench.measurement import Measurement, Spread
 from cluster.bench.repeats import Timing
 from cluster.bench.run import check_books, measure_one
 from cluster.bench.workloads import CUSTOMERS, PAYMENTS, TRANSFERS, Workload
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.progress import Say
 
 TIMES = 10
 ACCOUNTS_MIN = 2 * TIMES**2  # The minimum for the last step, so that the first has two.

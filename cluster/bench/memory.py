@@ -12,8 +12,8 @@ from dataclasses import asdict, dataclass, field
 from types import TracebackType
 from typing import Any
 
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes import processes
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes import processes
 
 ACCOUNT_BYTES_MAX = 120  # the target
 ACCOUNTS_MIN = 100_000  # With fewer accounts, their cost is lost in the noise.

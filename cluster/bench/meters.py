@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 import psutil
 
-from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, Layout
-from kibubu_admin.nodes import processes
+from kibubu_shared.admin.layout import EDGE, FRAUD, NODE_IDS, Layout
+from kibubu_shared.admin.nodes import processes
 
 CLIENT, LEADER, FOLLOWERS, SIDECAR = "client", "leader", "followers", "sidecar"
 ROLES = (CLIENT, LEADER, FOLLOWERS, SIDECAR, EDGE)

@@ -38,11 +38,11 @@ from console.config import load_config
 from console.database.tables.cases import case_alerts
 from console.index.tables import place_of
 from console.records import Records
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import REVIEW, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
 from kibubu_client.leader import LeaderCaller
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import REVIEW, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.vocabulary import LEDGER_KES, AccountKind
 from node.ledger.statuses import PaymentKind
 
 RATE = 4_000  # payments a second, which sets their timestamps and the size of a commit

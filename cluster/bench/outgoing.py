@@ -32,14 +32,14 @@ from cluster.setup.config_files import tls_table
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.first_documents import put_first
 from cluster.setup.simulator import CONNECTOR_ROLE
-from kibubu_admin.access.certificates import ensure_certificates, write_secret
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import CONNECTORS, LOOPBACK, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
-from kibubu_admin.progress import Say
 from kibubu_client import Client, id_bytes, new_id
+from kibubu_shared.admin.access.certificates import ensure_certificates, write_secret
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import CONNECTORS, LOOPBACK, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.progress import Say
 
 TARGET_PER_SECOND = 500
 ORDINARY_PER_SECOND = 500  # ordinary payments, beside outgoing ones at the target rate

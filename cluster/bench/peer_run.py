@@ -24,10 +24,10 @@ from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Timing, run_o
 from cluster.bench.run import check_books, line_of
 from cluster.bench.workloads import PEER_TIMES_MIN, REPLICAS, SYNCED_REPLICAS, TRANSFERS, Workload
 from cluster.clients import operator_client
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.progress import Say
 
 POSTGRESQL, TIGERBEETLE = "postgresql", "tigerbeetle"
 _SETTINGS = (

@@ -20,10 +20,10 @@ from cluster.bench.load import Call
 from cluster.harness.packed_transfers import fresh_batch
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.first_accounts import FirstAccount, create_accounts
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client, id_bytes, new_id
 from kibubu_client.records import Records
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import AccountKind
 
 DAYS, SEED = 30, 11
 FIRST_PHONE = 254_748_000_000

@@ -24,9 +24,9 @@ import psycopg
 from cluster.bench.meters import FOLLOWERS, LEADER
 from cluster.bench.peers import PeerError
 from cluster.packages import ensure_packages
-from kibubu_admin.layout import LOOPBACK, free_port_base
-from kibubu_admin.nodes.processes import kill_group, log_tail, wait_ended
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.layout import LOOPBACK, free_port_base
+from kibubu_shared.admin.nodes.processes import kill_group, log_tail, wait_ended
+from kibubu_shared.admin.progress import Say
 
 DATABASE = "postgres"
 SUPERUSER = "kibubu"

@@ -27,7 +27,7 @@ from cluster.bench.workloads import (
     Workload,
 )
 from cluster.home import is_checkout
-from kibubu_admin.layout import PROJECT_ROOT
+from kibubu_shared.admin.layout import PROJECT_ROOT
 
 FORMAT = 2  # The version of the JSON file. --compare reads no other.
 SYNC = f"synced to disk on {SYNCED_REPLICAS} of {REPLICAS} replicas before the acknowledgement"

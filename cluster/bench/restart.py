@@ -8,14 +8,14 @@ from typing import Any
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import checks, wait_healthy
-from kibubu_admin.nodes.services import start_service
-from kibubu_admin.vocabulary import CODE_BENCH, LEDGER_KES, STATUS_OK
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import checks, wait_healthy
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.vocabulary import CODE_BENCH, LEDGER_KES, STATUS_OK
 
 SERVING_S_MAX = 5.0  # the target
 GIVE_UP_S = 600.0

@@ -30,11 +30,11 @@ from cluster.bench.ussd import UssdLoad
 from cluster.bench.workloads import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, USSD_SESSIONS, Workload
 from cluster.clients import operator_client
 from cluster.operations import inspection
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.progress import Say
 from kibubu_client import Client
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.progress import Say
 
 UNARY_WARM_UP_TIMES = 3  # Node.js compiles code only after it has run thousands of times.
 SIZE = Size()

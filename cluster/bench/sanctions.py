@@ -13,7 +13,7 @@ from cluster.bench.sanctions_names import REPORTED, TRADITIONS, People, Person
 from console.compliance.sanctions.entries import Born, make_entry, years
 from console.compliance.sanctions.matching import Listed, Matcher, Subject
 from console.compliance.sanctions.subjects import subject_of
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.vocabulary import AccountKind
 
 CUSTOMERS, LISTED_NAMES = 1_000_000, 20_000
 _TITLES = {

@@ -22,7 +22,7 @@ from typing import cast
 import psutil
 import uvloop
 
-from kibubu_admin.layout import LOOPBACK
+from kibubu_shared.admin.layout import LOOPBACK
 
 SMPP, HTTP, BILLS = "smpp", "http", "bills"
 ANSWER_S, SLOW_ANSWER_S, SLOW_ONE_IN = 0.2, 3.0, 100

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from cluster.bench.sms_gateway import SMPP, Gateway
 from cluster.setup.config_files import tls_table
-from kibubu_admin.layout import LOOPBACK, PROJECT_ROOT, SMS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import listens
+from kibubu_shared.admin.layout import LOOPBACK, PROJECT_ROOT, SMS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import listens
 from ussd_edge.sms.limits import WINDOW_MAX
 from ussd_edge.sms.store import OutboxStore
 

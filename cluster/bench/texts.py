@@ -27,10 +27,10 @@ from cluster.bench.sms_outboxes import Outboxes, seed_outbox_state
 from cluster.environment import layout_from_environment
 from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.setup.demo import DEMO_PIN, TIER_OF_KENYA, DemoAccount, create_accounts
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import NODE_IDS, Layout
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client, id_bytes, new_id
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import NODE_IDS, Layout
+from kibubu_shared.admin.vocabulary import AccountKind
 from ussd_edge.sms.formatting import GRAMMARS, SHORT
 from ussd_edge.sms.limits import SENDERS_MAX, SHARDS_MAX
 

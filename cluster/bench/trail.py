@@ -11,9 +11,9 @@ import tempfile
 import time
 
 from cluster.bench.collector import collecting
-from kibubu_process.logs import begin_log
-from kibubu_process.payment_tracing import TRACER
-from kibubu_process.traces import Spans
+from kibubu_shared.process.logs import begin_log
+from kibubu_shared.process.payment_tracing import TRACER
+from kibubu_shared.process.traces import Spans
 
 ROUNDS, PAYMENTS_IN_ROUND = 5, 1_000  # a round's spans fit the SDK's queue, so none is dropped
 

@@ -14,7 +14,7 @@ from cluster.bench.arrival_schedule import ArrivalSchedule
 from cluster.bench.load import Payers, Tally
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
-from kibubu_process.settings import host_and_port
+from kibubu_shared.process.settings import host_and_port
 
 PATH = "/ussd/africastalking"
 AMOUNT_KES = "150"

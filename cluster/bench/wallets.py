@@ -11,9 +11,10 @@ from kibubu.ledger.v1 import ledger_pb2
 from cluster.bench.feed import TransferFeed
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.setup.demo import ISSUANCE, SeedError
-from kibubu_admin.ids import counted_id
-from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import (
+from kibubu_client import Client
+from kibubu_shared.admin.ids import counted_id
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.admin.vocabulary import (
     CODE_ISSUE,
     COMMAND_EXISTS,
     COMMAND_OK,
@@ -21,7 +22,6 @@ from kibubu_admin.vocabulary import (
     LEDGER_KES,
     AccountKind,
 )
-from kibubu_client import Client
 
 OPENING_MINOR = 100_000_000
 ACCOUNTS_IN_CALL = 500

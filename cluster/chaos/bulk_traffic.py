@@ -13,12 +13,12 @@ from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from cluster.chaos.checker.payment_evidence import Row
 from cluster.setup import demo
 from cluster.setup.demo import DemoAccount
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.bulk import batches
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.bulk import batches
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.vocabulary import AccountKind
 
 PAYBILL = "777001"
 OPENING_MINOR = 500_000_000

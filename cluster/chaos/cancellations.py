@@ -15,10 +15,10 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from cluster.chaos.trader import Trader
 from cluster.chaos.trading_groups import TradingGroup
 from cluster.fraud import thresholds
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import fixed_id, new_id
-from kibubu_admin.vocabulary import COMMAND_EXISTS, COMMAND_OK
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import fixed_id, new_id
+from kibubu_shared.admin.vocabulary import COMMAND_EXISTS, COMMAND_OK
 
 STOP_S = 3
 UGX = "UGX"

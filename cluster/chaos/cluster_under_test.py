@@ -21,11 +21,11 @@ from cluster.chaos.monitors import LeaderMonitor, MemoryMonitor, memory_bytes
 from cluster.chaos.network import Network
 from cluster.chaos.preload import Preload
 from cluster.chaos.testbed import ChaosTestbed
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import NODE_IDS, Launch
-from kibubu_admin.nodes import processes, services
-from kibubu_admin.nodes.health import find_leader, is_serving, listens, node_status
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import NODE_IDS, Launch
+from kibubu_shared.admin.nodes import processes, services
+from kibubu_shared.admin.nodes.health import find_leader, is_serving, listens, node_status
+from kibubu_shared.admin.progress import Say
 
 LEADER_WAIT_S = 30.0
 RECOVERY_WAIT_S = 120.0

@@ -24,12 +24,12 @@ from cluster.chaos.checker.payment_evidence import CHALLENGED
 from cluster.chaos.trader import answer_to
 from cluster.setup import demo
 from cluster.setup.config_files import SERVICE_CODE
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import Layout
-from kibubu_admin.vocabulary import CODE_PRINCIPAL, STATUS_OK, AccountKind
 from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
 from kibubu_client.proxies import open_cluster_url
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.vocabulary import CODE_PRINCIPAL, STATUS_OK, AccountKind
 
 PEOPLE = 60
 OPENING_MINOR = 50_000_000

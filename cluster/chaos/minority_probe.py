@@ -10,8 +10,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.chaos.cluster_under_test import ClusterUnderTest
 from cluster.chaos.events import Event
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
-from kibubu_admin.vocabulary import CODE_CHAOS, LEDGER_KES
 from kibubu_client.errors import KibubuError, NotAppliedError
+from kibubu_shared.admin.vocabulary import CODE_CHAOS, LEDGER_KES
 
 _FIRST_S = 2.0  # By then the node must have noticed.
 _CALL_TIMEOUT_S = 5.0

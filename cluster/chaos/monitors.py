@@ -11,10 +11,10 @@ from collections import defaultdict
 
 import psutil
 
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import node_status
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import node_status
 
 _LEADER_EVERY_S = 0.1
 _MEMORY_EVERY_S = 0.5

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, Launch
+from kibubu_shared.admin.layout import EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, Launch
 
 _NETWORK = "198.18"  # Reserved for network tests by RFC 2544, and not routed.
 _OUTSIDE_HOST = 254

@@ -20,12 +20,12 @@ from kibubu.raft.v1 import raft_pb2
 from cluster.chaos.checker import EXPIRED, LOGGED
 from cluster.chaos.checker.model import FRAUD_HOLDS, HELD_FOR_REVIEW, PENDING
 from cluster.chaos.checker.records import BALANCES, CONTENT, OFFSET_LAST, Records, position_of
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.health import node_status
-from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, STATUS_NOT_FOUND
 from kibubu_client.errors import KibubuError
 from kibubu_client.records import DUPLICATE, HELD, TRANSFER
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes.health import node_status
+from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, STATUS_NOT_FOUND
 
 _PAGE = 1_000
 _EXPORT_TIMEOUT_S = 600.0

@@ -9,9 +9,9 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.chaos.checker.payment_evidence import PaymentEvent, State
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.health import node_status
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes.health import node_status
 
 _FEED_TIMEOUT_S = 600.0
 _PAGE = 1_000

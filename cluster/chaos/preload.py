@@ -8,8 +8,8 @@ from __future__ import annotations
 from cluster.bench.accounts import run_with_client
 from cluster.bench.wallets import make_wallets, store_transfers
 from cluster.harness.packed_transfers import IdSource
-from kibubu_admin.layout import Layout
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.progress import Say
 
 WALLETS = 1_000
 

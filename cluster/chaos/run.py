@@ -39,15 +39,15 @@ from cluster.chaos.traffic import THINK_S, Traffic
 from cluster.clients import operator_client
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.operations import inspection
-from kibubu_admin.bulk import batches
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.ids import fixed_id
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.health import find_leader, node_status
-from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, LEDGER_KES, AccountKind
 from kibubu_client import Client
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.bulk import batches
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.ids import fixed_id
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes.health import find_leader, node_status
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.admin.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, LEDGER_KES, AccountKind
 
 ACCOUNTS = 40
 OPENING_MINOR = 20_000

@@ -35,7 +35,7 @@ def run_simulator(module: str, arguments: list[str]) -> tuple[int, dict[str, Any
     import tempfile
 
     from cluster import home
-    from kibubu_process import extras
+    from kibubu_shared.process import extras
 
     if advice := extras.lacking("node"):
         raise click.ClickException(advice)

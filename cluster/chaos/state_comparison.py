@@ -6,10 +6,10 @@ import asyncio
 
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.health import node_status
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes.health import node_status
 
 EVERY_S = 1.0
 _TIMEOUT_S = 1.0  # A node under a fault may not answer.

@@ -18,7 +18,7 @@ from cluster.chaos.shim import Shim
 from cluster.chaos.volumes import Volume, open_volume
 from cluster.operations import lifecycle
 from cluster.setup import simulator
-from kibubu_admin.layout import (
+from kibubu_shared.admin.layout import (
     API,
     CONNECTORS,
     EDGE,
@@ -31,8 +31,8 @@ from kibubu_admin.layout import (
     Layout,
     free_port_base,
 )
-from kibubu_admin.nodes.services import process_environment
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.nodes.services import process_environment
+from kibubu_shared.admin.progress import Say
 
 Need = Literal["prometheus", "network", "hub", "shim", "strace", "volumes", "faketime", "cgroup", "platform"]
 

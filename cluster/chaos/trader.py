@@ -18,8 +18,8 @@ from cluster.chaos.checker import Outcome
 from cluster.chaos.checker.payment_evidence import CHALLENGED, PAY_REQUEST, Attempt, StopAttempt
 from cluster.chaos.trading_groups import TradingGroup
 from cluster.setup import demo
-from kibubu_admin.ids import new_id
 from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
+from kibubu_shared.admin.ids import new_id
 
 TRIES_MAX = 6
 AGAIN_SHARE = 0.15

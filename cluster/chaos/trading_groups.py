@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from cluster.setup import demo
 from cluster.setup.demo import DemoAccount
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import AccountKind
 
 GROUP_COUNT = 6
 OPENING_MINOR = 50_000_000

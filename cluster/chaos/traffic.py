@@ -16,9 +16,9 @@ from kibubu.ledger.v1 import ledger_pb2
 from cluster.chaos.checker.records import Records
 from cluster.chaos.history import History, numbers_of
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
-from kibubu_admin.vocabulary import CODE_CHAOS, CODE_PRINCIPAL, LEDGER_KES, STATUS_OK
 from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
 from kibubu_client.records import LINKED, PENDING, POST, VOID
+from kibubu_shared.admin.vocabulary import CODE_CHAOS, CODE_PRINCIPAL, LEDGER_KES, STATUS_OK
 
 BATCH = 4
 WORKERS = 8

@@ -16,15 +16,15 @@ from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm, confirm_at_terminal, will_ask
 from cluster.errors import CommandError, refused
 from cluster.json_fields import fields_of, name_in
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.money import money
-from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.money import money
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 
 if TYPE_CHECKING:
     from kibubu.ledger.v1 import ledger_pb2
 
-    from kibubu_admin.calls import Caller
+    from kibubu_shared.admin.calls import Caller
     from node.ledger.columns import AccountFlag
 
 _AT = click.DateTime(["%Y-%m-%dT%H:%M:%S", "%Y-%m-%dT%H:%M", "%Y-%m-%d"])
@@ -107,8 +107,8 @@ def record_id(account: str, number: str, born: str, kind: str, person: str) -> N
 
     from cluster.operations import proposals
     from cluster.operations.accounts import find_account
-    from kibubu_admin.ids import new_id
-    from kibubu_admin.reports.display_names import party_fields
+    from kibubu_shared.admin.ids import new_id
+    from kibubu_shared.admin.reports.display_names import party_fields
 
     identity = customers_pb2.Identity(id_kind=kind, id_number=number, birth_date=born)
     with caller_as(person) as caller:
@@ -214,7 +214,7 @@ def change_number(account: str, msisdn: str, person: str) -> None:
 
     from cluster.operations import proposals
     from cluster.operations.accounts import find_account
-    from kibubu_admin.ids import new_id
+    from kibubu_shared.admin.ids import new_id
 
     with caller_as(person) as caller:
         found = find_account(caller, account)
@@ -304,7 +304,7 @@ def _confirmed(account: str, plan: str, person: str = OPERATOR, *, yes: bool) ->
 
 
 def _described(found: ledger_pb2.Account) -> str:
-    from kibubu_admin.reports.display_names import party_text
+    from kibubu_shared.admin.reports.display_names import party_text
 
     return (
         f"the account of {party_text(found)} ({money(currency_of_ledger(found.ledger).letters, found.balance_minor)})"
@@ -342,8 +342,8 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, done: str, **cha
     from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
     from cluster.operations import proposals
-    from kibubu_admin.ids import new_id
-    from kibubu_admin.reports.display_names import party_fields
+    from kibubu_shared.admin.ids import new_id
+    from kibubu_shared.admin.reports.display_names import party_fields
 
     update = ledger_pb2.AccountUpdate(request_id=new_id(), account_number=found.account_number, **change)
     answer = caller.leader(

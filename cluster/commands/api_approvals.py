@@ -12,15 +12,15 @@ from cluster import output
 from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.money import money
 from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.money import money
 
 if TYPE_CHECKING:
     from kibubu.business.v1 import operations_pb2 as operations
     from kibubu.business.v1.common_pb2 import Party
 
-    from kibubu_admin.calls import Caller
+    from kibubu_shared.admin.calls import Caller
 
 _OPERATION_ID = click.argument("operation_id", type=click.UUID)
 

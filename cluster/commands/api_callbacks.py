@@ -14,8 +14,8 @@ from cluster.commands.days import moment_of
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from kibubu_admin.vocabulary import DELIVERY_STATES
 from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.vocabulary import DELIVERY_STATES
 
 if TYPE_CHECKING:
     from kibubu.business.v1 import callbacks_pb2 as pb
@@ -163,8 +163,8 @@ def secret(business: str, overlap_hours: int | None, currency: str, person: str,
 @contextmanager
 def _calls(person: str, business: str) -> Iterator[_Call]:
     from cluster.operations.api_keys import all_keys
-    from kibubu_admin.calls import ask_leader
     from kibubu_client.errors import KibubuError
+    from kibubu_shared.admin.calls import ask_leader
 
     def call(request: Any) -> Any:
         request.business = business

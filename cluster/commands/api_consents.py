@@ -11,7 +11,7 @@ from cluster import output
 from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from kibubu_admin.money import money
+from kibubu_shared.admin.money import money
 
 if TYPE_CHECKING:
     from kibubu.business.v1.accounts_pb2 import Consent

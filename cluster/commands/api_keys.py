@@ -13,15 +13,15 @@ from cluster.commands.aliases import alias
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.money import AmountError, parse_amount_minor
-from kibubu_admin.vocabulary import RIGHT_NAMES
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.money import AmountError, parse_amount_minor
+from kibubu_shared.admin.vocabulary import RIGHT_NAMES
 
 if TYPE_CHECKING:
     from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutKeyResponse
 
-    from kibubu_admin.calls import Caller
+    from kibubu_shared.admin.calls import Caller
 
 _KEY_ID = click.argument("key_id")
 _Command = Callable[..., None]

@@ -12,13 +12,13 @@ import click
 from cluster import output
 from cluster.commands.shared_options import AS, caller_as
 from cluster.environment import existing_layout
-from kibubu_admin import progress
-from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import LOOPBACK, Layout
-from kibubu_admin.vocabulary import SANDBOX_BUSINESS
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.layout import LOOPBACK, Layout
+from kibubu_shared.admin.vocabulary import SANDBOX_BUSINESS
 
 if TYPE_CHECKING:
-    from kibubu_admin.calls import Caller
+    from kibubu_shared.admin.calls import Caller
 
 
 def line_to_paste(layout: Layout) -> str:

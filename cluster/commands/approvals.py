@@ -8,8 +8,8 @@ import click
 
 from cluster import output
 from cluster.commands.shared_options import caller_as
-from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import OPERATOR
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.layout import OPERATOR
 
 _COMMANDS = {
     "reversal": "reversal approve",

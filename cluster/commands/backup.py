@@ -14,9 +14,9 @@ import click
 
 from cluster import confirmation, output
 from cluster.environment import existing_layout
-from kibubu_admin import progress
-from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError
 
 _FOLDER = click.argument("folder", type=click.Path(path_type=Path))
 _GENERATION = re.compile(r"--generation \S+")
@@ -60,9 +60,9 @@ def _end_of(folder: Path) -> dict[str, Any]:
 
 def _cluster_position(layout: Layout) -> int:
     """Return the highest committed log position of the running nodes, or 0 if none is running."""
-    from kibubu_admin.calls import operator_caller
-    from kibubu_admin.nodes import processes
-    from kibubu_admin.nodes.health import node_status
+    from kibubu_shared.admin.calls import operator_caller
+    from kibubu_shared.admin.nodes import processes
+    from kibubu_shared.admin.nodes.health import node_status
 
     running = [node for node in NODE_IDS if processes.find_process(layout.pid_file(node)) is not None]
     if not running:
@@ -87,7 +87,7 @@ def restore(folder: Path, erasures: tuple[Path, ...], *, yes: bool) -> None:
     The nodes' present data is moved aside, but only once all restored copies are ready. If the command is interrupted,
     run it again.
     """
-    from kibubu_admin.nodes import processes
+    from kibubu_shared.admin.nodes import processes
 
     layout = _layout()
     running = [name for name in (*NODE_IDS, SMS) if processes.find_process(layout.pid_file(name)) is not None]
@@ -161,7 +161,7 @@ def _node_backup(action: str, folder: Path, *options: str) -> str:
     import subprocess
 
     from cluster.operations.backups import failure_of
-    from kibubu_process.extras import lacking
+    from kibubu_shared.process.extras import lacking
 
     if advice := lacking("node"):
         raise click.ClickException(advice)

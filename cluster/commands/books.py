@@ -14,14 +14,14 @@ from cluster.commands.days import DAY, day_of, moment_of
 from cluster.commands.shared_options import cluster_errors, usual_caller
 from cluster.environment import existing_layout
 from cluster.json_fields import fields_of, name_in
-from kibubu_admin.money import money
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of, currency_of_ledger
 from kibubu_client.taxes import fee_text
+from kibubu_shared.admin.money import money
+from kibubu_shared.admin.vocabulary import AccountKind
 
 if TYPE_CHECKING:
-    from kibubu_admin.reports import books
+    from kibubu_shared.admin.reports import books
 
 _FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
@@ -54,7 +54,7 @@ def statement(
     """
     from cluster.operations import statements
     from cluster.operations.statements import StatementOptions
-    from kibubu_admin.reports.statement_files import TooLongError
+    from kibubu_shared.admin.reports.statement_files import TooLongError
 
     if from_day and to_day and to_day < from_day:
         raise click.ClickException("--to: is before --from")
@@ -92,7 +92,7 @@ def balance(account: str, moment: str | None) -> None:
     With --at, show the balance at an earlier time.
     """
     from cluster.operations.accounts import find_account
-    from kibubu_admin.reports import books, display_names
+    from kibubu_shared.admin.reports import books, display_names
 
     at = moment_of("--at", moment) if moment else None
     with usual_caller() as caller:
@@ -123,7 +123,7 @@ def trial_balance(day: datetime | None) -> None:
     Debits and credits are summed by kind of account. Savings and debts also show the customers' balance, and that of
     the system account which offsets it. The command fails if their totals differ.
     """
-    from kibubu_admin.reports import books
+    from kibubu_shared.admin.reports import books
 
     chosen = day_of("--day", day)
     with usual_caller() as caller:
@@ -175,7 +175,7 @@ def receipt(code: str) -> None:
     """Look up a payment by its receipt."""
     from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-    from kibubu_admin.reports import display_names
+    from kibubu_shared.admin.reports import display_names
 
     with usual_caller() as caller:
         answer = caller.leader(

@@ -14,21 +14,21 @@ from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
 from cluster.errors import CommandError, repeatable_with
-from kibubu_admin import progress
-from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.money import money
-from kibubu_admin.vocabulary import BATCH_ROWS_MAX
 from kibubu_client.country_clock import clock_of
-from kibubu_process.small_calls import collect_seldom
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.money import money
+from kibubu_shared.admin.vocabulary import BATCH_ROWS_MAX
+from kibubu_shared.process.small_calls import collect_seldom
 
 if TYPE_CHECKING:
     from kibubu.bulk.v1 import bulk_pb2
 
-    from kibubu_admin.bulk.preview import BatchPreview
-    from kibubu_admin.bulk.submission import Submission
-    from kibubu_admin.calls import Caller
-    from kibubu_tables.table import ReadOptions
+    from kibubu_shared.admin.bulk.preview import BatchPreview
+    from kibubu_shared.admin.bulk.submission import Submission
+    from kibubu_shared.admin.calls import Caller
+    from kibubu_shared.tables.table import ReadOptions
 
 LEFT_OUT_SHOWN_MAX = 20
 _NEW_FILE = click.Path(dir_okay=False, path_type=Path)
@@ -76,10 +76,10 @@ def submit(
     import secrets
 
     from cluster.commands import bulk_views as views
-    from kibubu_admin.bulk import batches
-    from kibubu_admin.bulk.submission import Submission
-    from kibubu_admin.tables.salaries import CORRECTS, read_salaries
-    from kibubu_tables.problems import TableError
+    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin.bulk.submission import Submission
+    from kibubu_shared.admin.tables.salaries import CORRECTS, read_salaries
+    from kibubu_shared.tables.problems import TableError
 
     chosen = batch_id or f"{clock_of(currency).date_of(time.time_ns()):%Y%m%d}-{secrets.token_hex(3)}"
     key, _, number = payer.replace(" ", "").partition(":")
@@ -109,7 +109,7 @@ def submit(
 
 def _check(submission: Submission, file: Path, errors: Path | None) -> None:
     """Validate the rows, or raise TableError. This must precede the first upload, which uses up the batch's ID."""
-    from kibubu_tables.problems import TableError
+    from kibubu_shared.tables.problems import TableError
 
     table = submission.salaries.table
     if errors is not None or submission.has_many_pages():
@@ -133,7 +133,7 @@ def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | N
     This shows names, totals and the differences from last month. It changes nothing.
     """
     from cluster.commands import bulk_views as views
-    from kibubu_admin.bulk import batches
+    from kibubu_shared.admin.bulk import batches
 
     with caller_as(person) as caller:
         found = _reviewed(caller, batches.batch_of(caller, batch_id), against, shown)
@@ -144,8 +144,8 @@ def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | N
 def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], shown: int) -> BatchPreview:
     from cluster.commands import bulk_views as views
     from cluster.operations import document_preview
-    from kibubu_admin.bulk import batches
-    from kibubu_admin.bulk.preview import payer_of, review_of
+    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin.bulk.preview import payer_of, review_of
 
     found = review_of(caller, batch, against)
     views.print_batch(batch)
@@ -184,7 +184,7 @@ def approve(
 
     from cluster.commands import bulk_views as views
     from cluster.operations import document_preview
-    from kibubu_admin.bulk import batches
+    from kibubu_shared.admin.bulk import batches
 
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
@@ -209,7 +209,7 @@ def reject(batch_id: str, person: str, *, yes: bool) -> None:
 
     A rejection is permanent. Submit the correct rows again as a new batch."""
     from cluster.commands import bulk_views as views
-    from kibubu_admin.bulk import batches
+    from kibubu_shared.admin.bulk import batches
 
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
@@ -220,7 +220,7 @@ def reject(batch_id: str, person: str, *, yes: bool) -> None:
 def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_repeats: bool = False) -> bulk_pb2.Batch:
     from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
-    from kibubu_admin.bulk import batches
+    from kibubu_shared.admin.bulk import batches
 
     request = bulk_pb2.DecideBatchRequest(
         batch_id=batch.batch_id, approve=approve, digest=batch.digest, refuse_repeats=refuse_repeats
@@ -243,7 +243,7 @@ def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_rep
 def resume(batch_id: str, person: str, *, every: bool, yes: bool) -> None:
     """Pay the unpaid rows of a batch, including refused ones. This is safe to repeat: each row is paid once."""
     from cluster.commands import bulk_views as views
-    from kibubu_admin.bulk import batches
+    from kibubu_shared.admin.bulk import batches
 
     risk = " With --all, whoever is also in a later batch may be paid twice." if every else ""
     with caller_as(person) as caller:
@@ -259,7 +259,7 @@ def _how_to_go_on(batch_id: str) -> str:
 
 def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
     from cluster.commands import bulk_views as views
-    from kibubu_admin.bulk import batches
+    from kibubu_shared.admin.bulk import batches
 
     batch = batches.batch_of(caller, batch_id)
     left_out = {} if every else batches.submitted_again(caller, batch)
@@ -290,7 +290,7 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
-    from kibubu_admin.bulk import batches
+    from kibubu_shared.admin.bulk import batches
 
     with caller_as(OPERATOR) as caller:
         batch = batches.batch_of(caller, batch_id)
@@ -318,7 +318,7 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
 def list_batches() -> None:
     """List all batches by ID."""
     from cluster.commands import bulk_views as views
-    from kibubu_admin.bulk import batches
+    from kibubu_shared.admin.bulk import batches
 
     with caller_as(OPERATOR) as caller:
         found = list(batches.all_batches(caller))

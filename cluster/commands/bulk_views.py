@@ -18,15 +18,15 @@ from rich.text import Text
 
 from cluster import output
 from cluster.json_fields import fields_of
-from kibubu_admin.atomic_file import atomic_path
-from kibubu_admin.bulk import batches
-from kibubu_admin.bulk.preview import BatchPreview
-from kibubu_admin.command_name import command_name
-from kibubu_admin.money import money, plain
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
-from kibubu_tables.table import for_spreadsheet
-from kibubu_tables.values import as_text
+from kibubu_shared.admin.atomic_file import atomic_path
+from kibubu_shared.admin.bulk import batches
+from kibubu_shared.admin.bulk.preview import BatchPreview
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.money import money, plain
+from kibubu_shared.tables.table import for_spreadsheet
+from kibubu_shared.tables.values import as_text
 
 _NUMBERS = ("row", "rows", "amount", "before", "total")
 

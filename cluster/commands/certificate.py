@@ -10,7 +10,7 @@ from cluster import confirmation, output
 from cluster.commands.aliases import alias
 from cluster.commands.shared_options import AS, caller_as, cluster_errors
 from cluster.environment import existing_layout
-from kibubu_admin.layout import OPERATOR
+from kibubu_shared.admin.layout import OPERATOR
 
 _TO_THE_HOSTS = "`kibubu host make`, then install the bundles and hand out the staff's folders"
 
@@ -28,7 +28,7 @@ def certificate() -> None:
 def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
     """Revoke a certificate, such as edge/edge or analyst/amina. Every node refuses it from now on."""
     from cluster.operations import revoked_certificates
-    from kibubu_admin.access.certificates import SERVER_ROLES, tls_paths
+    from kibubu_shared.admin.access.certificates import SERVER_ROLES, tls_paths
 
     with caller_as(person) as caller:
         if not revoked_certificates.NAME_FORM.fullmatch(name):
@@ -59,7 +59,7 @@ def renew() -> None:
     """Extend the validity of the certificate authority (CA) and of all processes' certificates, without downtime."""
     from cluster.setup import api_edge, simulator
     from cluster.setup.config_files import CERTIFIED
-    from kibubu_admin.access.certificates import ensure_certificates, renew_authority
+    from kibubu_shared.admin.access.certificates import ensure_certificates, renew_authority
 
     with cluster_errors():
         layout = existing_layout()
@@ -84,7 +84,7 @@ certificates = alias(certificate, "certificates")
 
 def issue(role: str, name: str) -> tuple[str, dict[str, Any]]:
     """Issue the certificate ROLE/NAME, or renew it if it expires soon. Return its paths as text and as fields."""
-    from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+    from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 
     with cluster_errors():
         folder = existing_layout().certificates

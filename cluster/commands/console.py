@@ -11,8 +11,8 @@ from cluster.commands import console_records
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as, cluster_errors
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
-from kibubu_admin.layout import Layout
-from kibubu_admin.vocabulary import CONSOLE_ROLES, INVITATION_DAYS, RIGHT_NAMES
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.vocabulary import CONSOLE_ROLES, INVITATION_DAYS, RIGHT_NAMES
 
 
 @click.group()
@@ -79,7 +79,7 @@ def invite(
 
     from cluster.commands.api_keys import daily_limit, key_account
     from cluster.operations import api_keys, console_users, proposals
-    from kibubu_admin.access.console_users import BUSINESS, ConsoleUserError, new_token
+    from kibubu_shared.admin.access.console_users import BUSINESS, ConsoleUserError, new_token
 
     if (role == BUSINESS) != bool(business and accounts) or (role != BUSINESS and (business or accounts or rights)):
         raise click.UsageError("--business and --account go with --role business, which needs both")
@@ -108,7 +108,7 @@ def invite(
 def remove(name: str, person: str, *, yes: bool) -> None:
     """End the logins of NAME and revoke their certificate."""
     from cluster.operations import console_users
-    from kibubu_admin.access.console_users import ConsoleUserError
+    from kibubu_shared.admin.access.console_users import ConsoleUserError
 
     with caller_as(person, ConsoleUserError) as caller:
         layout = _layout()
@@ -120,7 +120,7 @@ def remove(name: str, person: str, *, yes: bool) -> None:
 @console.command("people")
 def list_people() -> None:
     """List the users and their roles."""
-    from kibubu_admin.access.console_users import ConsoleUserError, read_people
+    from kibubu_shared.admin.access.console_users import ConsoleUserError, read_people
 
     with cluster_errors(ConsoleUserError):
         found = sorted(read_people(existing_layout().people_file).items())

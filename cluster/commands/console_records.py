@@ -15,7 +15,7 @@ from cluster.commands.shared_options import cluster_errors
 from cluster.confirmation import YES, confirm, confirm_at_terminal
 from cluster.environment import existing_layout
 from cluster.errors import CommandError
-from kibubu_admin.layout import PROJECT_ROOT, REVIEW
+from kibubu_shared.admin.layout import PROJECT_ROOT, REVIEW
 
 _HOST_CONFIG = Path("/etc/kibubu/review/config.toml")
 _LOCKED = "Nobody can log in until you run `kibubu console confirm-users`."
@@ -111,7 +111,7 @@ def call_console(config: Path | None, *words: str) -> dict[str, Any]:
     import os
     import subprocess
 
-    from kibubu_process.extras import lacking
+    from kibubu_shared.process.extras import lacking
 
     if advice := lacking("console"):
         raise CommandError(advice)

@@ -14,19 +14,19 @@ from cluster.commands.shared_options import AS, AUTHOR, IN_CURRENCY, caller_as
 from cluster.commands.table_options import table_format_options
 from cluster.errors import refused
 from cluster.json_fields import fields_of
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.money import AmountError, parse_amount_minor
-from kibubu_admin.reports import prices
-from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 from kibubu_client.currencies import CURRENCIES, Currency
 from kibubu_client.taxes import fee_text
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.money import AmountError, parse_amount_minor
+from kibubu_shared.admin.reports import prices
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 
 if TYPE_CHECKING:
     from kibubu.config.v1 import config_pb2
     from rich.table import Table
 
-    from kibubu_admin.calls import Caller
-    from kibubu_tables.table import ReadOptions
+    from kibubu_shared.admin.calls import Caller
+    from kibubu_shared.tables.table import ReadOptions
 
 _DAY = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -40,7 +40,7 @@ ACCEPT_UNUSUAL = click.option(
 
 
 def _ask(caller: Caller, request: Any) -> Any:
-    from kibubu_admin.calls import ask_leader
+    from kibubu_shared.admin.calls import ask_leader
 
     return ask_leader(caller, request)
 
@@ -51,10 +51,10 @@ def _put(
     from kibubu.config.v1 import config_pb2
 
     from cluster.operations import document_preview, proposals
-    from kibubu_admin.ids import new_id
-    from kibubu_admin.tables.documents import read_document
     from kibubu_client.errors import KibubuError
-    from kibubu_tables.problems import TableError
+    from kibubu_shared.admin.ids import new_id
+    from kibubu_shared.admin.tables.documents import read_document
+    from kibubu_shared.tables.problems import TableError
 
     with caller_as(person, TableError) as caller:
         brought = read_document(kind, file, saved)

@@ -16,8 +16,8 @@ from cluster.commands.feed_publish import certificate, publish
 from cluster.commands.shared_options import usual_caller
 from cluster.environment import existing_layout
 from cluster.json_fields import fields_of
-from kibubu_admin import progress
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin import progress
 
 if TYPE_CHECKING:
     from kibubu.feed.v1.feed_pb2 import Event
@@ -65,8 +65,8 @@ feed.add_command(publish)
 def _print(position: int, *, follow: bool, payments: bool, names: bool | None) -> None:
     import asyncio
 
-    from kibubu_admin.reports import display_names
     from kibubu_client import KibubuError
+    from kibubu_shared.admin.reports import display_names
 
     output.begin_stream()
     if names is None:
@@ -97,7 +97,7 @@ async def _print_feed(position: int, name_of: _NameOf, *, follow: bool, payments
 
 def _names(event: Event, name_of: _NameOf) -> dict[str, str]:
     """Return the kind, parties and currency of a transfer event. A payment event already includes its names."""
-    from kibubu_admin.reports import display_names
+    from kibubu_shared.admin.reports import display_names
 
     if name_of is None or not event.HasField("transfer"):
         return {}

@@ -14,7 +14,7 @@ from cluster.commands.certificate import issue
 from cluster.commands.shared_options import cluster_errors
 from cluster.environment import existing_layout
 from cluster.errors import CommandError
-from kibubu_admin import progress
+from kibubu_shared.admin import progress
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from cluster.publishing.broker import Broker, Connection, Outage
     from cluster.publishing.metrics import PublisherMetrics
     from cluster.publishing.publisher import Task
-    from kibubu_admin.layout import Layout
     from kibubu_client import TlsFiles
+    from kibubu_shared.admin.layout import Layout
 
 _SERVER = re.compile(r"(?:[0-9A-Za-z_.-]+|\[[0-9A-Fa-f:]+\]):([0-9]{1,5})")
 _TOPIC = re.compile(r"(?=.{1,200}\Z)[0-9A-Za-z_-]+(\.[0-9A-Za-z_-]+)*")
@@ -100,8 +100,8 @@ def publish(
     from cluster.publishing.metrics import PublisherMetrics
     from cluster.publishing.publisher import Task
     from kibubu_client import KibubuError
-    from kibubu_process.config import ConfigError
-    from kibubu_process.logs import begin_log
+    from kibubu_shared.process.config import ConfigError
+    from kibubu_shared.process.logs import begin_log
 
     with cluster_errors(KibubuError, PublishingError, ConfigError), contextlib.suppress(KeyboardInterrupt):
         layout = existing_layout()
@@ -118,9 +118,9 @@ def publish(
 
 
 def _own_certificate(layout: Layout, auditor: str | None) -> TlsFiles:
-    from kibubu_admin.access.certificates import tls_paths
-    from kibubu_admin.calls import operator_tls
     from kibubu_client import TlsFiles
+    from kibubu_shared.admin.access.certificates import tls_paths
+    from kibubu_shared.admin.calls import operator_tls
 
     paths = operator_tls(layout) if auditor is None else tls_paths(layout.certificates, _AUDITOR, auditor)
     if auditor and (missing := [path for path in (paths.cert, paths.key) if not path.exists()]):
@@ -130,8 +130,8 @@ def _own_certificate(layout: Layout, auditor: str | None) -> TlsFiles:
 
 def _serve_metrics(address: str, tls: TlsFiles, registry: CollectorRegistry) -> None:
     from kibubu_client.tls_source import source_of
-    from kibubu_process.certificates import note_certificate
-    from kibubu_process.start import serve_metrics
+    from kibubu_shared.process.certificates import note_certificate
+    from kibubu_shared.process.start import serve_metrics
 
     if not _is_address(address):
         raise click.UsageError("--metrics: must be HOST:PORT")
@@ -154,7 +154,7 @@ def _connection(
 ) -> tuple[str, Connection]:  # fmt: skip
     """Return the kind of broker and the checked options. Raises UsageError and ConfigError."""
     from cluster.publishing.broker import Connection
-    from kibubu_process.settings import secret_in
+    from kibubu_shared.process.settings import secret_in
 
     if (kafka is None) == (nats is None):
         raise click.UsageError("use exactly one of --kafka and --nats")

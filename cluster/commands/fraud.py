@@ -20,9 +20,9 @@ from cluster.commands.imports import import_labels
 from cluster.commands.shared_options import AS, AUTHOR, ID, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
-from kibubu_admin import progress
-from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError
 
 
 @click.group()
@@ -104,10 +104,10 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
     """
     from cluster.host.plan_state import INSTALL_BUNDLES_HINT, require_plan_folder
     from cluster.operations import revoked_certificates
-    from kibubu_admin.access.analyst_tokens import new_token, remove_analyst
-    from kibubu_admin.access.certificate_authority import CertificateError
-    from kibubu_admin.access.certificates import TlsPaths, issue_with_password
-    from kibubu_admin.access.console_users import ANALYST, ConsoleUserError, folder_of
+    from kibubu_shared.admin.access.analyst_tokens import new_token, remove_analyst
+    from kibubu_shared.admin.access.certificate_authority import CertificateError
+    from kibubu_shared.admin.access.certificates import TlsPaths, issue_with_password
+    from kibubu_shared.admin.access.console_users import ANALYST, ConsoleUserError, folder_of
 
     try:
         layout = existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()

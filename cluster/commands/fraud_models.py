@@ -11,7 +11,7 @@ from cluster.commands.shared_options import AS, AUTHOR, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
 from cluster.output import Report
-from kibubu_admin.layout import OPERATOR, PROJECT_ROOT
+from kibubu_shared.admin.layout import OPERATOR, PROJECT_ROOT
 
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 _PROTECTION = PROJECT_ROOT / "fraud" / "protection_model"

@@ -10,14 +10,14 @@ from cluster import output
 from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.money import AmountError, money, parse_amount_minor
-from kibubu_admin.status_texts import refusal_text
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.money import AmountError, money, parse_amount_minor
+from kibubu_shared.admin.status_texts import refusal_text
 
 if TYPE_CHECKING:
-    from kibubu_admin.calls import Caller
+    from kibubu_shared.admin.calls import Caller
 
 _NUMBER = click.argument("number", type=click.IntRange(1, 2**63))
 _COMMENT = click.option("--comment", default="", help="The reason, which is kept with the report.")
@@ -138,8 +138,8 @@ def reimburse(number: int, amount: str | None, person: str) -> None:
 def _ask(caller: Caller, method: str, **fields: Any) -> Any:
     from kibubu.fraud_reports.v1 import fraud_reports_pb2
 
-    from kibubu_admin.calls import ask_leader
-    from kibubu_admin.ids import new_id
+    from kibubu_shared.admin.calls import ask_leader
+    from kibubu_shared.admin.ids import new_id
 
     request = getattr(fraud_reports_pb2, f"{method}Request")(**fields)
     if hasattr(request, "request_id"):

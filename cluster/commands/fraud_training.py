@@ -13,8 +13,8 @@ from cluster.commands.fraud_models import print_tables
 from cluster.commands.shared_options import caller_as
 from cluster.environment import existing_layout
 from cluster.errors import expected
-from kibubu_admin import progress
-from kibubu_admin.layout import OPERATOR
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.layout import OPERATOR
 
 if TYPE_CHECKING:
     from fraud.commands import Search

@@ -13,7 +13,7 @@ from cluster.commands import host_keys
 from cluster.commands.aliases import alias
 from cluster.commands.shared_options import AS, caller_as, cluster_errors
 from cluster.environment import existing_layout
-from kibubu_admin.layout import CLUSTER_VARIABLE
+from kibubu_shared.admin.layout import CLUSTER_VARIABLE
 
 if TYPE_CHECKING:
     from cluster.host.generation import GeneratedFiles
@@ -138,7 +138,7 @@ def begin(wait_s: int, person: str) -> None:
     """
     from cluster.host import bootstrap
     from cluster.setup.first_accounts import SeedError
-    from kibubu_process.config import ConfigError
+    from kibubu_shared.process.config import ConfigError
 
     if not os.environ.get(CLUSTER_VARIABLE):
         raise click.UsageError("--cluster: missing, must be the cluster.toml that `kibubu host make` wrote")
@@ -158,8 +158,8 @@ def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
     """Revoke the certificates of a lost HOST, and create a bundle for the machine that replaces it."""
     from cluster.host import generation, replacing
     from cluster.host.plan import read_plan
-    from kibubu_admin.calls import operator_caller
-    from kibubu_admin.remote_layout import read_cluster_file
+    from kibubu_shared.admin.calls import operator_caller
+    from kibubu_shared.admin.remote_layout import read_cluster_file
 
     with cluster_errors():
         plan = read_plan(plan_file)

@@ -174,8 +174,8 @@ def _report(holders: list[str]) -> None:
 def _change(plan: Plan, without: tuple[str, ...], wait_s: int, person: str) -> CaRotation:
     from cluster.host.ca_rotation import CaRotation
     from cluster.operations.revoked_certificates import revocations
-    from kibubu_admin.calls import Caller, operator_tls
-    from kibubu_admin.remote_layout import read_cluster_file
+    from kibubu_shared.admin.calls import Caller, operator_tls
+    from kibubu_shared.admin.remote_layout import read_cluster_file
 
     layout = read_cluster_file(plan.cluster_file)
     with Caller(layout.api_addresses, operator_tls(layout, person)) as caller:

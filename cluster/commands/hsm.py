@@ -59,7 +59,7 @@ def _rewrite(plan_file: Path | None, label: str | None, warning: str, *, yes: bo
     from cluster.host import generation
     from cluster.host.keys import require_hsm_settings
     from cluster.host.plan import read_plan
-    from kibubu_admin.access.key_wrapping import KeyFolder
+    from kibubu_shared.admin.access.key_wrapping import KeyFolder
 
     with cluster_errors():
         plan = read_plan(plan_file) if plan_file else None
@@ -79,7 +79,7 @@ def _rewrite(plan_file: Path | None, label: str | None, warning: str, *, yes: bo
 
 def _stopped_home() -> Path:
     """Return the local cluster's home. It must be stopped, because only `kibubu up` gives the nodes hsm.toml."""
-    from kibubu_admin.nodes import processes
+    from kibubu_shared.admin.nodes import processes
 
     layout = existing_layout()
     if not layout.is_local:

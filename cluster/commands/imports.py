@@ -11,10 +11,10 @@ from cluster import output
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
 from cluster.confirmation import YES, confirm_at_terminal
-from kibubu_admin.vocabulary import TIER_MAX
+from kibubu_shared.admin.vocabulary import TIER_MAX
 
 if TYPE_CHECKING:
-    from kibubu_tables.table import ReadOptions
+    from kibubu_shared.tables.table import ReadOptions
 
 
 @click.command("import", short_help="Open an account for each row of a table.")
@@ -30,8 +30,8 @@ def import_accounts(
 ) -> None:
     """Open an account for each line of FILE, a table with the columns phone, name, tier and currency."""
     from cluster.operations import imports
-    from kibubu_admin.tables.accounts import read_customers
-    from kibubu_tables.problems import TableError
+    from kibubu_shared.admin.tables.accounts import read_customers
+    from kibubu_shared.tables.problems import TableError
 
     with caller_as(person, TableError) as caller:
         table, customers = read_customers(file, currency, tier, saved)
@@ -52,8 +52,8 @@ def import_accounts(
 def import_labels(file: Path, errors: Path | None, saved: ReadOptions, person: str) -> None:
     """Label the payments in FILE, a table with the columns payment (id or receipt), label, source and comment."""
     from cluster.operations import imports
-    from kibubu_admin.tables.labels import read_labels
-    from kibubu_tables.problems import TableError
+    from kibubu_shared.admin.tables.labels import read_labels
+    from kibubu_shared.tables.problems import TableError
 
     with caller_as(person, TableError) as caller:
         table, labels = read_labels(file, saved)

@@ -15,17 +15,17 @@ from cluster.commands.shared_options import cluster_errors, usual_caller
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
 from cluster.errors import expected
-from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import API, EDGE, HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError
 from kibubu_client.operator import current_operator
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.layout import API, EDGE, HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError
 
 _NODE = click.argument("node", type=click.Choice(NODE_IDS))
 
 
 def _clear_errors() -> contextlib.AbstractContextManager[None]:
     from cluster.setup.first_accounts import SeedError
-    from kibubu_admin.nodes import processes, services
-    from kibubu_process.config import ConfigError
+    from kibubu_shared.admin.nodes import processes, services
+    from kibubu_shared.process.config import ConfigError
 
     return cluster_errors(ConfigError, SeedError, services.ClusterError, processes.ProcessError)
 
@@ -53,8 +53,8 @@ def up(file: Path | None, *, prometheus: bool, empty: bool) -> None:
     from cluster.profile.local import choose_profile
     from cluster.setup import demo
     from cluster.setup.generated_files import restored_on_refusal
-    from kibubu_admin.calls import operator_caller
-    from kibubu_admin.nodes import services
+    from kibubu_shared.admin.calls import operator_caller
+    from kibubu_shared.admin.nodes import services
 
     layout = _layout()
     with _clear_errors(), restored_on_refusal(layout):
@@ -78,7 +78,7 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     from cluster.operations import console_users, fraud_mode
     from cluster.setup import api_edge, sandbox
     from cluster.setup.config_files import operator_settings
-    from kibubu_admin.nodes import processes
+    from kibubu_shared.admin.nodes import processes
 
     code = operator_settings(layout, EDGE)["service_code"]
     click.echo(f"\n{current_operator().brand} is up.")
@@ -162,7 +162,7 @@ def down() -> None:
 @YES
 def kill(node: str, *, yes: bool) -> None:
     """Kill a node with SIGKILL, to simulate a crash."""
-    from kibubu_admin.nodes import processes
+    from kibubu_shared.admin.nodes import processes
 
     _confirm_outage(node, yes=yes)
     _act(processes.kill, node, "killed")
@@ -173,7 +173,7 @@ def kill(node: str, *, yes: bool) -> None:
 @YES
 def pause(node: str, *, yes: bool) -> None:
     """Suspend a node's process with SIGSTOP."""
-    from kibubu_admin.nodes import processes
+    from kibubu_shared.admin.nodes import processes
 
     _confirm_outage(node, yes=yes)
     _act(processes.pause, node, "paused")
@@ -183,14 +183,14 @@ def pause(node: str, *, yes: bool) -> None:
 @_NODE
 def resume(node: str) -> None:
     """Resume a node that `kibubu pause` suspended."""
-    from kibubu_admin.nodes import processes
+    from kibubu_shared.admin.nodes import processes
 
     _act(processes.resume, node, "resumed")
 
 
 def _confirm_outage(node: str, *, yes: bool) -> None:
     """Ask for confirmation if another node is already down. A cluster survives the loss of one node, but not two."""
-    from kibubu_admin.nodes import processes
+    from kibubu_shared.admin.nodes import processes
 
     files = {name: _layout().pid_file(name) for name in NODE_IDS}
     away = [name for name, file in files.items() if processes.find_process(file) is None or processes.is_paused(file)]
@@ -227,7 +227,7 @@ def start(node: str) -> None:
 @click.argument("nodes", nargs=-1)
 def restart(nodes: tuple[str, ...], command: str, *, rolling: bool) -> None:
     """Restart nodes without failing a request. A leader first transfers its leadership to another node."""
-    from kibubu_admin.nodes import rolling_restart
+    from kibubu_shared.admin.nodes import rolling_restart
 
     if rolling == bool(nodes):
         raise click.ClickException("name the nodes, or pass --rolling for all of them")

@@ -11,7 +11,7 @@ from cluster import output
 from cluster.commands.on_host import is_on_host
 from cluster.environment import existing_layout
 from cluster.errors import CommandError, expected
-from kibubu_admin.layout import REVIEW, LayoutError
+from kibubu_shared.admin.layout import REVIEW, LayoutError
 
 _ALIASES = {"console": REVIEW}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from kibubu_admin.layout import CLUSTER_VARIABLE, HOME_VARIABLE
+from kibubu_shared.admin.layout import CLUSTER_VARIABLE, HOME_VARIABLE
 
 
 def is_on_host() -> bool:

@@ -8,7 +8,7 @@ from cluster import output
 from cluster.commands.secret import HOW, SECRET
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.errors import refused
-from kibubu_admin.vocabulary import COMMAND_DONE
+from kibubu_shared.admin.vocabulary import COMMAND_DONE
 
 
 @click.command("open")

@@ -16,12 +16,12 @@ from cluster.commands.secret import HOW, SECRET
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
 from cluster.confirmation import YES, confirm
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.money import money
 from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.money import money
 
 if TYPE_CHECKING:
-    from kibubu_tables.table import ReadOptions
+    from kibubu_shared.tables.table import ReadOptions
 
 _PIN = click.option(
     "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
@@ -52,9 +52,9 @@ def limits(
     Customers who are not listed keep their limits. While maker-checker is on, the lender's API key is needed."""
     from kibubu.business.v1.common_pb2 import Credential
 
-    from kibubu_admin import overdrafts
-    from kibubu_admin.calls import ask_leader
-    from kibubu_tables.problems import TableError
+    from kibubu_shared.admin import overdrafts
+    from kibubu_shared.admin.calls import ask_leader
+    from kibubu_shared.tables.problems import TableError
 
     credential = Credential(key_id=key_id, secret=os.environ.get("KIBUBU_API_SECRET", "")) if key_id else None
     with caller_as(person, TableError) as caller:
@@ -73,8 +73,8 @@ def limits(
 @IN_CURRENCY
 def report(currency: str, *, overdue: bool) -> None:
     """List the outstanding debts, overdue ones first."""
-    from kibubu_admin import overdrafts
-    from kibubu_admin.calls import ask_leader
+    from kibubu_shared.admin import overdrafts
+    from kibubu_shared.admin.calls import ask_leader
 
     with caller_as(OPERATOR) as caller:
         found = overdrafts.report(partial(ask_leader, caller), currency, only_debts=True)
@@ -111,8 +111,8 @@ def loan_book(first: datetime, last: datetime, currency: str) -> None:
 
     The JSON output also has a line for each customer."""
     from cluster.json_fields import fields_of
-    from kibubu_admin import overdrafts
-    from kibubu_admin.calls import ask_leader
+    from kibubu_shared.admin import overdrafts
+    from kibubu_shared.admin.calls import ask_leader
 
     first_day, last_day = day_of("--from", first), day_of("--to", last)
     if not (first_day and last_day and first_day <= last_day):
@@ -142,8 +142,8 @@ def write_off(account: str, cause: str, person: str) -> None:
 
     from cluster.operations import proposals
     from cluster.operations.accounts import AccountNameError, find_account
-    from kibubu_admin.calls import ask_leader
-    from kibubu_admin.ids import new_id
+    from kibubu_shared.admin.calls import ask_leader
+    from kibubu_shared.admin.ids import new_id
 
     with caller_as(person, AccountNameError) as caller:
         request = pb.ProposeWriteOffRequest(request_id=new_id(), cause=pb.Cause.Value(f"CAUSE_{cause.upper()}"))
@@ -169,7 +169,7 @@ def opt_in(phone: str, pin: str, currency: str, *, yes: bool) -> None:
     """Start a customer's overdraft. `kibubu pay --borrow` then uses it."""
     from kibubu.overdraft.v1 import overdraft_pb2 as pb
 
-    from kibubu_admin.calls import ask_leader
+    from kibubu_shared.admin.calls import ask_leader
 
     with caller_as(OPERATOR) as caller:
         terms = ask_leader(caller, pb.GetOverdraftTermsRequest(currency=currency))
@@ -194,8 +194,8 @@ def _manage(phone: str, pin: str, currency: str, action: str) -> None:
 
     from cluster.json_fields import fields_of
     from cluster.operations.payments import RefusedError
-    from kibubu_admin.calls import ask_leader
-    from kibubu_admin.ids import new_id
+    from kibubu_shared.admin.calls import ask_leader
+    from kibubu_shared.admin.ids import new_id
 
     request = pb.ManageOverdraftRequest(
         request_id=new_id(), msisdn=phone, currency=currency, pin=pin, action=pb.Action.Value(action)

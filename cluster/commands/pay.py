@@ -10,8 +10,8 @@ from cluster.commands.secret import HOW, SECRET
 from cluster.commands.shared_options import AMOUNT, AS, ID, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, ask_to, confirm, will_ask
 from cluster.errors import repeatable_with
-from kibubu_admin import progress
-from kibubu_admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
 
 
 @click.command()
@@ -54,8 +54,8 @@ def pay(
     PAYER and AMOUNT: the money goes to the payer's registered bank account.
     """
     from cluster.operations import payments
-    from kibubu_admin.ids import new_id
     from kibubu_client.overdrafts import agree_to_borrow
+    from kibubu_shared.admin.ids import new_id
 
     if (
         kind in ("settle", "save", "unsave", "lock") and amount_minor is None and payee
@@ -117,7 +117,7 @@ def stop_payment(payer: str, payment: str, currency: str) -> None:
 def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None:
     """Refuse duplicate payments by BUSINESS (till:..., paybill:... or agent:...) within MINUTES. 0 removes the rule."""
     from cluster.operations import payments
-    from kibubu_admin.ids import new_id
+    from kibubu_shared.admin.ids import new_id
 
     with caller_as(person) as caller:
         output.result(
@@ -199,7 +199,7 @@ def propose(original: str, amount_minor: str, payment_id: bytes | None, person: 
     must approve it.
     """
     from cluster.operations import payments
-    from kibubu_admin.ids import new_id
+    from kibubu_shared.admin.ids import new_id
 
     raw_id = payment_id or new_id()
     with caller_as(person) as caller, repeatable_with(raw_id.hex()):

@@ -12,8 +12,8 @@ from cluster.commands.documents import ACCEPT_UNUSUAL
 from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.errors import expected
-from kibubu_admin.command_name import command_name
 from kibubu_client.operator import OperatorError, current_operator, operator_of, use_operator
+from kibubu_shared.admin.command_name import command_name
 
 _FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path), default="profile.toml")
 

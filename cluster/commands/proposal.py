@@ -9,7 +9,7 @@ from cluster.commands.aliases import alias
 from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
 from cluster.json_fields import fields_of
-from kibubu_admin.layout import OPERATOR
+from kibubu_shared.admin.layout import OPERATOR
 
 _ID = click.argument("proposal_id")
 

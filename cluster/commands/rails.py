@@ -9,8 +9,8 @@ import click
 from cluster import output
 from cluster.commands import reconciliation
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
-from kibubu_admin.layout import OPERATOR
 from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.layout import OPERATOR
 
 _PAYMENT = click.argument("payment")
 

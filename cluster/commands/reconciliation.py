@@ -11,7 +11,7 @@ import click
 from cluster import output
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.commands.table_options import table_format_options
-from kibubu_admin.layout import OPERATOR
+from kibubu_shared.admin.layout import OPERATOR
 
 _DAY = click.DateTime(["%Y-%m-%d"])
 
@@ -42,8 +42,8 @@ def reconcile(
     FILE is a CSV or Excel file with all the payments of its days, and replaces any earlier statement of those days.
     No money moves."""
     from cluster.operations import reconciliation as operations
-    from kibubu_admin.reconciliation import matching, statement
-    from kibubu_tables.problems import TableError
+    from kibubu_shared.admin.reconciliation import matching, statement
+    from kibubu_shared.tables.problems import TableError
 
     choices = {name: value for name, value in choices.items() if value}
     with caller_as(person, TableError) as caller:
@@ -59,7 +59,7 @@ def reconcile(
 def differences(partner: str, currency: str) -> None:
     """List the open differences with partners' statements."""
     from cluster.operations import reconciliation as operations
-    from kibubu_admin.reconciliation import matching
+    from kibubu_shared.admin.reconciliation import matching
 
     with caller_as(OPERATOR) as caller:
         found = matching.differences(caller, currency, partner)

@@ -11,12 +11,12 @@ import click
 
 from cluster.environment import existing_layout, home_currency
 from cluster.errors import expected
-from kibubu_admin.layout import OPERATOR, LayoutError
-from kibubu_admin.money import AmountError, parse_amount_minor
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin.layout import OPERATOR, LayoutError
+from kibubu_shared.admin.money import AmountError, parse_amount_minor
 
 if TYPE_CHECKING:
-    from kibubu_admin.calls import Caller
+    from kibubu_shared.admin.calls import Caller
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)
 AS = click.option(
@@ -49,7 +49,7 @@ class _Id(click.ParamType[bytes]):
     name = "id"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
-        from kibubu_admin.ids import id_of
+        from kibubu_shared.admin.ids import id_of
 
         try:
             return id_of(value)
@@ -75,8 +75,8 @@ IN_CURRENCY = click.option(
 
 def cluster_errors(*more: type[Exception]) -> contextlib.AbstractContextManager[None]:
     from cluster.operations.accounts import AccountNameError
-    from kibubu_admin.access.certificate_authority import CertificateError
     from kibubu_client.errors import KibubuError
+    from kibubu_shared.admin.access.certificate_authority import CertificateError
 
     return expected(AccountNameError, AmountError, KibubuError, CertificateError, LayoutError, OSError, *more)
 
@@ -98,8 +98,8 @@ def usual_caller(*more: type[Exception]) -> Iterator[Caller]:
 
 
 def _connect(person: str | None) -> Caller:
-    from kibubu_admin.access.certificates import ensure_certificates
-    from kibubu_admin.calls import operator_caller
+    from kibubu_shared.admin.access.certificates import ensure_certificates
+    from kibubu_shared.admin.calls import operator_caller
 
     layout = existing_layout()
     if person and layout.is_local:

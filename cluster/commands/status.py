@@ -22,9 +22,9 @@ def status(*, check: bool) -> None:
     which other processes are running and whether payments succeed.
     """
     from cluster.operations import inspection
-    from kibubu_admin.nodes import processes
-    from kibubu_admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
-    from kibubu_admin.nodes.settings_drift import setting_lines
+    from kibubu_shared.admin.nodes import processes
+    from kibubu_shared.admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
+    from kibubu_shared.admin.nodes.settings_drift import setting_lines
 
     with usual_caller() as caller:
         layout = existing_layout()

@@ -12,8 +12,8 @@ import click
 from cluster import output
 
 if TYPE_CHECKING:
-    from kibubu_tables.header import Column
-    from kibubu_tables.table import Line, Table
+    from kibubu_shared.tables.header import Column
+    from kibubu_shared.tables.table import Line, Table
 
 FILE = click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 ERRORS = click.option(
@@ -34,7 +34,7 @@ def table_format_options(command: Callable[..., None]) -> Callable[..., None]:
     @click.option("--encoding", default="", help="The file's encoding, if it is neither Unicode nor Windows-1252.")
     @functools.wraps(command)
     def with_saved(*, sheet: str, decimal_mark: str | None, encoding: str, **others: Any) -> None:
-        from kibubu_tables.table import ReadOptions
+        from kibubu_shared.tables.table import ReadOptions
 
         command(saved=ReadOptions(encoding, _MARKS.get(decimal_mark or "", ""), sheet), **others)
 
@@ -43,7 +43,7 @@ def table_format_options(command: Callable[..., None]) -> Callable[..., None]:
 
 def check_lines(table: Table, file: Path, errors: Path | None) -> None:
     """Raise TableError if any line is invalid and --errors was not given. Call this before changing anything."""
-    from kibubu_tables.problems import TableError, quoted
+    from kibubu_shared.tables.problems import TableError, quoted
 
     if errors is not None and errors.exists() and errors.samefile(file):
         raise TableError("--errors: must not be the input file")
@@ -59,7 +59,7 @@ def check_lines(table: Table, file: Path, errors: Path | None) -> None:
 
 def report_invalid_lines(table: Table, errors: Path | None, added: Mapping[Column, Callable[[Line], str]]) -> None:
     """Write any invalid lines to the --errors file, or raise TableError if that option was not given."""
-    from kibubu_admin.atomic_file import atomic_path
+    from kibubu_shared.admin.atomic_file import atomic_path
 
     output.result(wrong_lines=sorted(table.refused()))
     if errors is None or not table.problems:

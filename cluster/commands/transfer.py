@@ -9,9 +9,9 @@ from cluster.commands.shared_options import AS, ID, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.errors import refused, repeatable_with
 from cluster.json_fields import fields_of
-from kibubu_admin.money import money, parse_amount_minor
-from kibubu_admin.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin.money import money, parse_amount_minor
+from kibubu_shared.admin.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
 
 
 @click.command(short_help="Move money directly between two accounts.")
@@ -35,8 +35,8 @@ def transfer(
 
     from cluster.operations import floats, proposals
     from cluster.operations.accounts import find_account
-    from kibubu_admin.ids import new_id
-    from kibubu_admin.reports.display_names import party_text
+    from kibubu_shared.admin.ids import new_id
+    from kibubu_shared.admin.reports.display_names import party_text
 
     raw_id = transfer_id or new_id()
     with caller_as(person) as caller:

@@ -11,9 +11,9 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.operations import labels
 from fraud.ledger.replay import AccountFacts, LogEntry
-from kibubu_admin.calls import Caller
 from kibubu_client.attempts import MAYBE_HAPPENED
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
 
 LOOKUPS_MAX = 1_000  # Accounts per call.
 PAGE_TIMEOUT_S = 60.0  # For a whole stream of pages.

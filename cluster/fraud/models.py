@@ -15,10 +15,10 @@ from cluster.host.plan_state import INSTALL_BUNDLES_HINT, require_plan_folder
 from cluster.json_fields import fields_of
 from cluster.output import Report
 from cluster.setup.config_files import write_fraud_config
-from kibubu_admin.calls import DEADLINE_S, Caller, method_for
-from kibubu_admin.layout import Layout
 from kibubu_client.channels import COMMAND_TO_SIDECAR
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import DEADLINE_S, Caller, method_for
+from kibubu_shared.admin.layout import Layout
 
 TRIAL_ROWS = 512  # Rows per call; few enough that live payments are not delayed.
 LOAD_TIMEOUT_S = 60.0  # The sidecar first reads, checks and times the model.

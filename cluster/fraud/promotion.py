@@ -13,10 +13,10 @@ from fraud.ledger.labelling import FRAUDS_MIN
 from fraud.ledger.model_comparison import compare_models
 from fraud.model import Model, ModelError, load_model
 from fraud.paysim.errors import DataError
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import OPERATOR, Layout
-from kibubu_admin.progress import Say
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import OPERATOR, Layout
+from kibubu_shared.admin.progress import Say
 from node.ledger.features import FIRST_FEATURE_COUNT
 
 MATURITY_DAYS = 30.0  # The default if the model's card gives none.

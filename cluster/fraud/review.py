@@ -12,12 +12,12 @@ from rich.text import Text
 from cluster.json_fields import fields_of
 from cluster.output import Report
 from fraud.words import ANSWERS, WORDS, words_of_question
-from kibubu_admin.calls import Caller
-from kibubu_admin.money import money
-from kibubu_admin.vocabulary import STATUS_OK
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.money import money
+from kibubu_shared.admin.vocabulary import STATUS_OK
 
 _BARS = " ▁▂▃▄▅▆▇█"
 VERDICTS = {review_pb2.VERDICT_RELEASE: "release", review_pb2.VERDICT_REFUSE: "refuse"}

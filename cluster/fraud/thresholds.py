@@ -18,11 +18,11 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from cluster.fraud import models
 from cluster.operations import proposals
 from cluster.output import Report
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.default_amounts import minor_like
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from node.ledger import ruleset
 from node.ledger.fraud_costs import FIRST_COSTS, Costs
 

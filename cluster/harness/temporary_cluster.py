@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from cluster.operations import lifecycle
-from kibubu_admin.layout import REVIEW, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import answers_http
-from kibubu_admin.nodes.services import start_service
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.layout import REVIEW, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import answers_http
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.progress import Say
 
 
 @contextmanager

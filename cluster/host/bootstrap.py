@@ -1,6 +1,6 @@
 """Implements `kibubu host begin`, which lets new nodes vote, creates the system accounts and applies the profile.
 
-Every node must first issue a ticket, which only a node without a ledger does (node/service/servicers/admin.py). The
+Every node must first issue a ticket, which only a node without a ledger does (node/servicers/admin.py). The
 tickets are saved before any is used, so an interrupted initialisation can be resumed.
 """
 
@@ -19,14 +19,14 @@ from cluster.host.services import HostError
 from cluster.operations import fraud_mode
 from cluster.operations.profiles import apply_profile
 from cluster.setup import system_accounts
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import fixed_id
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
-from kibubu_admin.nodes.health import node_status, wait_healthy
-from kibubu_admin.progress import Say
 from kibubu_client.errors import KibubuError
 from kibubu_client.operator import current_operator
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import fixed_id
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
+from kibubu_shared.admin.nodes.health import node_status, wait_healthy
+from kibubu_shared.admin.progress import Say
 
 WELL_TIMEOUT_S = 60.0
 SECOND_APPROVER = b'transfers = ["issue", "other"]\n'

@@ -21,10 +21,10 @@ from cluster.host.keys_in_use import KeysInUse, read_keys_in_use, require
 from cluster.host.plan import EXTERNAL, OWN, Plan
 from cluster.host.services import HostError
 from cluster.host.signing_requests import read_certificates
-from kibubu_admin.access import certificate_authority, certificates, console_users
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_admin.layout import OPERATOR
 from kibubu_client.certificates import authority_id, caller_id, signers_of
+from kibubu_shared.admin.access import certificate_authority, certificates, console_users
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.admin.layout import OPERATOR
 
 _SUCCESSOR, _SUCCESSOR_KEY = "successor.crt", "successor.key"
 _CUTS_OFF = (

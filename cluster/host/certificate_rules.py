@@ -9,9 +9,9 @@ from typing import Any
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from kibubu_admin.access.certificates import SERVER_ROLES, TRUST_DOMAIN
 from kibubu_client.certificates import has_signed
 from kibubu_client.channels import ANY_SERVER, name_of
+from kibubu_shared.admin.access.certificates import SERVER_ROLES, TRUST_DOMAIN
 
 RENEW_BEFORE = datetime.timedelta(days=30)
 Certificates = Sequence[x509.Certificate]

@@ -22,8 +22,8 @@ from cluster.host.installing import belongs_to, holds_foreign_files, service_of
 from cluster.host.service_files import CA, CERT, KEY
 from cluster.host.services import ETC, NODE, PROGRAM, ROOT, HostError, Service, under
 from cluster.operations.backups import failure_of
-from kibubu_process import extras
-from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_fingerprints_in
+from kibubu_shared.process import extras
+from kibubu_shared.process.master_key_file import MASTER_KEY_SETTING, master_fingerprints_in
 
 HSM_ANSWER_S_MAX = 60
 _INSTALL = "install this host's bundle again"

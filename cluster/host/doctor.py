@@ -22,16 +22,16 @@ from cluster.host.service_checks import ServiceChecks
 from cluster.host.services import SERVICES
 from cluster.operations import fraud_mode
 from cluster.setup.config_files import CERTIFIED
-from kibubu_admin.access.certificate_authority import trusted
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_admin.calls import operator_caller, operator_tls
-from kibubu_admin.layout import CONNECTORS, EDGE, FRAUD, OPERATOR, PROMETHEUS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
-from kibubu_admin.nodes.settings_drift import setting_lines
 from kibubu_client.errors import KibubuError
-from kibubu_process.config import ConfigError
-from kibubu_process.setting_digest import setting_digest
+from kibubu_shared.admin.access.certificate_authority import trusted
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.admin.calls import operator_caller, operator_tls
+from kibubu_shared.admin.layout import CONNECTORS, EDGE, FRAUD, OPERATOR, PROMETHEUS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
+from kibubu_shared.admin.nodes.settings_drift import setting_lines
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.setting_digest import setting_digest
 
 _PASSES_S = 1.0  # Trouble of the nodes that ends within this time is not reported.
 _Statuses = Mapping[str, GetStatusResponse | None]

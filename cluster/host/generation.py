@@ -24,8 +24,8 @@ from cluster.host.service_files import configuration, files_of
 from cluster.host.services import HostError
 from cluster.host.units import PRIVILEGED_PORT_MAX, system_files
 from cluster.profile.checking import check_profile
-from kibubu_admin.access.certificate_authority import folder_lock
-from kibubu_admin.access.certificates import (
+from kibubu_shared.admin.access.certificate_authority import folder_lock
+from kibubu_shared.admin.access.certificates import (
     ensure_certificates,
     ensure_index_key,
     ensure_master_key,
@@ -33,10 +33,10 @@ from kibubu_admin.access.certificates import (
     ensure_session_key,
     tls_paths,
 )
-from kibubu_admin.access.key_wrapping import KeyFolder
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.remote_layout import read_cluster_file
-from kibubu_process.config import ConfigError
+from kibubu_shared.admin.access.key_wrapping import KeyFolder
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.remote_layout import read_cluster_file
+from kibubu_shared.process.config import ConfigError
 
 
 @dataclass(slots=True)

@@ -14,10 +14,10 @@ from cluster.host.bundle import MANIFEST, Bundle, Manifest, digest, encoded, ins
 from cluster.host.service_files import CA, MASTER_KEY, PIN_KEY
 from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, Service, under
 from cluster.host.units import SYSUSERS, TMPFILES
-from kibubu_admin.access.certificate_authority import trusted, write_atomically
-from kibubu_admin.access.certificates import INDEX_KEY
-from kibubu_process.master_key_file import master_fingerprints_in
-from kibubu_process.pin_key_file import fingerprints_in
+from kibubu_shared.admin.access.certificate_authority import trusted, write_atomically
+from kibubu_shared.admin.access.certificates import INDEX_KEY
+from kibubu_shared.process.master_key_file import master_fingerprints_in
+from kibubu_shared.process.pin_key_file import fingerprints_in
 
 SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
 

@@ -10,14 +10,14 @@ from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record
 from cluster.host.services import HostError
 from cluster.host.signing_requests import read_certificates
-from kibubu_admin.access.certificate_authority import folder_lock, trusted
-from kibubu_admin.access.certificates import PIN_KEY_BYTES, tls_paths
-from kibubu_admin.access.key_wrapping import KeyFolder
-from kibubu_admin.layout import Layout
 from kibubu_client.certificates import NODE, authority_id, signers_of
-from kibubu_process.master_key_file import MASTER_KEY_BYTES, master_fingerprints_in
-from kibubu_process.pin_key_file import fingerprint_of, fingerprints_in
-from kibubu_process.wrapped_key_file import KeyKind
+from kibubu_shared.admin.access.certificate_authority import folder_lock, trusted
+from kibubu_shared.admin.access.certificates import PIN_KEY_BYTES, tls_paths
+from kibubu_shared.admin.access.key_wrapping import KeyFolder
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.process.master_key_file import MASTER_KEY_BYTES, master_fingerprints_in
+from kibubu_shared.process.pin_key_file import fingerprint_of, fingerprints_in
+from kibubu_shared.process.wrapped_key_file import KeyKind
 
 
 def described(one: KeysInUse) -> str:

@@ -15,8 +15,8 @@ from http.client import HTTPConnection, HTTPException
 
 from cluster.host.plan import Plan
 from cluster.host.services import HostError
-from kibubu_process.master_key_file import MASTER_KEY_METRIC, ROTATING_METRIC
-from kibubu_process.pin_key_file import PIN_KEY_METRIC
+from kibubu_shared.process.master_key_file import MASTER_KEY_METRIC, ROTATING_METRIC
+from kibubu_shared.process.pin_key_file import PIN_KEY_METRIC
 
 ANSWER_S_MAX, ANSWER_BYTES_MAX = 10.0, 16 << 20
 _POLL_S = 0.3

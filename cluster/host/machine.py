@@ -21,8 +21,8 @@ from cluster.host.bundle import Manifest
 from cluster.host.findings import OK, PROBLEM, WARNING, Finding, or_ok
 from cluster.host.releases import metrics_at
 from cluster.host.services import Service
-from kibubu_process.addresses import is_loopback
-from kibubu_process.settings import host_and_port
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.settings import host_and_port
 
 CLOCK_APART_S_MAX = 2.0
 SYNC_MS_GOOD = 10.0  # Each payment waits for a sync on two hosts.

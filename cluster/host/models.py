@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 from cluster.host.services import SERVICES
-from kibubu_admin.layout import PORT_BASE_DEFAULT, Layout
+from kibubu_shared.admin.layout import PORT_BASE_DEFAULT, Layout
 
 _FILES = ("model.cbm", "card.json")
 _NAME_DIGITS = 16

@@ -13,10 +13,10 @@ from cluster.host.services import SERVICES, HostError, Service
 from cluster.host.settings import Values, flattened, is_within, setting_for, settings_of
 from cluster.profile.local import profile_of_home
 from cluster.profile.reading import Profile, read_profile
-from kibubu_admin.layout import OPERATOR, Layout
-from kibubu_admin.remote_layout import Name, RemoteLayout
-from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.settings import IS_CURRENCY, CustomerCare, Text, host_and_port, one_of
+from kibubu_shared.admin.layout import OPERATOR, Layout
+from kibubu_shared.admin.remote_layout import Name, RemoteLayout
+from kibubu_shared.process.config import ConfigError, Table, reading
+from kibubu_shared.process.settings import IS_CURRENCY, CustomerCare, Text, host_and_port, one_of
 
 OWN, EXTERNAL = "own", "external"
 ALL = "all"  # Used instead of a service's name, for settings of all services.

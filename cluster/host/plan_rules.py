@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record
 from cluster.host.services import SERVICES, HostError
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_process.addresses import is_loopback
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.process.addresses import is_loopback
 
 SELF_CONTAINED_GATEWAYS = ("africastalking", "safaricom", "hubtel")  # Each request carries the whole session.
 _REDIS, _DATABASE = "sessions.redis_url", "database.url"

@@ -8,8 +8,8 @@ from typing import Literal
 import msgspec
 
 from cluster.host.services import HostError
-from kibubu_admin.access.certificate_authority import write_atomically
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.access.certificate_authority import write_atomically
+from kibubu_shared.admin.layout import Layout
 
 RECORD = "record.json"
 INSTALL_BUNDLES_HINT = "run `kibubu host make`, and install the bundles"

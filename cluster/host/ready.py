@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from cluster.host.bundle import installed
 from cluster.host.releases import configuration_of, metrics_at
 from cluster.host.services import NODE, ROOT
-from kibubu_admin.layout import LOOPBACK
+from kibubu_shared.admin.layout import LOOPBACK
 
 CATCH_UP_S = 0.5  # A follower learns of a commit slightly later than the leader.
 LEADS, VOTES = 'kibubu_raft_role{role="leader"}', "kibubu_raft_voter"

@@ -7,10 +7,10 @@ from __future__ import annotations
 from cluster.host.plan import OWN, Plan
 from cluster.host.services import HostError
 from cluster.operations import revoked_certificates
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_admin.calls import Caller
-from kibubu_admin.nodes.health import node_status
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.nodes.health import node_status
+from kibubu_shared.admin.progress import Say
 
 
 def refuse_unless_lost(plan: Plan, caller: Caller, host: str) -> None:

@@ -15,9 +15,9 @@ from cluster.profile.products import TARIFF_TABLES
 from cluster.profile.reading import Profile
 from cluster.setup.first_accounts import look_up
 from cluster.setup.system_accounts import REIMBURSEMENTS
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.columns import AccountFlag
 
 _ESSENTIAL = ("send_money", "cash_in", "cash_out")

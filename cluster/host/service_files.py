@@ -9,8 +9,8 @@ from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record
 from cluster.host.services import HostError, Service
 from cluster.host.settings import Values, explained, is_within, setting_for
-from kibubu_admin.access.certificates import INDEX_KEY, tls_paths
-from kibubu_admin.layout import LOOPBACK
+from kibubu_shared.admin.access.certificates import INDEX_KEY, tls_paths
+from kibubu_shared.admin.layout import LOOPBACK
 
 PIN_KEY, MASTER_KEY, CA, CERT, KEY = "pin.key", "master.key", "ca.crt", "tls.crt", "tls.key"
 _SESSION_KEY, _ANALYSTS, _PEOPLE = "session.key", "analysts.json", "people.json"

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from kibubu_admin.layout import LayoutError
+from kibubu_shared.admin.layout import LayoutError
 
 PROGRAM = Path("/opt/kibubu/current")
 ETC = Path("/etc/kibubu")

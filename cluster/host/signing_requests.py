@@ -18,8 +18,14 @@ from cluster.host.certificate_rules import broken_rule, ends_soon, names_for, us
 from cluster.host.plan import EXTERNAL, Plan
 from cluster.host.plan_state import put
 from cluster.host.services import HostError
-from kibubu_admin.access.certificate_authority import folder_lock, key_usage, pem_of, roles_are_proved, write_trusted
-from kibubu_admin.access.certificates import tls_paths
+from kibubu_shared.admin.access.certificate_authority import (
+    folder_lock,
+    key_usage,
+    pem_of,
+    roles_are_proved,
+    write_trusted,
+)
+from kibubu_shared.admin.access.certificates import tls_paths
 
 
 def write(plan: Plan) -> list[Path]:

@@ -12,8 +12,8 @@ from contextlib import suppress
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.environment import home_currency
-from kibubu_admin.calls import Caller
 from kibubu_client.currencies import CURRENCIES, RELEASED_CURRENCIES
+from kibubu_shared.admin.calls import Caller
 
 HANDLE_KEYS = ("msisdn", "till", "paybill", "agent", "walletid", "system")
 

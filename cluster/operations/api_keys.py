@@ -9,9 +9,9 @@ from kibubu.business.v1 import keys_pb2
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 from kibubu.business.v1.keys_pb2_grpc import KeysServiceStub
 
-from kibubu_admin.calls import Caller
-from kibubu_admin.money import money
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.money import money
 
 RIGHTS = {
     name.removeprefix("RIGHT_").lower().replace("_", "-"): right for name, right in keys_pb2.Right.items() if right

@@ -9,9 +9,9 @@ from typing import Any
 from kibubu.admin.v1 import admin_pb2
 from kibubu.admin.v1.admin_pb2_grpc import AdminServiceStub
 
-from kibubu_admin import progress
-from kibubu_admin.calls import DEADLINE_S, Caller
 from kibubu_client.errors import KibubuError, NotAppliedError
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.calls import DEADLINE_S, Caller
 
 SEGMENT_S_MAX = 900.0  # A busy node gives the move only a share of its time.
 CHECKED_BYTES_PER_S_MIN = 1 << 20

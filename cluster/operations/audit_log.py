@@ -8,10 +8,10 @@ from kibubu.audit.v1 import audit_pb2, audit_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.output import Report
-from kibubu_admin.calls import Caller
-from kibubu_admin.money import money
-from kibubu_admin.reports import display_names
 from kibubu_client.country_clock import Clock
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.money import money
+from kibubu_shared.admin.reports import display_names
 
 _RECORDS_IN_CALL_MAX = _ACCOUNTS_IN_CALL_MAX = 1_000
 _Accounts = Mapping[int, ledger_pb2.Account]

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.errors import CommandError
-from kibubu_process.extras import lacking
+from kibubu_shared.process.extras import lacking
 
 USER = "kibubu-node"
 VARIABLES = Path("/etc/kibubu/backup.env")

@@ -10,7 +10,7 @@ from email.message import Message
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from cluster import output
-from kibubu_admin.layout import LOOPBACK
+from kibubu_shared.admin.layout import LOOPBACK
 
 BODY_BYTES_MAX = 1 << 20
 CLOCK_SKEW_S_MAX = 300

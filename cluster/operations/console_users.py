@@ -8,12 +8,12 @@ import time
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 
 from cluster.operations import api_keys, revoked_certificates
-from kibubu_admin.access import console_users
-from kibubu_admin.access.certificates import write_secret
-from kibubu_admin.access.console_users import BUSINESS, ConsoleUser, ConsoleUserError
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import OPERATOR, Layout
-from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX, CONSOLE_ROLES, INVITATION_DAYS
+from kibubu_shared.admin.access import console_users
+from kibubu_shared.admin.access.certificates import write_secret
+from kibubu_shared.admin.access.console_users import BUSINESS, ConsoleUser, ConsoleUserError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import OPERATOR, Layout
+from kibubu_shared.admin.vocabulary import CONSOLE_KEY_PREFIX, CONSOLE_ROLES, INVITATION_DAYS
 
 DEMO_BUSINESS = "mama-mboga"
 

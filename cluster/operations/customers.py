@@ -10,11 +10,11 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.json_fields import fields_of
 from cluster.operations.accounts import AccountNameError, find_account, handle_of
 from cluster.output import Report
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import fixed_id, new_id
-from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import fixed_id, new_id
+from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from node.ledger.statuses import CommandStatus
 
 

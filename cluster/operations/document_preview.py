@@ -8,8 +8,8 @@ import click
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.confirmation import ask_to
-from kibubu_admin.calls import Caller
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
 
 
 def is_interactive() -> bool:

@@ -8,10 +8,10 @@ from kibubu.staff.v1 import staff_pb2
 from cluster.errors import CommandError, refused
 from cluster.operations import proposals
 from cluster.output import Report
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.money import money
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.money import money
+from kibubu_shared.admin.vocabulary import AccountKind
 
 
 def move(

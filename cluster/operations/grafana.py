@@ -7,10 +7,10 @@ from pathlib import Path
 
 from cluster.packages import ensure_packages, is_offered
 from cluster.setup.grafana import DASHBOARD, prepare
-from kibubu_admin.layout import GRAFANA, PROMETHEUS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import answers_http, listens, wait_healthy
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.layout import GRAFANA, PROMETHEUS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import answers_http, listens, wait_healthy
+from kibubu_shared.admin.progress import Say
 
 START_S_MAX = 60.0  # The first start creates Grafana's database.
 # The packaged command on the PATH is a script that adds system-wide settings.

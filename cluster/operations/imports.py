@@ -15,19 +15,19 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
 from cluster.operations import labels
 from cluster.output import Report
-from kibubu_admin import progress
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import ID_BYTES, new_id
-from kibubu_admin.status_texts import refusal_text
-from kibubu_admin.tables.accounts import TIER, Customer
-from kibubu_admin.tables.columns import PHONE, refuse_doubles
-from kibubu_admin.tables.labels import PAYMENT, Label
-from kibubu_admin.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import KibubuError
-from kibubu_tables.header import folded
-from kibubu_tables.problems import quoted
-from kibubu_tables.table import Line, Table
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import ID_BYTES, new_id
+from kibubu_shared.admin.status_texts import refusal_text
+from kibubu_shared.admin.tables.accounts import TIER, Customer
+from kibubu_shared.admin.tables.columns import PHONE, refuse_doubles
+from kibubu_shared.admin.tables.labels import PAYMENT, Label
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from kibubu_shared.tables.header import folded
+from kibubu_shared.tables.problems import quoted
+from kibubu_shared.tables.table import Line, Table
 
 PAGE_ACCOUNTS = 500
 Customers = Sequence[tuple[Line, Customer]]

@@ -11,13 +11,13 @@ from functools import partial
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from rich.table import Table
 
-from kibubu_admin import progress
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.diagnosis import has_not_begun
-from kibubu_admin.nodes.health import node_status
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.diagnosis import has_not_begun
+from kibubu_shared.admin.nodes.health import node_status
 
 # A node is given about ten times the usual duration to verify its ledger.
 VERIFY_S, VERIFY_ENTRY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 10e-3, 50e-6, 500e-6

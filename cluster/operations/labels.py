@@ -15,9 +15,9 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
 from cluster.operations import proposals
 from cluster.output import Report
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 
 KIND = "fraud_label"
 PAGE = 500

@@ -23,21 +23,33 @@ from cluster.setup import (
 from cluster.setup.config_files import operator_settings, prepare
 from cluster.setup.encryption import wait_until_encrypting
 from cluster.setup.first_documents import has_document
-from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
-from kibubu_admin.access.certificates import renew_authority, require_server_roles, tls_paths
-from kibubu_admin.access.console_users import ConsoleUserError
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.command_name import command_name
-from kibubu_admin.layout import API, CURRENCY, EDGE, FRAUD, GRAFANA, NODE_IDS, OPERATOR, PROMETHEUS, REVIEW, SMS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
-from kibubu_admin.nodes.health import answers_http, checks, node_status, proves_role, wait_healthy
-from kibubu_admin.nodes.services import ClusterError, addresses, start_service
-from kibubu_admin.progress import Say
 from kibubu_client.channels import NODE
 from kibubu_client.errors import InvalidRequestError, KibubuError
 from kibubu_client.operator import current_operator
-from kibubu_process import extras
+from kibubu_shared.admin.access.certificate_authority import CertificateError, roles_are_proved
+from kibubu_shared.admin.access.certificates import renew_authority, require_server_roles, tls_paths
+from kibubu_shared.admin.access.console_users import ConsoleUserError
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.layout import (
+    API,
+    CURRENCY,
+    EDGE,
+    FRAUD,
+    GRAFANA,
+    NODE_IDS,
+    OPERATOR,
+    PROMETHEUS,
+    REVIEW,
+    SMS,
+    Layout,
+)
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.diagnosis import wait_for_healthy_nodes
+from kibubu_shared.admin.nodes.health import answers_http, checks, node_status, proves_role, wait_healthy
+from kibubu_shared.admin.nodes.services import ClusterError, addresses, start_service
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.process import extras
 from ussd_edge.menu.layouts import Layout as MenuLayout
 from ussd_edge.menu_config import check_menu
 

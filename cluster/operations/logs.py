@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from kibubu_process.logs import one_line
+from kibubu_shared.process.logs import one_line
 
 POLL_S = 0.2
 _BLOCK_BYTES = 1 << 16

@@ -13,15 +13,15 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from cluster.json_fields import fields_of
 from cluster.operations.accounts import handle_of
 from cluster.output import Report
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import id_of, new_id
-from kibubu_admin.money import money, parse_amount_minor
-from kibubu_admin.status_texts import StatusKind, refusal_text
-from kibubu_admin.vocabulary import PAYMENT_KINDS
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
 from kibubu_client.errors import KibubuError
 from kibubu_client.taxes import fee_text
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import id_of, new_id
+from kibubu_shared.admin.money import money, parse_amount_minor
+from kibubu_shared.admin.status_texts import StatusKind, refusal_text
+from kibubu_shared.admin.vocabulary import PAYMENT_KINDS
 
 _P = payments_pb2
 _OUTGOING = (

@@ -16,10 +16,10 @@ from kibubu.payments.v1.payments_pb2 import PaymentKind
 
 from cluster.json_fields import enum_name, fields_of, json_line
 from cluster.operations.accounts import find_account
-from kibubu_admin import progress
-from kibubu_admin.calls import Caller
-from kibubu_admin.reports.customer_statement.reading import CustomerStatement
 from kibubu_client.currencies import CURRENCIES, Currency
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement
 
 Export = dict[str, Any]  # as in the JSON output
 _EPOCH_DAY = date(1970, 1, 1)

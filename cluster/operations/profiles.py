@@ -22,13 +22,13 @@ from cluster.profile.reading import DATE_FIELDS, Content, Profile
 from cluster.setup import savings, system_accounts
 from cluster.setup.first_accounts import FirstAccount, create_accounts, look_up
 from cluster.setup.first_documents import ask_once_upgraded
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.ids import fixed_id
-from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 from kibubu_client.country_clock import Clock
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import InvalidRequestError, KibubuError
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.ids import fixed_id
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 from ussd_edge.menu_config import check_menu
 
 _STAMP = "# From the operator profile of "

@@ -9,10 +9,10 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.json_fields import fields_of
 from cluster.output import Report
-from kibubu_admin.calls import Caller
-from kibubu_admin.command_name import command_name
-from kibubu_admin.proposals import all_proposals
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.proposals import all_proposals
 
 _STATES = {
     config_pb2.PROPOSAL_STATE_WAITS: "waits",

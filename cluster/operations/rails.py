@@ -15,8 +15,9 @@ from rich.text import Text
 from cluster.operations.accounts import find_account
 from cluster.operations.reconciliation import approval_hint
 from cluster.output import Report
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.partner_days import (
+from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.partner_days import (
     all_pages,
     entries_on,
     entry_kind,
@@ -25,7 +26,6 @@ from kibubu_admin.partner_days import (
     outgoing_on,
     outgoing_state,
 )
-from kibubu_client.currencies import currency_of
 
 _ID = re.compile(r"[0-9a-fA-F]{32}")
 

@@ -12,13 +12,13 @@ from rich.table import Table
 from rich.text import Text
 
 from cluster.output import Report
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.command_name import command_name
-from kibubu_admin.reconciliation import matching
-from kibubu_admin.reconciliation.statement import Choices, Line, read_statement
 from kibubu_client.currencies import currency_of
 from kibubu_client.errors import InvalidRequestError
-from kibubu_tables.problems import TableError
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.reconciliation import matching
+from kibubu_shared.admin.reconciliation.statement import Choices, Line, read_statement
+from kibubu_shared.tables.problems import TableError
 
 SETTLEMENTS_MAX = 100  # in one proposal
 

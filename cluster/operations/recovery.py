@@ -14,10 +14,10 @@ from kibubu.rails.v1 import reconciliation_pb2 as pb
 from cluster import confirmation, output
 from cluster.operations import jobs, reconciliation
 from cluster.output import Report
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.command_name import command_name
-from kibubu_admin.reconciliation.matching import differences
 from kibubu_client.errors import InvalidRequestError
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.reconciliation.matching import differences
 
 NO_PAYMENTS = "none"
 _BEFORE_RESUMING = (

@@ -10,10 +10,10 @@ import tomllib
 from cryptography import x509
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from kibubu_admin.access.certificates import TRUST_DOMAIN, TlsPaths, renew
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import COMMAND_DONE
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.access.certificates import TRUST_DOMAIN, TlsPaths, renew
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import COMMAND_DONE
 
 KIND, KEY = "refused_certificates", "all"
 NAME_FORM = re.compile(r"[a-z]+/[^/\s\"\\]{1,64}", re.ASCII)

@@ -20,15 +20,15 @@ from rich.text import Text
 from cluster import output
 from cluster.json_fields import enum_name, fields_of
 from cluster.operations.accounts import find_account
-from kibubu_admin import progress
-from kibubu_admin.calls import Caller
-from kibubu_admin.reports import books
-from kibubu_admin.reports.customer_statement import spreadsheet, terminal, wording
-from kibubu_admin.reports.customer_statement.reading import CustomerStatement
-from kibubu_admin.reports.display_names import party_fields, party_text
-from kibubu_admin.reports.statement_files import PDF_LINES_MAX, write_csv
 from kibubu_client.country_clock import Clock
 from kibubu_client.currencies import Currency, currency_of_ledger
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.reports import books
+from kibubu_shared.admin.reports.customer_statement import spreadsheet, terminal, wording
+from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement
+from kibubu_shared.admin.reports.display_names import party_fields, party_text
+from kibubu_shared.admin.reports.statement_files import PDF_LINES_MAX, write_csv
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ def for_operator(caller: Caller, wanted: StatementOptions, console: Console) -> 
     if wanted.csv_file:
         return write_csv(wanted.csv_file, lines, currency)
     if wanted.pdf_file:
-        from kibubu_admin.reports.statement_pdf import Heading, write_pdf
+        from kibubu_shared.admin.reports.statement_pdf import Heading, write_pdf
 
         printed = list(islice(lines, PDF_LINES_MAX + 1))
         ends = books.ends_of(caller, number, printed, from_ns)
@@ -91,7 +91,7 @@ def for_customer(caller: Caller, wanted: StatementOptions, console: Console) -> 
     if wanted.csv_file:
         spreadsheet.write_csv(wanted.csv_file, statement)
     elif wanted.pdf_file:
-        from kibubu_admin.reports.customer_statement.pdf import write_pdf
+        from kibubu_shared.admin.reports.customer_statement.pdf import write_pdf
 
         write_pdf(wanted.pdf_file, statement, period, translate)
     elif output.is_json():

@@ -10,11 +10,11 @@ import tomli_w
 
 from cluster.profile.products import for_products
 from cluster.profile.reading import Profile, ProfileError
-from kibubu_admin.layout import PROJECT_ROOT
-from kibubu_admin.nodes.services import process_environment
-from kibubu_admin.progress import Say
-from kibubu_process import extras
-from kibubu_process.config import ConfigError
+from kibubu_shared.admin.layout import PROJECT_ROOT
+from kibubu_shared.admin.nodes.services import process_environment
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.process import extras
+from kibubu_shared.process.config import ConfigError
 from ussd_edge.menu_config import check_menu
 
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from cluster.profile.checking import check_profile
 from cluster.profile.reading import Profile, ProfileError, read_profile
-from kibubu_admin.layout import Layout
-from kibubu_admin.progress import Say
 from kibubu_client.operator import current_operator, use_operator
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.progress import Say
 
 USUAL_FILE = Path("profile.toml")
 STANDARD_MENU = "standard-menu"  # This marker file gives a home without a profile the short menu.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 
 Documents = Mapping[str, dict[str, Any]]  # by kind
 TARIFF_TABLES = {

@@ -20,9 +20,9 @@ from cluster.profile.products import check_products
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.default_amounts import REFERENCE_AMOUNTS
 from kibubu_client.operator import Operator, OperatorError, operator_of
-from kibubu_process.config import ConfigError, Table, table_of
-from kibubu_process.saved_text import text_of
-from kibubu_process.settings import CustomerCare, Text, between, one_of
+from kibubu_shared.process.config import ConfigError, Table, table_of
+from kibubu_shared.process.saved_text import text_of
+from kibubu_shared.process.settings import CustomerCare, Text, between, one_of
 
 Content = dict[str, Any]
 DATE_FIELDS = {"tariff": "effective_date"} | dict.fromkeys(

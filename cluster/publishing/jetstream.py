@@ -17,7 +17,7 @@ from nats.errors import Error as NatsError
 from nats.js.errors import NoStreamResponseError
 
 from cluster.publishing.broker import CONTENT_TYPE, Connection, Message, Outage
-from kibubu_process.tasks import run_together
+from kibubu_shared.process.tasks import run_together
 
 ANSWER_WAIT_S, RETRY_S = 5, 0.5
 _FAILURES = (NatsError, OSError, EOFError)

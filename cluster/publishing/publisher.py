@@ -23,8 +23,8 @@ from msgspec.structs import replace
 from cluster.publishing.broker import Broker, Message, PublishingError
 from cluster.publishing.cloud_events import EventWriter
 from cluster.publishing.metrics import PublisherMetrics
-from kibubu_admin.access.certificate_authority import write_atomically
 from kibubu_client import AheadOfLogError, Client
+from kibubu_shared.admin.access.certificate_authority import write_atomically
 
 POSITION_MAX = 1 << 46
 GAP_POSITIONS_MIN = 8_192  # a restore skips this many positions for each second since the previous restore

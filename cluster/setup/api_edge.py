@@ -8,9 +8,9 @@ from cluster.setup import sandbox
 from cluster.setup.config_files import configure, tls_table
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.localising import local_phone
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.layout import API, OPERATOR, Layout
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.layout import API, OPERATOR, Layout
+from kibubu_shared.admin.progress import Say
 
 _OWN, _OF_SANDBOX = ("api", API), (OPERATOR, "sandbox")
 

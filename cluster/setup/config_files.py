@@ -13,9 +13,9 @@ from cluster.profile.local import STANDARD_MENU, profile_of_home
 from cluster.setup.generated_files import write_config
 from cluster.setup.keys import ensure_local_master_key, ensure_local_pin_key
 from cluster.setup.localising import is_kenya, local_phone
-from kibubu_admin.access.certificates import ensure_certificates, ensure_index_key, ensure_session_key, tls_paths
-from kibubu_admin.access.key_wrapping import HSM_FILE, read_hsm_settings
-from kibubu_admin.layout import (
+from kibubu_shared.admin.access.certificates import ensure_certificates, ensure_index_key, ensure_session_key, tls_paths
+from kibubu_shared.admin.access.key_wrapping import HSM_FILE, read_hsm_settings
+from kibubu_shared.admin.layout import (
     API,
     CLUSTER_ID,
     CURRENCY,
@@ -29,10 +29,10 @@ from kibubu_admin.layout import (
     SMS,
     Layout,
 )
-from kibubu_admin.nodes import processes
-from kibubu_admin.progress import Say
-from kibubu_process.saved_text import text_of
-from kibubu_process.settings import host_and_port
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.process.saved_text import text_of
+from kibubu_shared.process.settings import host_and_port
 
 FRAUD_DEADLINE_MS = 250  # Generous, because all processes of a local cluster share one machine.
 SERVICE_CODE = "*384*100#"

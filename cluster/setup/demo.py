@@ -14,8 +14,8 @@ from cluster.setup.first_documents import put_first
 from cluster.setup.localising import local_account, local_phone
 from cluster.setup.system_accounts import LIQUIDITY, SYSTEM_ACCOUNTS
 from cluster.setup.system_accounts import TIERS_FILE as TIERS_FILE
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import AccountKind
 
 DEMO_PIN = "2468"
 OPENING_MINOR = 1_000_000  # KES 10,000.00

@@ -12,8 +12,8 @@ from cluster.setup.first_accounts import create_accounts
 from cluster.setup.first_documents import SAMPLES, has_document, put_first
 from cluster.setup.localising import local_minor, local_phone
 from cluster.setup.savings import open_system_accounts
-from kibubu_admin.calls import Caller, ask_leader
 from kibubu_client.operator import current_operator
+from kibubu_shared.admin.calls import Caller, ask_leader
 
 QR_SAMPLE = (SAMPLES / "qr.toml").read_bytes()
 LIMIT_MINOR = 500_000

@@ -6,7 +6,7 @@ import time
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from kibubu_admin.calls import Caller
+from kibubu_shared.admin.calls import Caller
 
 WAIT_S = 20.0
 _POLL_S = 0.05

@@ -7,9 +7,11 @@ from dataclasses import dataclass
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import fixed_id
-from kibubu_admin.vocabulary import (
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.operator import current_operator
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import fixed_id
+from kibubu_shared.admin.vocabulary import (
     CODE_ISSUE,
     COMMAND_EXISTS,
     COMMAND_OK,
@@ -18,8 +20,6 @@ from kibubu_admin.vocabulary import (
     STATUS_OK,
     AccountKind,
 )
-from kibubu_client.currencies import BY_NUMBER, CURRENCIES
-from kibubu_client.operator import current_operator
 
 LEDGER_UGX = 800
 ISSUANCE = "KES/issuance"

@@ -9,10 +9,10 @@ from typing import Any
 from kibubu.config.v1 import config_pb2
 
 from cluster.setup.first_accounts import SeedError
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.ids import fixed_id
-from kibubu_admin.vocabulary import COMMAND_DONE
 from kibubu_client.errors import InvalidRequestError
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.ids import fixed_id
+from kibubu_shared.admin.vocabulary import COMMAND_DONE
 
 SAMPLES = Path(__file__).resolve().parents[1] / "samples"
 RULES_WAIT_S = 30.0

@@ -13,9 +13,9 @@ from pathlib import Path
 
 from cluster.profile.local import link_profile
 from cluster.profile.reading import ProfileError
-from kibubu_admin.atomic_file import atomic_path
-from kibubu_admin.layout import Layout
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.atomic_file import atomic_path
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.progress import Say
 
 
 def write_config(layout: Layout, name: str, text: str, say: Say = lambda _: None) -> bool:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from kibubu_admin.layout import GRAFANA, Layout
-from kibubu_process.settings import host_and_port
+from kibubu_shared.admin.layout import GRAFANA, Layout
+from kibubu_shared.process.settings import host_and_port
 
 DASHBOARD = Path(__file__).resolve().parents[1] / "grafana" / "kibubu.json"
 

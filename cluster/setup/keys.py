@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import subprocess
 
-from kibubu_admin.access.certificate_authority import CertificateError
-from kibubu_admin.access.certificates import ensure_master_key, ensure_pin_key
-from kibubu_admin.layout import NODE_IDS, PROJECT_ROOT, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.services import process_environment
-from kibubu_process.master_key_file import MASTER_KEY_SETTING
+from kibubu_shared.admin.access.certificate_authority import CertificateError
+from kibubu_shared.admin.access.certificates import ensure_master_key, ensure_pin_key
+from kibubu_shared.admin.layout import NODE_IDS, PROJECT_ROOT, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.services import process_environment
+from kibubu_shared.process.master_key_file import MASTER_KEY_SETTING
 
 _LEDGERS = ("raft", "ledger", "snapshots")  # The folders of node/storage/data_folder.py. An empty disk has lost+found.
 

@@ -20,11 +20,14 @@ from cluster.setup.first_accounts import (
 )
 from cluster.setup.first_documents import SAMPLES, has_document, put_first
 from cluster.setup.localising import is_kenya, local_document, local_minor
-from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.calls import Caller, ask_leader, operator_caller
-from kibubu_admin.ids import fixed_id, new_id
-from kibubu_admin.layout import CURRENCY, OPERATOR, Layout
-from kibubu_admin.vocabulary import (
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.errors import InvalidRequestError
+from kibubu_client.operator import current_operator
+from kibubu_shared.admin.access.certificates import ensure_certificates
+from kibubu_shared.admin.calls import Caller, ask_leader, operator_caller
+from kibubu_shared.admin.ids import fixed_id, new_id
+from kibubu_shared.admin.layout import CURRENCY, OPERATOR, Layout
+from kibubu_shared.admin.vocabulary import (
     CODE_OPERATOR,
     COMMAND_DONE,
     COMMAND_WAITS,
@@ -32,9 +35,6 @@ from kibubu_admin.vocabulary import (
     STATUS_OK,
     AccountKind,
 )
-from kibubu_client.currencies import CURRENCIES
-from kibubu_client.errors import InvalidRequestError
-from kibubu_client.operator import current_operator
 
 ROUTES_FILE = SAMPLES / "rails.toml"
 PREPAID_MINOR = 5_000_000  # KES 50,000.00 with each prepaid partner

@@ -19,13 +19,13 @@ from cluster.json_fields import name_in
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, handles_of, look_up
 from cluster.setup.localising import local_account, local_minor, local_phone
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import fixed_id
-from kibubu_admin.progress import Say
-from kibubu_admin.vocabulary import CODE_OPERATOR, SANDBOX_BUSINESS, SANDBOX_FUNDS, STATUS_OK, AccountKind
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import current_operator
 from kibubu_client.records import pack_transfer, replies_from_bytes
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import fixed_id
+from kibubu_shared.admin.progress import Say
+from kibubu_shared.admin.vocabulary import CODE_OPERATOR, SANDBOX_BUSINESS, SANDBOX_FUNDS, STATUS_OK, AccountKind
 from node.ledger.statuses import Status
 
 BUSINESS = SANDBOX_BUSINESS

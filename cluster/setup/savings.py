@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from cluster.setup.first_accounts import FirstAccount
 from cluster.setup.partners import open_accounts, open_or_propose
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import SAVINGS_BANK, WITHHOLDING_TAX, AccountKind
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import SAVINGS_BANK, WITHHOLDING_TAX, AccountKind
 
 
 def open_system_accounts(caller: Caller, currency: str) -> tuple[dict[str, int], str]:

@@ -9,9 +9,9 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from cluster.setup.config_files import configure, tls_table
-from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, tls_paths, write_secret
-from kibubu_admin.layout import CONNECTORS, PROMETHEUS, SIMULATOR, Layout
-from kibubu_admin.progress import Say
+from kibubu_shared.admin.access.certificates import TlsPaths, ensure_certificates, tls_paths, write_secret
+from kibubu_shared.admin.layout import CONNECTORS, PROMETHEUS, SIMULATOR, Layout
+from kibubu_shared.admin.progress import Say
 
 CONNECTOR_ROLE = "connector"
 _SECRET = "simulator"  # The simulator guards nothing, and listens only on loopback.

@@ -8,10 +8,10 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.setup.first_accounts import ISSUANCE, LEDGER_UGX, FirstAccount, create_accounts, look_up
 from cluster.setup.first_documents import SAMPLES, put_first
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.layout import CURRENCY
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import CURRENCIES, currency_of_ledger
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.layout import CURRENCY
+from kibubu_shared.admin.vocabulary import AccountKind
 
 TIERS_FILE = SAMPLES / "tiers.toml"
 SYSTEM_ACCOUNTS = (

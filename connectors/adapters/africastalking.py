@@ -28,7 +28,7 @@ from connectors.adapter import (
     unknown,
 )
 from connectors.provider_http import Answer, ProviderHttp, Request, read_json
-from kibubu_process.settings import FilePath, Text, between
+from kibubu_shared.process.settings import FilePath, Text, between
 
 _NOTHING = (None, "", "None")  # The provider writes an absent value as the text "None".
 _ABOUT_OUR_ACCOUNT = re.compile("insufficient|not enabled", re.IGNORECASE)

@@ -21,9 +21,9 @@ from connectors.fspiop.payee import Payee
 from connectors.fspiop.payer import Payer
 from connectors.leader_link import LeaderLink
 from connectors.provider_http import Answer, ProviderHttp, Request
-from kibubu_process.addresses import is_loopback
-from kibubu_process.config import ConfigError
-from kibubu_process.settings import FilePath, host_and_port, one_of
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.settings import FilePath, host_and_port, one_of
 
 CONNECTORS_MAX = 16
 _FSP_ID_RULE = "1 to 32 letters, digits, dots, hyphens or underscores"

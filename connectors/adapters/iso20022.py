@@ -26,8 +26,8 @@ from connectors.iso20022.writing import Holder, Original, Status, Writer, is_age
 from connectors.leader_link import LeaderLink
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
 from kibubu_client.errors import UnknownOutcomeError
-from kibubu_process.config import ConfigError
-from kibubu_process.settings import Text, one_of
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.settings import Text, one_of
 
 PATH = "/iso20022"
 _XML = "application/xml"

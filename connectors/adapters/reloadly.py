@@ -48,7 +48,7 @@ from connectors.provider_http import (
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import country_of, currency_of_phone
-from kibubu_process.settings import FilePath, Text
+from kibubu_shared.process.settings import FilePath, Text
 
 _OUTCOMES = {
     "PROCESSING": pb.OUTCOME_ACCEPTED,

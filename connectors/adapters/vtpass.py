@@ -29,7 +29,7 @@ from connectors.adapter import (
     unknown,
 )
 from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request, read_json
-from kibubu_process.settings import IS_CURRENCY, FilePath, OptionalPath, Text
+from kibubu_shared.process.settings import IS_CURRENCY, FilePath, OptionalPath, Text
 
 _LAGOS = timezone(timedelta(hours=1))
 _OUTCOMES = {  # by the answer's code and the transaction's status

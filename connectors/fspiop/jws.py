@@ -14,8 +14,8 @@ from msgspec import Struct, field
 
 from connectors.fspiop.messages import base64url, encode, from_base64url
 from connectors.provider_http import read_json
-from kibubu_process.config import ConfigError
-from kibubu_process.settings import secret_in
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.settings import secret_in
 
 ALGORITHM = "RS256"
 KEY_BITS_MIN = 2_048

@@ -24,11 +24,11 @@ from connectors.simulator.bills import Bills
 from connectors.simulator.host import NOTICE, Provider, host_app
 from connectors.simulator.network import Network
 from connectors.simulator.wallets import Wallets, WalletsTable
-from kibubu_process.addresses import is_loopback
-from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import Address, FilePath, Listen, host_and_port
-from kibubu_process.start import begin, refuse, until_stopped
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.config import ConfigError, Table, reading
+from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import Address, FilePath, Listen, host_and_port
+from kibubu_shared.process.start import begin, refuse, until_stopped
 
 STEP_S = 2.0
 DISCOUNT_PERCENT = 2

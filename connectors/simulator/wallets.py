@@ -29,9 +29,9 @@ from connectors.simulator.host import LISTED_MAX, Provider
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import read_phone
-from kibubu_process.addresses import is_loopback
-from kibubu_process.config import ConfigError, Table
-from kibubu_process.settings import Address, OptionalPath, host_and_port
+from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.config import ConfigError, Table
+from kibubu_shared.process.settings import Address, OptionalPath, host_and_port
 
 KIBUBU, SWITCH, HOME, ABROAD = "kibubu", "switch", "otherwallet", "ugandawallet"  # FSP IDs
 CURRENCY_ABROAD, PREFIX_ABROAD, RATE = "UGX", "256", 28

@@ -25,9 +25,9 @@ from console.database.engine import Database
 from console.database.tables.access import trail, trail_details
 from console.database.tables.cases import compliance_trail
 from console.limits import AUDIT_ANCHOR_EVERY_S, LEDGER_DEADLINE_S
-from kibubu_admin.access.console_users import COMPLIANCE
 from kibubu_client import KibubuError
 from kibubu_client.leader import LeaderCaller
+from kibubu_shared.admin.access.console_users import COMPLIANCE
 
 PROBLEMS_SHOWN_MAX = 20
 _log = logging.getLogger("kibubu.console")

@@ -26,7 +26,7 @@ from console.database.tables.access import trail, trail_details
 from console.database.tables.cases import compliance_trail
 from console.limits import LONG_LIST_MAX
 from console.records import Records
-from kibubu_admin.access.console_users import COMPLIANCE, OPERATIONS
+from kibubu_shared.admin.access.console_users import COMPLIANCE, OPERATIONS
 
 ERASED = "erased"  # the action of an entry whose detail lists the entries that have lost their details
 _OF_ACCOUNT = re.compile(r"/accounts/([0-9]{1,18})(?:/|$)")

@@ -26,7 +26,7 @@ from console.database.tables.access import logins
 from console.limits import IDLE_S, LOGIN_S, LOGINS_MAX, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
 from console.navigation import BY_TOKEN
 from console.records import Records
-from kibubu_admin.calls import Caller
+from kibubu_shared.admin.calls import Caller
 
 _NONCE_BYTES = 12
 _NOTE_USE_S = 10  # a session's last use is written at most this often

@@ -14,11 +14,11 @@ from console.config import ConsoleConfig
 from console.errors import RefusedError
 from console.languages import N_
 from console.limits import LEDGER_DEADLINE_S
-from kibubu_admin.access import console_users
-from kibubu_admin.access.analyst_tokens import read_analysts
-from kibubu_admin.access.certificates import TlsPaths
-from kibubu_admin.access.console_users import ConsoleUser, ConsoleUserError
-from kibubu_admin.calls import Caller
+from kibubu_shared.admin.access import console_users
+from kibubu_shared.admin.access.analyst_tokens import read_analysts
+from kibubu_shared.admin.access.certificates import TlsPaths
+from kibubu_shared.admin.access.console_users import ConsoleUser, ConsoleUserError
+from kibubu_shared.admin.calls import Caller
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,10 +19,10 @@ from console.limits import PAGE_ROWS
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import ANALYST, CARE, FINANCE, OPERATIONS
-from kibubu_admin.bulk import batches as bulk
-from kibubu_admin.proposals import all_proposals
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.access.console_users import ANALYST, CARE, FINANCE, OPERATIONS
+from kibubu_shared.admin.bulk import batches as bulk
+from kibubu_shared.admin.proposals import all_proposals
 
 pages = Pages()
 _ACCOUNT_NUMBER = re.compile(r"\(#([0-9]{1,18})\)")  # follows each name in a node's summary

@@ -12,8 +12,8 @@ from console.languages import N_
 from console.web.allowances import allowances_minor
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import CARE, FINANCE, OPERATIONS
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import CARE, FINANCE, OPERATIONS
 from node.ledger.statuses import Status
 
 pages = Pages()

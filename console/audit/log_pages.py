@@ -16,7 +16,7 @@ from console.web.context import RequestContext
 from console.web.downloads import Cell, Sheet, download
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.access.console_users import ANALYST, AUDITOR, COMPLIANCE, OPERATIONS
+from kibubu_shared.admin.access.console_users import ANALYST, AUDITOR, COMPLIANCE, OPERATIONS
 
 pages = Pages()
 _DECISIONS = ("approved", "refused", "marked_fraud", "marked_honest", "changed_list")

@@ -15,8 +15,8 @@ from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext
-from kibubu_admin.access.console_users import secret_of
 from kibubu_client.phones import national, normalised
+from kibubu_shared.admin.access.console_users import secret_of
 
 _HIDDEN_DIGITS, _LAST_DIGITS, _PHONE_DIGITS_MIN = 5, 3, 9
 

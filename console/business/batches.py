@@ -23,9 +23,9 @@ from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
-from kibubu_admin.access.console_users import BUSINESS
-from kibubu_admin.tables.salaries import CORRECTS, read_salaries
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import BUSINESS
+from kibubu_shared.admin.tables.salaries import CORRECTS, read_salaries
 
 pages = Pages()
 ROWS_MAX = 10_000  # the leader's limit for one order

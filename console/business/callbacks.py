@@ -15,8 +15,8 @@ from console.limits import PAGE_ROWS
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import BUSINESS
-from kibubu_process.addresses import is_loopback
+from kibubu_shared.admin.access.console_users import BUSINESS
+from kibubu_shared.process.addresses import is_loopback
 
 pages = Pages()
 _ROLES, _URL_BYTES_MAX = (BUSINESS,), 2_048

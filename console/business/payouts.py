@@ -26,9 +26,9 @@ from console.limits import PAGE_ROWS
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import BUSINESS
-from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import BUSINESS
+from kibubu_shared.admin.money import money
 
 pages = Pages()
 _ROLES, _DIALECT, _REFERENCE_BYTES_MAX = (BUSINESS,), "console", 140

@@ -12,7 +12,7 @@ from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import BUSINESS, OPERATIONS
+from kibubu_shared.admin.access.console_users import BUSINESS, OPERATIONS
 
 pages = Pages()
 

@@ -19,8 +19,8 @@ from console.limits import PAGE_ROWS, QUERY_CHARACTERS_MAX
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import BUSINESS
 from kibubu_client.phones import normalised
+from kibubu_shared.admin.access.console_users import BUSINESS
 from node.ledger.statuses import PaymentKind
 
 pages = Pages()

@@ -17,9 +17,9 @@ from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import BUSINESS
-from kibubu_admin.money import money, plain
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import BUSINESS
+from kibubu_shared.admin.money import money, plain
 
 pages = Pages()
 _ROLES = (BUSINESS,)

@@ -27,9 +27,9 @@ from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.access.console_users import BUSINESS
-from kibubu_admin.reports.customer_statement.reading import Totals
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import BUSINESS
+from kibubu_shared.admin.reports.customer_statement.reading import Totals
 
 pages = Pages()
 _READ_LINES = 1_000  # in one call; the page shows the totals of a period with at most this many lines

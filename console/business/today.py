@@ -9,8 +9,8 @@ from console.business.statements import BusinessStatement, line_helpers
 from console.index import queries
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import BUSINESS
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import BUSINESS
 
 pages = Pages()
 

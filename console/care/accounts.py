@@ -24,12 +24,12 @@ from console.navigation import READERS
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import ANALYST, CARE, FINANCE, OPERATIONS, secret_of
-from kibubu_admin.calls import UnknownCallError
-from kibubu_admin.ids import new_id
-from kibubu_admin.money import money
-from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, TIER_MAX
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin.access.console_users import ANALYST, CARE, FINANCE, OPERATIONS, secret_of
+from kibubu_shared.admin.calls import UnknownCallError
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.money import money
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, TIER_MAX
 from node.ledger.columns import AccountFlag
 
 pages = Pages()

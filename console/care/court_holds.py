@@ -10,8 +10,8 @@ from console.index.writer import handle_of
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin.money import money
 
 pages = Pages()
 _REFERENCE_BYTES_MAX = 32

@@ -29,10 +29,10 @@ from console.monitoring.meters import fetch_all
 from console.navigation import READ_ONLY, READERS
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import CARE
-from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
 from kibubu_client.errors import InvalidRequestError
+from kibubu_shared.admin.access.console_users import CARE
+from kibubu_shared.admin.money import money
 from node.ledger.statuses import FraudDecision, PaymentStatus
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.refusals import refused

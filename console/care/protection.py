@@ -13,7 +13,7 @@ from console.labels import FRAUD_KINDS
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import CARE
+from kibubu_shared.admin.access.console_users import CARE
 
 pages = Pages()
 _HOURS_MAX = 366 * 24

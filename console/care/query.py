@@ -15,7 +15,7 @@ from console.index.names import words_of
 from kibubu_client.amounts import currencies_named, without_currency
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import normalised
-from kibubu_tables import values
+from kibubu_shared.tables import values
 
 _ID = re.compile(r"[0-9a-f]{32}", re.IGNORECASE)
 _RECEIPT = re.compile(r"\b[A-Z0-9][A-X][1-9A-V][A-Z0-9]{7}\b", re.IGNORECASE | re.ASCII)

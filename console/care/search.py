@@ -27,11 +27,11 @@ from console.navigation import READERS
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import CARE
 from kibubu_client.currencies import BY_NUMBER, Currency, currency_of
 from kibubu_client.errors import InvalidRequestError
 from kibubu_client.operator import current_operator
-from kibubu_tables import values
+from kibubu_shared.admin.access.console_users import CARE
+from kibubu_shared.tables import values
 
 pages = Pages()
 _ID_NUMBER = re.compile(r"(?=.*[0-9])[0-9A-Za-z ./-]{4,40}")

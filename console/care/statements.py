@@ -20,8 +20,8 @@ from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.paging import Paged
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.reports.customer_statement.reading import CustomerStatement, Totals
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement, Totals
 
 pages = Pages()
 _TITLES = (

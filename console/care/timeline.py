@@ -16,7 +16,7 @@ from kibubu.rails.v1 import rails_pb2
 from console import labels
 from console.index.writer import PAID, RETURNS
 from console.languages import N_, Sentence
-from kibubu_admin.money import money
+from kibubu_shared.admin.money import money
 from node.ledger.statuses import FraudDecision, PaymentStatus
 
 _SCORED: dict[int, tuple[str, str]] = {

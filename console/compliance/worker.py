@@ -30,7 +30,7 @@ from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
 from kibubu_client.operator import current_operator
-from kibubu_process.tasks import cancel_all, in_thread
+from kibubu_shared.process.tasks import cancel_all, in_thread
 
 LEASE_S, RENEW_EVERY_S, RETRY_S = 10.0, 2.0, 5.0
 COMMIT_EVERY_S = 0.5  # unless the worker is behind; each commit briefly holds SQLite's only write lock

@@ -13,8 +13,8 @@ from console.finance.bank.matching import EPOCH
 from console.index import queries
 from console.languages import N_
 from console.web.context import RequestContext
-from kibubu_admin.reports import books
-from kibubu_admin.vocabulary import OVERDRAFTS, SANDBOX_FUNDS, SAVINGS_BANK, WITHHOLDING_TAX, AccountKind
+from kibubu_shared.admin.reports import books
+from kibubu_shared.admin.vocabulary import OVERDRAFTS, SANDBOX_FUNDS, SAVINGS_BANK, WITHHOLDING_TAX, AccountKind
 
 _OF_PARTNERS = (AccountKind.AIRTIME, AccountKind.LIQUIDITY, AccountKind.SUSPENSE)
 _OF_OPERATOR = (AccountKind.FEE_REVENUE, AccountKind.OTHER)

@@ -22,9 +22,9 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.vocabulary import CODE_INTEREST, CODE_OPERATOR, AccountKind
 from kibubu_client.currencies import Currency
+from kibubu_shared.admin.access.console_users import FINANCE
+from kibubu_shared.admin.vocabulary import CODE_INTEREST, CODE_OPERATOR, AccountKind
 from node.ledger.statuses import TransferCode
 
 pages = Pages()

@@ -21,11 +21,11 @@ from console.web import paging
 from console.web.allowances import allowances_minor
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.proposals import all_proposals
-from kibubu_admin.vocabulary import SAVINGS_BANK, WITHHOLDING_TAX
 from kibubu_client.bank_references import normalise
 from kibubu_client.currencies import BY_NUMBER
+from kibubu_shared.admin.access.console_users import FINANCE
+from kibubu_shared.admin.proposals import all_proposals
+from kibubu_shared.admin.vocabulary import SAVINGS_BANK, WITHHOLDING_TAX
 
 pages = Pages()
 OUTLETS = {"agent": N_("Agent"), "till": N_("Till"), "paybill": N_("Paybill")}

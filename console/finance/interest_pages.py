@@ -30,10 +30,10 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import FINANCE
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.money import money
 
 pages = Pages()
 KIND, _ROLES = "interest", (FINANCE,)

@@ -15,8 +15,8 @@ from console.limits import PAGE_ROWS, QUERY_CHARACTERS_MAX
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE, OPERATIONS
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import FINANCE, OPERATIONS
 
 pages = Pages()
 _ROLES, APPROVERS = (FINANCE,), (FINANCE, OPERATIONS)

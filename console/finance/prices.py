@@ -15,13 +15,13 @@ from console.web import allowances
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
-from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.money import plain
-from kibubu_admin.reports import prices
-from kibubu_admin.tables.documents import read_document
-from kibubu_admin.vocabulary import COMMAND_WAITS
 from kibubu_client.errors import InvalidRequestError
-from kibubu_tables.problems import TableError
+from kibubu_shared.admin.access.console_users import FINANCE
+from kibubu_shared.admin.money import plain
+from kibubu_shared.admin.reports import prices
+from kibubu_shared.admin.tables.documents import read_document
+from kibubu_shared.admin.vocabulary import COMMAND_WAITS
+from kibubu_shared.tables.problems import TableError
 from node.ledger.statuses import PaymentKind
 
 pages = Pages()

@@ -18,7 +18,7 @@ from console.finance.prices import propose_document
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE
+from kibubu_shared.admin.access.console_users import FINANCE
 from node.protection_settings import Protection, protection_from
 
 pages = Pages()

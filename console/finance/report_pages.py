@@ -19,7 +19,7 @@ from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.access.console_users import FINANCE
+from kibubu_shared.admin.access.console_users import FINANCE
 
 pages = Pages()
 _ROLES = (FINANCE,)

@@ -9,8 +9,8 @@ from console.care.search import currencies_in_use
 from console.finance.balances import balance_rows, obligation_of
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.vocabulary import WITHHOLDING_TAX
+from kibubu_shared.admin.access.console_users import FINANCE
+from kibubu_shared.admin.vocabulary import WITHHOLDING_TAX
 
 pages = Pages()
 

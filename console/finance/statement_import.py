@@ -26,10 +26,10 @@ from console.web.context import RequestContext
 from console.web.guards import Upload
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
-from kibubu_admin.access.console_users import FINANCE
-from kibubu_tables import cells
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import ReadOptions
+from kibubu_shared.admin.access.console_users import FINANCE
+from kibubu_shared.tables import cells
+from kibubu_shared.tables.problems import TableError
+from kibubu_shared.tables.table import ReadOptions
 
 pages = Pages()
 _ROLES = (FINANCE,)

@@ -11,8 +11,8 @@ from console.index import queries
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Total
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import Currency
+from kibubu_shared.admin.vocabulary import AccountKind
 
 TAX_TITLES = (N_("Account"), N_("Collected"), N_("Refunded"), N_("Net tax"))
 _ACCOUNTS_MAX = 1_000

@@ -29,7 +29,7 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, attachment, download
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE
+from kibubu_shared.admin.access.console_users import FINANCE
 
 pages = Pages()
 _ROLES = (FINANCE,)

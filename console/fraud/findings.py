@@ -16,10 +16,10 @@ from console.languages import N_
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import ANALYST
-from kibubu_admin.money import money
-from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from kibubu_client.phones import normalised
+from kibubu_shared.admin.access.console_users import ANALYST
+from kibubu_shared.admin.money import money
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 
 pages = Pages()
 LABELS = {"fraud": (N_("Fraud"), "bad"), "honest": (N_("Not fraud"), "good")}

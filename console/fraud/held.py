@@ -17,9 +17,9 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from fraud import words as fraud_words
-from kibubu_admin.access.console_users import ANALYST
-from kibubu_admin.money import money
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.access.console_users import ANALYST
+from kibubu_shared.admin.money import money
 
 pages = Pages()
 ROLES = (ANALYST, BY_TOKEN)

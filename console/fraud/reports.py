@@ -13,9 +13,9 @@ from console.navigation import READERS
 from console.web import flows, paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import ANALYST
-from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import ANALYST
+from kibubu_shared.admin.money import money
 
 pages = Pages()
 

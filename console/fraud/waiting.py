@@ -14,8 +14,8 @@ from console.limits import PAGE_ROWS
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import ANALYST
-from kibubu_admin.money import money
+from kibubu_shared.admin.access.console_users import ANALYST
+from kibubu_shared.admin.money import money
 
 pages = Pages()
 _BASE = "/waiting-payments"

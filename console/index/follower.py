@@ -26,7 +26,7 @@ from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
-from kibubu_process.tasks import in_thread
+from kibubu_shared.process.tasks import in_thread
 
 RETRY_S = 5.0
 LOOK_EVERY_S = 1.0  # how often to look for new accounts

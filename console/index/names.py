@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from kibubu_tables.header import folded
+from kibubu_shared.tables.header import folded
 
 _BETWEEN_WORDS = re.compile(r"[\s,./&()_\u2010-\u2015-]+")
 # Letters of Akan, Ewe, Luganda, Fula and French that have no accent to strip, and that few keyboards have.

@@ -19,9 +19,9 @@ from console.database.columns import among, storable, upsert
 from console.index import bulk, name_search, partitions, tables
 from console.index.name_key import KEYS
 from console.index.tables import HOUR_NS, accounts, payments, place_of
-from kibubu_admin.vocabulary import CODE_INTEREST, AccountKind
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import clock_of_ledger, currency_of
+from kibubu_shared.admin.vocabulary import CODE_INTEREST, AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 

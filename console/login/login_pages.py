@@ -22,8 +22,8 @@ from console.login import passkeys
 from console.navigation import BY_TOKEN, EVERYBODY
 from console.web.context import LANGUAGE_COOKIE, RequestContext
 from console.web.routes import ANYBODY, Pages, check_own_form
-from kibubu_admin.access import console_users
 from kibubu_client.operator import current_operator
+from kibubu_shared.admin.access import console_users
 
 _YEAR_S = 365 * 86_400
 _DIFFERENT_LETTERS_MIN = 5

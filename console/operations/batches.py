@@ -17,12 +17,12 @@ from console.web.allowances import allowances_minor
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE, OPERATIONS
-from kibubu_admin.bulk import batches
-from kibubu_admin.bulk.preview import BatchPreview, Payee, payer_of, review_of
-from kibubu_admin.calls import Caller
-from kibubu_admin.money import money
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.access.console_users import FINANCE, OPERATIONS
+from kibubu_shared.admin.bulk import batches
+from kibubu_shared.admin.bulk.preview import BatchPreview, Payee, payer_of, review_of
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.money import money
 
 pages = Pages()
 _ROLES = (FINANCE, OPERATIONS)

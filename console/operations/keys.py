@@ -20,9 +20,9 @@ from console.languages import N_
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import BUSINESS, OPERATIONS, secret_of
-from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin.access.console_users import BUSINESS, OPERATIONS, secret_of
+from kibubu_shared.admin.vocabulary import CONSOLE_KEY_PREFIX
 
 pages = Pages()
 _OVERLAP_S = 86_400

@@ -19,15 +19,15 @@ from console.jobs import Job, Work
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import OPERATIONS
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import PORT_BASE_DEFAULT, Layout
-from kibubu_admin.nodes import rolling_restart
-from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
-from kibubu_admin.nodes.health import find_leader, node_status
-from kibubu_admin.nodes.services import ClusterError
-from kibubu_admin.nodes.settings_drift import setting_lines
-from kibubu_admin.remote_layout import RemoteLayout
+from kibubu_shared.admin.access.console_users import OPERATIONS
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import PORT_BASE_DEFAULT, Layout
+from kibubu_shared.admin.nodes import rolling_restart
+from kibubu_shared.admin.nodes.diagnosis import wait_for_healthy_nodes
+from kibubu_shared.admin.nodes.health import find_leader, node_status
+from kibubu_shared.admin.nodes.services import ClusterError
+from kibubu_shared.admin.nodes.settings_drift import setting_lines
+from kibubu_shared.admin.remote_layout import RemoteLayout
 
 pages = Pages()
 _ROLES = (OPERATIONS,)

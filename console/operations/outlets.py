@@ -21,8 +21,8 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import FINANCE, OPERATIONS
-from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from kibubu_shared.admin.access.console_users import FINANCE, OPERATIONS
+from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from node.ledger.columns import AccountFlag
 
 pages = Pages()

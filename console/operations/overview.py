@@ -17,7 +17,7 @@ from console.index.writer import PAID
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import OPERATIONS
+from kibubu_shared.admin.access.console_users import OPERATIONS
 
 pages = Pages()
 _SPANS = {"1": N_("24 hours"), "7": N_("7 days"), "30": N_("30 days"), "90": N_("90 days")}

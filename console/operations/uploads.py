@@ -25,13 +25,13 @@ from console.web.guards import Upload
 from console.web.paging import by_offset
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
-from kibubu_admin.access.console_users import FINANCE, OPERATIONS
-from kibubu_admin.bulk.submission import Submission
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.tables.columns import PHONE
-from kibubu_admin.tables.salaries import AMOUNT, CORRECTS, read_salaries
 from kibubu_client.currencies import currency_of
-from kibubu_tables.table import Line, ReadOptions
+from kibubu_shared.admin.access.console_users import FINANCE, OPERATIONS
+from kibubu_shared.admin.bulk.submission import Submission
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.tables.columns import PHONE
+from kibubu_shared.admin.tables.salaries import AMOUNT, CORRECTS, read_salaries
+from kibubu_shared.tables.table import Line, ReadOptions
 
 pages = Pages()
 _ROLES = (FINANCE, OPERATIONS)

@@ -20,13 +20,20 @@ from console.languages import N_
 from console.limits import USER_REQUEST_DAYS
 from console.operations.keys import active_keys, put_key
 from console.web.context import RequestContext
-from kibubu_admin.access import console_users
-from kibubu_admin.access.certificate_authority import CertificateError
-from kibubu_admin.access.console_users import BUSINESS, FINANCE, OPERATIONS, ConsoleUser, ConsoleUserError, secret_of
-from kibubu_admin.money import plain
-from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX, INVITATION_DAYS, RIGHT_NAMES
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import InvalidRequestError
+from kibubu_shared.admin.access import console_users
+from kibubu_shared.admin.access.certificate_authority import CertificateError
+from kibubu_shared.admin.access.console_users import (
+    BUSINESS,
+    FINANCE,
+    OPERATIONS,
+    ConsoleUser,
+    ConsoleUserError,
+    secret_of,
+)
+from kibubu_shared.admin.money import plain
+from kibubu_shared.admin.vocabulary import CONSOLE_KEY_PREFIX, INVITATION_DAYS, RIGHT_NAMES
 
 PENDING, APPROVED, REJECTED = "pending", "approved", "rejected"
 _DAY_NS, _LOCK = 86_400 * 10**9, "user requests"

@@ -17,8 +17,8 @@ from console.operations import user_requests
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import AUDITOR, BUSINESS, COMPLIANCE, FINANCE, OPERATIONS
-from kibubu_admin.vocabulary import CONSOLE_ROLES
+from kibubu_shared.admin.access.console_users import AUDITOR, BUSINESS, COMPLIANCE, FINANCE, OPERATIONS
+from kibubu_shared.admin.vocabulary import CONSOLE_ROLES
 
 pages = Pages()
 # Only the holder of the certificate authority invites compliance officers. Otherwise two members of staff could make

@@ -18,11 +18,11 @@ from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.paging import by_offset
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
-from kibubu_admin import overdrafts
-from kibubu_admin.access.console_users import BUSINESS, FINANCE
 from kibubu_client.currencies import Currency, currency_of
 from kibubu_client.overdrafts import LOAN_BOOK_AMOUNTS
-from kibubu_tables.problems import TableError
+from kibubu_shared.admin import overdrafts
+from kibubu_shared.admin.access.console_users import BUSINESS, FINANCE
+from kibubu_shared.tables.problems import TableError
 
 pages = Pages()
 _OF_LENDER = "/business/overdrafts"

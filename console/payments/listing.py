@@ -20,8 +20,8 @@ from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.access.console_users import CARE
 from kibubu_client.phones import normalised
+from kibubu_shared.admin.access.console_users import CARE
 
 pages = Pages()
 HERE = "/transactions"

@@ -12,9 +12,9 @@ from console.languages import N_
 from console.navigation import READERS
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import CARE, FINANCE
 from kibubu_client.country_clock import date_of_day
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin.access.console_users import CARE, FINANCE
 
 pages = Pages()
 _STATES = {

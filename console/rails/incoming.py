@@ -12,7 +12,7 @@ from console.rails.suspense import ALLOCATING, EVIDENCE_BYTES_MAX
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import CARE
+from kibubu_shared.admin.access.console_users import CARE
 
 pages = Pages()
 _REASONS = {

@@ -13,7 +13,7 @@ from console.languages import N_
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import CARE, FINANCE, OPERATIONS
+from kibubu_shared.admin.access.console_users import CARE, FINANCE, OPERATIONS
 
 pages = Pages()
 _RESOLVING = (FINANCE, OPERATIONS)

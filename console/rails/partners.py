@@ -14,7 +14,7 @@ from console.rails.suspense import ALLOCATING
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from kibubu_admin import partner_days
+from kibubu_shared.admin import partner_days
 
 pages = Pages()
 _TITLES = (

@@ -19,9 +19,9 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from console.web.uploads import saved_as
-from kibubu_admin.calls import Caller
-from kibubu_admin.reconciliation import matching, statement
-from kibubu_tables import cells, limits
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.reconciliation import matching, statement
+from kibubu_shared.tables import cells, limits
 
 pages = Pages()
 _HERE = "/reconciliation"

@@ -26,13 +26,13 @@ from console.limits import NOTE_BYTES_MAX
 from console.state import AppState
 from console.web import templates
 from console.web.guards import Upload
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.ids import new_id
 from kibubu_client.currencies import CURRENCIES, Currency, currency_of
 from kibubu_client.errors import UnknownOutcomeError
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import normalised
-from kibubu_tables import values
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.tables import values
 
 LANGUAGE_COOKIE = "kibubu_language"
 _CONTROLS = re.compile("[\x00-\x1f\x7f-\x9f]")

@@ -19,11 +19,11 @@ from starlette.responses import Response
 from console.errors import RefusedError
 from console.languages import N_
 from console.limits import PDF_ROWS_MAX, SHEET_ROWS_MAX
-from kibubu_admin.money import plain
 from kibubu_client.currencies import Currency
 from kibubu_client.operator import current_operator
-from kibubu_process import extras
-from kibubu_tables.values import as_text
+from kibubu_shared.admin.money import plain
+from kibubu_shared.process import extras
+from kibubu_shared.tables.values import as_text
 
 PDF_CELL_CHARACTERS_MAX = 240  # this many fit on a page in the narrowest column, and a row cannot span pages
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ufffe\uffff]")
@@ -208,8 +208,8 @@ def _pdf(sheet: Sheet, rows: Rows) -> bytes:
     from fpdf.enums import TableCellFillMode  # slow to import, and an optional dependency
     from fpdf.fonts import FontFace
 
-    from kibubu_admin.reports.customer_statement.pdf import PdfDocument
-    from kibubu_admin.reports.statement_pdf import FONT
+    from kibubu_shared.admin.reports.customer_statement.pdf import PdfDocument
+    from kibubu_shared.admin.reports.statement_pdf import FONT
 
     pdf = PdfDocument(sheet.heading)
     pdf.set_creator(current_operator().brand)

@@ -22,9 +22,9 @@ from console.errors import RefusedError
 from console.limits import ADJUSTMENT_DAYS_MAX, COUNT_DEADLINE_S, COUNT_FRESH_S, USER_REQUEST_DAYS
 from console.navigation import READ_ONLY
 from console.web.context import RequestContext
-from kibubu_admin.access.console_users import ANALYST, BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS, secret_of
-from kibubu_admin.calls import UnknownCallError, method_for
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.access.console_users import ANALYST, BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS, secret_of
+from kibubu_shared.admin.calls import UnknownCallError, method_for
 
 _PAGES = {"fraud": "/payments"}  # by approval policy; the others are listed under /approvals
 

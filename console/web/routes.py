@@ -29,10 +29,10 @@ from console.state import AppState
 from console.web import guards
 from console.web.context import ConfirmationRequiredError, RequestContext
 from console.web.menu_counts import menu_counts
-from kibubu_admin.access.console_users import COMPLIANCE, ConsoleUserError
 from kibubu_client import reason
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
-from kibubu_tables.problems import TableError
+from kibubu_shared.admin.access.console_users import COMPLIANCE, ConsoleUserError
+from kibubu_shared.tables.problems import TableError
 
 Page = Callable[[RequestContext], Response]
 ANYBODY = None

@@ -13,11 +13,11 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from console import labels, languages, limits, navigation
-from kibubu_admin.money import money
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of, currency_of_ledger
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import example_phone, national, normalised
+from kibubu_shared.admin.money import money
 
 STATIC = {path.name: path.read_bytes() for path in (Path(__file__).parents[1] / "static").iterdir()}
 _VERSION = hashlib.sha256(b"".join(STATIC[name] for name in sorted(STATIC))).hexdigest()[:12]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from console.web.context import RequestContext
 from console.web.guards import Upload
-from kibubu_tables.table import ReadOptions
+from kibubu_shared.tables.table import ReadOptions
 
 
 @contextmanager

@@ -16,10 +16,10 @@ import numpy.typing as npt
 import polars as pl
 
 from fraud.paysim.errors import DataError
-from kibubu_tables import text_files, values
-from kibubu_tables.header import Column, Header, best_header
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import says_total
+from kibubu_shared.tables import text_files, values
+from kibubu_shared.tables.header import Column, Header, best_header
+from kibubu_shared.tables.problems import TableError
+from kibubu_shared.tables.table import says_total
 
 PARQUET = b"PAR1"
 FAILED, NEW_BALANCE = "isunauthorizedoverdraft", "newbalanceorig"

@@ -16,9 +16,9 @@ from pathlib import Path
 
 from fraud.paysim.errors import DataError
 from fraud.paysim.frames import COLUMNS, PARQUET, begins_with, head_of
-from kibubu_process.saved_text import unicode_encoding
-from kibubu_tables import workbooks
-from kibubu_tables.problems import TableError
+from kibubu_shared.process.saved_text import unicode_encoding
+from kibubu_shared.tables import workbooks
+from kibubu_shared.tables.problems import TableError
 
 _GZIP = b"\x1f\x8b"
 _PIECE = 1 << 20

@@ -18,9 +18,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from kibubu_process.logs import log_refusal
-from kibubu_process.observability import start_observability
-from kibubu_process.restic import BackupError, Restic, ResticError, is_append_only
+from kibubu_shared.process.logs import log_refusal
+from kibubu_shared.process.observability import start_observability
+from kibubu_shared.process.restic import BackupError, Restic, ResticError, is_append_only
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
 from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
 from node.backups.node_store import FAILURES, store_config

@@ -13,7 +13,7 @@ from urllib.parse import parse_qsl, urlencode
 
 import msgspec
 
-from kibubu_process.restic import UNREADABLE, BackupError, Snapshot
+from kibubu_shared.process.restic import UNREADABLE, BackupError, Snapshot
 from node.ledger.generation import Generation, parse_generation
 from node.storage.backup import CLOCK_BEHIND_S_MAX
 from node.storage.ledger_end import LedgerEnd

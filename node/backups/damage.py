@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.restic import BackupError
 from node.backups.catalog import Catalog, Upload, damage_tag_of, tag_of
 from node.backups.storing import BackupSite
 from node.storage.backup import is_running

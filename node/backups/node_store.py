@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kibubu_process.config import ConfigError
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.restic import BackupError
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import UnknownRulesError
 from node.service.config import NodeConfig

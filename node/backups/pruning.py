@@ -14,7 +14,7 @@ from typing import Literal
 
 import msgspec
 
-from kibubu_process.restic import UNREADABLE, BackupError, Snapshot
+from kibubu_shared.process.restic import UNREADABLE, BackupError, Snapshot
 from node.backups.catalog import Catalog, Copy, Retention
 from node.backups.damage import check_store, is_check_due, record_check
 from node.backups.storing import BackupSite

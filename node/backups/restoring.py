@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from kibubu_process.restic import BackupError, ResticError
+from kibubu_shared.process.restic import BackupError, ResticError
 from node.backups.catalog import Catalog, Copy, Restore, tag_of
 from node.backups.storing import BackupSite
 from node.ledger.generation import Generation

@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from kibubu_process.restic import BackupError, Restic, StoreLockedError
+from kibubu_shared.process.restic import BackupError, Restic, StoreLockedError
 from node.backups.catalog import Catalog, Copy, Retention, Upload, tag_of
 from node.ledger import generation
 from node.storage.backup import is_running, restore, take

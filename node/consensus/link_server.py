@@ -14,7 +14,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
-from kibubu_process.memory import port_options
+from kibubu_shared.process.memory import port_options
 from node.consensus.data_age import DataAge, age_in, must_stop, must_wait
 from node.consensus.direct_streams import DirectReceiver
 from node.consensus.frames import FRAME_BYTES_MAX, MalformedFrameError, decode_hello, encode_hello

@@ -12,7 +12,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from kibubu_client import country_clock, currencies
-from kibubu_process.kernel_cache import KernelCache, importers
+from kibubu_shared.process.kernel_cache import KernelCache, importers
 
 _LEDGER = Path(__file__).parent
 _SHARED = [Path(country_clock.__file__), Path(currencies.__file__)]

@@ -1,6 +1,6 @@
 """Describes each payment kind: who pays and is paid, who enters the PIN, and how the fraud model sees it.
 
-The everyday kinds are declared here. A product declares its own kinds in its folder under node/service/products.
+The everyday kinds are declared here. A product declares its own kinds in its folder under node/products.
 """
 
 from __future__ import annotations

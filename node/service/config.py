@@ -9,9 +9,9 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from kibubu_process.config import ConfigError, reading
-from kibubu_process.hsm import HsmSettings
-from kibubu_process.settings import TlsPaths
+from kibubu_shared.process.config import ConfigError, reading
+from kibubu_shared.process.hsm import HsmSettings
+from kibubu_shared.process.settings import TlsPaths
 from node.service.config_file import Airtime, Fraud, Ledger, NodeFile, Peer, Rules, Storage
 from node.service.fraud.rules import NO_LISTS, FraudRules, RulesError, rules_from
 from node.service.rpc.edge_limits import EdgeLimits

@@ -7,10 +7,10 @@ from typing import Annotated, Any
 
 from msgspec import Meta, field
 
-from kibubu_process.config import Table
-from kibubu_process.hsm import HsmSettings
-from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import FilePath, Log, OptionalPath, TlsPaths, Traces, between, host_and_port, one_of
+from kibubu_shared.process.config import Table
+from kibubu_shared.process.hsm import HsmSettings
+from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import FilePath, Log, OptionalPath, TlsPaths, Traces, between, host_and_port, one_of
 from node.consensus.interfaces import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode

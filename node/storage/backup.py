@@ -17,7 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.restic import BackupError
 from node.ledger.generation import Generation, entry_of, first_second_behind
 from node.ledger.history import Erasure
 from node.storage.archive.copies import copy_archive

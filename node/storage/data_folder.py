@@ -13,7 +13,7 @@ The folder contains:
 
 A node that finds neither a journal nor `new-cluster` has lost its disk. It joins as a non-voter until it has caught up.
 `kibubu up` writes `new-cluster` only when it creates a cluster, and a restored backup includes its own. On an
-operator's hosts, `kibubu host begin` makes the nodes voters (see node/service/servicers/admin.py).
+operator's hosts, `kibubu host begin` makes the nodes voters (see node/servicers/admin.py).
 """
 
 from __future__ import annotations

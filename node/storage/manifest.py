@@ -17,7 +17,7 @@ from pathlib import Path
 import lmdb
 from blake3 import blake3
 
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.restic import BackupError
 from node.storage.archive.catalog import ArchiveError
 from node.storage.archive.copies import check_archive
 from node.storage.books.ledger_db import read_copy

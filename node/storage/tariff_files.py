@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kibubu_process.saved_text import text_of
+from kibubu_shared.process.saved_text import text_of
 from node.payments import tariffs
 from node.payments.tariffs import DatedTariffs, Tariff, TariffError, tariff_of
 

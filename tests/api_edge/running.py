@@ -24,17 +24,17 @@ from api_edge.callback_addresses import AddressRules
 from api_edge.settings import EdgeSettings
 from api_edge.wiring import build_app
 from kibubu_client import Client, TlsFiles
-from kibubu_process.http import TimedHttpProtocol
+from kibubu_shared.process.http import TimedHttpProtocol
+from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
-from node.service.business_wiring import BusinessApi
-from node.service.products.pay_requests.servicer import PayRequestsServicer
+from node.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc.auth import RoleChecks, server_options
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.tls import load_server_credentials
-from node.service.servicers.ledger import LedgerServicer
-from node.service.servicers.payments import PaymentsServicer
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.servicers.ledger import LedgerServicer
+from node.servicers.payments import PaymentsServicer
 from tests.consensus.certs import Authority
 from tests.service.api_keys.made import put_key
 from tests.service.one_node import PIN_KEY

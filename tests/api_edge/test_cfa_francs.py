@@ -9,11 +9,11 @@ from connectors.adapter import amount_of, minor_of
 from connectors.fspiop.messages import Money
 from console.business.accounts import masked
 from console.finance.bank.files import read_statements
-from kibubu_admin.money import plain
-from kibubu_admin.tables.salaries import read_salaries
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin.money import plain
+from kibubu_shared.admin.tables.salaries import read_salaries
 from node.ledger.columns import AccountKind
-from node.service.products.qr import codes
+from node.products.qr import codes
 from tests.api_edge.dialects.gsma.caller import BASE, payment
 from tests.api_edge.dialects.mtn.test_payments import outcome, post
 from tests.api_edge.running import auth_of

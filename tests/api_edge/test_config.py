@@ -8,7 +8,7 @@ import pytest
 
 from api_edge.config import ApiConfig, load_config
 from api_edge.settings import EdgeSettings
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from tests.consensus.certs import Authority
 
 

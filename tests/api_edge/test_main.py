@@ -12,8 +12,8 @@ import httpx
 import pytest
 import tomli_w
 
-from kibubu_admin.layout import PROJECT_ROOT, free_port_base
-from kibubu_admin.nodes.health import listens
+from kibubu_shared.admin.layout import PROJECT_ROOT, free_port_base
+from kibubu_shared.admin.nodes.health import listens
 from tests.api_edge.own.test_approvals import APPROVALS, large_pay_out
 from tests.api_edge.running import Api, auth_of
 

@@ -18,7 +18,7 @@ _PROCESSES = {
     "fraud": "Fraud sidecar",
     "console": "Console",
     "cluster/publishing": "Publisher of the change feed",
-    "kibubu_process": "All processes",
+    "kibubu_shared/process": "All processes",
 }
 _CONSTRUCTOR = re.compile(r"(counter|gauge|histogram)(?:metricfamily)?", re.IGNORECASE)
 _METRICS_INTRODUCTION = """\

@@ -15,7 +15,7 @@ from cluster.host.services import SERVICES
 from connectors.config import ConnectorFile
 from console.config import ConsoleFile
 from fraud.config import FraudFile
-from kibubu_process.config import Declaration, Table
+from kibubu_shared.process.config import Declaration, Table
 from node.service.config_file import NodeFile
 from ussd_edge.config import EdgeFile
 from ussd_edge.smpp.config import BridgeFile

@@ -1,12 +1,12 @@
-"""Generates the manual's page of statuses from the enums and the explanations in kibubu_admin/status_texts.toml."""
+"""Generates the manual's page of statuses from the enums and the texts in kibubu_shared/admin/status_texts.toml."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import IntEnum
 
-from kibubu_admin import status_texts
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin import status_texts
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
 from node.payments.gsma import GSMA
 from node.service.rpc.customer_statuses import CustomerStatus

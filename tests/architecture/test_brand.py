@@ -7,15 +7,17 @@ import ast
 import re
 from pathlib import Path
 
-from node.service.products.customers.names import is_reserved
+from node.products.customers.names import is_reserved
 from node.service.statements.style import style_of
 
 ROOT = Path(__file__).parents[2]
 SHOWN = (
-    "api_edge/**/*", "connectors/**/*", "console/**/*", "kibubu_admin/**/*", "kibubu_tables/*", "node/payments/**/*",
-    "node/service/**/*", "fraud/words.py", "ussd_edge/locale/*/*/console.po",
+    "api_edge/**/*", "connectors/**/*", "console/**/*", "kibubu_shared/admin/**/*", "kibubu_shared/tables/*",
+    "node/payments/**/*",
+    "node/service/**/*", "node/products/**/*", "node/outputs/**/*", "node/servicers/**/*", "node/jobs/**/*",
+    "fraud/words.py", "ussd_edge/locale/*/*/console.po",
 )  # fmt: skip
-FOR_INSTALLERS = {"kibubu_admin/access/certificate_authority.py"}
+FOR_INSTALLERS = {"kibubu_shared/admin/access/certificate_authority.py"}
 NAME = re.compile(r"Kibubu(?!-Applied|-Relayed)")  # Header names are released.
 
 

@@ -19,7 +19,7 @@ import node.service.config
 import ussd_edge.config
 import ussd_edge.smpp.config
 import ussd_edge.sms.config
-from kibubu_process.config import reading
+from kibubu_shared.process.config import reading
 from node.service.config_file import EdgeAllowance, Rules
 from node.service.fraud.rules import FraudRules
 from node.service.rpc.edge_limits import EdgeLimits

@@ -25,9 +25,7 @@ ENDS = (".py", "/__main__.py")
 PACKAGES = (
     "node",
     "kibubu_client",
-    "kibubu_process",
-    "kibubu_tables",
-    "kibubu_admin",
+    "kibubu_shared",
     "ussd_edge",
     "api_edge",
     "fraud",

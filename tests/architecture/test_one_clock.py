@@ -11,7 +11,7 @@ from kibubu_client.country_clock import COUNTRY_CLOCKS
 from kibubu_client.currencies import CURRENCIES, RELEASED_CURRENCIES
 
 ROOT = Path(__file__).parents[2]
-PACKAGES = ("cluster", "fraud", "kibubu_admin", "kibubu_client", "kibubu_process", "node", "ussd_edge")
+PACKAGES = ("cluster", "fraud", "kibubu_shared", "kibubu_client", "node", "ussd_edge")
 # A receipt's letters keep the offsets that they were given by, or they would no longer lead back.
 DEFINITIONS = {"kibubu_client/country_clock.py", "node/payments/receipts.py"}
 SECOND_CLOCKS = {  # what gives one away, and an example

@@ -7,7 +7,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from api_edge.dialects.gsma.resources.transactions import KINDS_OF_TYPE
 from console import labels
-from kibubu_admin.vocabulary import PAYMENT_KINDS
+from kibubu_shared.admin.vocabulary import PAYMENT_KINDS
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms, new_kind, register
 from node.payments.tariffs import KIND_NAMES
@@ -30,7 +30,7 @@ def places_without(terms: KindTerms) -> list[str]:
         "_CONFIRM in ussd_edge/menu/payment_texts.py": not is_requested_singly or kind in payment_texts._CONFIRM,
         "_DONE in ussd_edge/menu/payment_texts.py": not is_requested_singly or kind in payment_texts._DONE,
         "SENTENCES in ussd_edge/sms/parties.py": kind in SENTENCES,
-        "PAYMENT_KINDS in kibubu_admin/vocabulary.py": (
+        "PAYMENT_KINDS in kibubu_shared/admin/vocabulary.py": (
             not is_requested_singly or f"PAYMENT_KIND_{kind.name}" in PAYMENT_KINDS.values()
         ),
         "_KINDS in console/labels.py": kind in labels._KINDS,

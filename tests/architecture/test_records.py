@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from node.service.installed import PRODUCTS
+from node.installed import PRODUCTS
 from node.service.records.record_type import RecordType
 from node.service.rpc.audit_records import INDEX_KIND
 from node.service.settings import kinds
@@ -21,7 +21,7 @@ BUILDS_COMMAND = re.compile(r"\bPutDocument\(|\bput_command\b|\bput_document=")
 MAY_BUILD_COMMANDS = {
     "node/ledger/generation.py": "the ledger itself marks a restore",
     "node/service/rpc/audit_records.py": "the audit index lies below the record store",
-    "node/service/servicers/config.py": "ConfigService writes configuration documents of any kind",
+    "node/servicers/config.py": "ConfigService writes configuration documents of any kind",
     "node/warm_up.py": "it feeds a scratch ledger, never the log",
 }
 # Operators write these through ConfigService. The node also reads or writes them through a record type.

@@ -14,7 +14,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = (
-    "node", "kibubu_client", "kibubu_process", "kibubu_tables", "kibubu_admin", "ussd_edge", "api_edge", "fraud",
+    "node", "kibubu_client", "kibubu_shared", "ussd_edge", "api_edge", "fraud",
     "cluster", "console", "connectors",
 )  # fmt: skip
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve", "dill", "cloudpickle", "jsonpickle"}
@@ -66,22 +66,22 @@ def test_imports_point_one_way() -> None:
 
 PLANTED = {  # by contract: a folder, and a module that a new file in that folder must not import
     "a node's layers": ("node/ledger", "node.storage.books.ledger_store"),
-    "the layers of a node's services": ("node/service/payments", "node.service.products.vouchers.product"),
-    "a product imports another only": ("node/service/products/bills", "node.service.products.vouchers.product"),
-    "the outputs import a product only": ("node/service/outputs", "node.service.products.vouchers.product"),
+    "the layers of a node's services": ("node/service/payments", "node.service.product"),
+    "a product imports another only": ("node/products/bills", "node.products.vouchers.product"),
+    "the outputs import a product only": ("node/outputs", "node.products.vouchers.product"),
     "only storage imports lmdb": ("node/service/rpc", "lmdb"),
     "only consensus imports pysyncobj": ("node/storage", "pysyncobj"),
     "only fraud imports catboost": ("cluster", "catboost"),
     "the ledger, the payments and the menu are pure": ("node/payments", "pathlib"),
     "processes share nothing of a node": ("fraud", "node.payments.kinds"),
-    "the client, the edge and the nodes": ("ussd_edge", "kibubu_admin.ids"),
-    "the public client stands alone": ("kibubu_client", "kibubu_process.start"),
-    "how a process starts knows no process": ("kibubu_process", "ussd_edge.app"),
-    "the reader of tables knows no process": ("kibubu_tables", "ussd_edge.app"),
+    "the client, the edge and the nodes": ("ussd_edge", "kibubu_shared.admin.ids"),
+    "the public client stands alone": ("kibubu_client", "kibubu_shared.process.start"),
+    "how a process starts knows no process": ("kibubu_shared/process", "ussd_edge.app"),
+    "the reader of tables knows no process": ("kibubu_shared/tables", "ussd_edge.app"),
     "the edge knows no node": ("ussd_edge", "node.ledger.statuses"),
     "the API edge knows neither node nor menu": ("api_edge", "node.ledger.statuses"),
     "only the connector's configuration": ("connectors/simulator", "connectors.adapters.reloadly"),
-    "nobody knows the console": ("kibubu_admin", "console.labels"),
+    "nobody knows the console": ("kibubu_shared/admin", "console.labels"),
     "a dialect is known only in its own folder": ("api_edge", "api_edge.dialects.mtn.codes"),
     "no dialect knows another": ("api_edge/dialects/mtn", "api_edge.dialects.daraja.codes"),
     "the checker of chaos has a model of its own": ("cluster/chaos/checker", "node.ledger.statuses"),

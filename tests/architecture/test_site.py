@@ -20,9 +20,9 @@ def build(root: Path, site: Path) -> subprocess.CompletedProcess[str]:
 
 def small_project(root: Path, page: str) -> Path:
     """Create a project with the real configuration, one page, and a file outside docs/."""
-    for folder in ("docs", "packaging"):
+    for folder in ("docs", "deploy/packaging"):
         (root / folder).mkdir(parents=True)
-    for name in ("mkdocs.yml", "packaging/manual_site.py"):
+    for name in ("mkdocs.yml", "deploy/packaging/manual_site.py"):
         shutil.copy(ROOT / name, root / name)
     (root / "docs" / "README.md").write_text("# Index\n\n## Pages\n[Page](page.md)\n", encoding="utf-8")
     (root / "docs" / "page.md").write_text(page, encoding="utf-8")

@@ -5,7 +5,7 @@ import shutil
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from kibubu_process.restic import Restic, Snapshot
+from kibubu_shared.process.restic import Restic, Snapshot
 from node.backups.storing import BackupSite, store_copy
 from node.ledger.entry import encode_entry
 from node.storage.disk.host import own_folder

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kibubu_process.restic import UNREADABLE, BackupError, Snapshot
+from kibubu_shared.process.restic import UNREADABLE, BackupError, Snapshot
 from node.backups.__main__ import retention_in
 from node.backups.catalog import Catalog, Copy, Restore, Retention, Upload, tag_of
 from node.ledger.generation import Generation

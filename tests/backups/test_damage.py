@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
-from kibubu_process.restic import LOCKED_PAUSE_S, LOCKED_TRIES_MAX, BackupError, Restic, StoreLockedError
+from kibubu_shared.process.restic import LOCKED_PAUSE_S, LOCKED_TRIES_MAX, BackupError, Restic, StoreLockedError
 from node.backups.__main__ import run_timed_backup
 from node.backups.catalog import LATEST, Catalog, Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.damage import check_store, is_check_due, repair_store
@@ -99,7 +99,7 @@ def test_repair_keeps_readable_copies_and_the_record_of_restores(repository, tmp
 def test_a_backup_waits_until_the_lock_of_a_prune_that_was_killed_elsewhere_expires(tmp_path, monkeypatch, clock):
     expiry_s = 30 * 60
     assert expiry_s < (LOCKED_TRIES_MAX - 2) * LOCKED_PAUSE_S  # The last attempt to unlock comes after this time.
-    monkeypatch.setattr("kibubu_process.restic.LOCKED_PAUSE_S", 0.2)
+    monkeypatch.setattr("kibubu_shared.process.restic.LOCKED_PAUSE_S", 0.2)
     site, expires_at_s = site_with_people(tmp_path / "host", Restic()), int(time.time()) + 3
     use_new_repository(tmp_path / "store", monkeypatch, locked_at_s=expires_at_s - expiry_s)
     timed_backup(site)

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from kibubu_process.restic import Restic
+from kibubu_shared.process.restic import Restic
 from node.backups.restoring import plan_restore, restore_copy
-from node.service.jobs.personal_data import PersonalDataJob, keep_erasure_lists
+from node.jobs.personal_data import PersonalDataJob, keep_erasure_lists
 from node.storage.data_folder import open_data_folder
 from node.storage.erasure_list import ERASURES
 from tests.backups.repository import use_new_repository

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.commands.backups import backups
-from kibubu_process.restic import UNREADABLE, BackupError, Restic, Snapshot
+from kibubu_shared.process.restic import UNREADABLE, BackupError, Restic, Snapshot
 from node.backups.__main__ import run_pruning, run_timed_backup
 from node.backups.catalog import Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.damage import check_store, repair_store

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from kibubu_process.restic import BackupError, Restic, StoreLockedError
+from kibubu_shared.process.restic import BackupError, Restic, StoreLockedError
 from node.backups.catalog import Retention
 from tests.backups.sites import site_with_people, stored
 
@@ -16,7 +16,7 @@ from tests.backups.sites import site_with_people, stored
 def test_a_folder_as_the_store(tmp_path, monkeypatch, clock):
     monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "store"))
     monkeypatch.setenv("RESTIC_PASSWORD", "for this test")
-    monkeypatch.setattr("kibubu_process.restic.LOCKED_PAUSE_S", 0)
+    monkeypatch.setattr("kibubu_shared.process.restic.LOCKED_PAUSE_S", 0)
     site = site_with_people(tmp_path / "host", Restic())
     with pytest.raises(BackupError, match=r"restic snapshots: .*Is there a repository"):
         stored(site)

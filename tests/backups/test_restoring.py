@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.restic import BackupError
 from node.backups.restoring import plan_restore, restore_copy
 from node.storage.data_folder import open_data_folder
 from node.storage.ledger_end import LAST_CHECKED_BACKUP, end_of

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.restic import BackupError
 from node.backups.catalog import Retention
 from node.backups.storing import remove_outdated, store_copy
 from node.service.rpc.metrics import StorageCollector

@@ -17,10 +17,10 @@ from kibubu.holdings.v1.holdings_pb2 import HOLDING_KIND_DEBT, HOLDING_KIND_FUND
 from cluster.chaos.requirements import forbidden
 from cluster.commands import backup
 from cluster.operations import personal_data
-from kibubu_admin.layout import NODE_IDS, Layout
+from kibubu_shared.admin.layout import NODE_IDS, Layout
+from node.installed import PRODUCTS
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import TransferCode
-from node.service.installed import PRODUCTS
 from tests.simulation.platform import real_cluster
 from tests.simulation.platform.journal import POSTED
 from tests.simulation.platform.town import CHECKER, DATED, MAKER, Party

@@ -18,12 +18,12 @@ from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup import demo
 from cluster.setup.demo import DEMO_PIN, DemoAccount
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import NODE_IDS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import NODE_IDS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.cluster.phone import dial_now, pay, wait_for
 from ussd_edge.menu import texts
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from cluster.chaos.command import chaos
 from cluster.chaos.requirements import forbidden
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 from tests.simulation.platform.people import HOUR_NS
 from tests.simulation.platform.real_cluster import SharedClock, run
 

@@ -11,7 +11,7 @@ import pytest
 from cluster.chaos.run import CLIENT_DEADLINE_S, run_chaos
 from cluster.chaos.scenarios import FaultPlan, scenarios
 from cluster.chaos.testbed import open_testbed
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 from node.ledger.statuses import FraudDecision
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]

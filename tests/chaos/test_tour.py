@@ -17,7 +17,7 @@ from cluster.chaos.run import run_chaos
 from cluster.chaos.saved_run import load
 from cluster.chaos.scenarios import TOUR, FaultPlan, scenarios
 from cluster.chaos.testbed import open_testbed
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 ROOT = Path(__file__).resolve().parents[2]

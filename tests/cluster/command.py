@@ -5,7 +5,7 @@ from __future__ import annotations
 from click.testing import CliRunner, Result
 
 from cluster.cli import main
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 
 def environment(layout: Layout) -> dict[str, str]:

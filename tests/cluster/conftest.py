@@ -15,10 +15,10 @@ from cluster.operations import lifecycle
 from cluster.packages import ensure_packages
 from cluster.setup import demo
 from cluster.setup.config_files import WATCHING_FILE
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import FRAUD, Layout, free_port_base
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.country_clock import HOME
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import FRAUD, Layout, free_port_base
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.cluster import command
 from tests.cluster.phone import avoid_midnight, pay, wait_for
 

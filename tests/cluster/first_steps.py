@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from cluster.setup import sandbox
-from kibubu_admin.layout import PROJECT_ROOT, Layout
+from kibubu_shared.admin.layout import PROJECT_ROOT, Layout
 from tests.cluster.command import environment, kibubu
 
 

@@ -15,9 +15,9 @@ from kibubu.ledger.v1 import ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.layout import Layout, free_port_base
-from node.service.outputs.audit.servicer import AuditServicer
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.layout import Layout, free_port_base
+from node.outputs.audit.servicer import AuditServicer
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks, server_options
 from node.service.rpc.guard import Guard
@@ -25,11 +25,11 @@ from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.report_threads import ReportThreads
 from node.service.rpc.tls import load_server_credentials
-from node.service.servicers.config import ConfigServicer
-from node.service.servicers.ledger import LedgerServicer
-from node.service.servicers.payments import PaymentsServicer
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.servicers.config import ConfigServicer
+from node.servicers.ledger import LedgerServicer
+from node.servicers.payments import PaymentsServicer
 from node.storage.tariff_files import load_tariffs
 from tests.service.leader import Leader
 from tests.service.one_node import PIN_KEY, START_NS, OneNode

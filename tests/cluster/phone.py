@@ -14,10 +14,10 @@ from cluster.operations.accounts import find_account
 from cluster.operations.inspection import wait_for_followers
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import Layout
 from kibubu_client.country_clock import HOME
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import Layout
 
 Customer = Callable[..., str]
 _TLS = httpx.create_ssl_context()  # else each request reads all authorities anew, which takes far longer than a screen

@@ -13,10 +13,10 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.setup import demo
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import Layout
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.cluster.phone import Customer, balance_minor, wait_for
 from tests.cluster.test_sms import texts_to
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Wire, replay

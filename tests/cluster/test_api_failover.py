@@ -16,10 +16,10 @@ from cluster.bench.api.receivers import receiving, url_of
 from cluster.bench.api.servers import another_edge
 from cluster.bench.api.shops import Shop, open_shop
 from cluster.operations import lifecycle
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import LOOPBACK, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import LOOPBACK, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
 from tests.cluster.phone import Customer, balance_minor
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(240)]

@@ -15,11 +15,11 @@ import pytest
 
 from cluster.operations.accounts import find_account
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import EDGE, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import EDGE, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
 from tests.cluster.phone import Customer, balance_minor, dial_now, wait_for
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Wire, replay
 from ussd_edge.menu import texts

@@ -15,8 +15,8 @@ from selenium.webdriver.support.ui import Select, WebDriverWait
 from cluster.commands.api_listen import line_to_paste
 from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
 from tests.cluster import first_steps
 from tests.cluster.phone import Customer, balance_minor
 from tests.ussd_edge.phone import KES

@@ -19,12 +19,12 @@ from cluster.bench.salaries.row import hire, new_employer, write_payroll
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup import demo
-from kibubu_admin.bulk import batches
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import PROJECT_ROOT, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.bulk import batches
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import PROJECT_ROOT, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.cluster.command import environment, kibubu
 from tests.cluster.phone import Customer, balance_minor, wait_for
 

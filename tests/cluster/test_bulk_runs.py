@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from kibubu.bulk.v1 import bulk_pb2
 
-from kibubu_admin.bulk.batches import (
+from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.bulk.batches import (
     LEFT_OUT,
     PAGE_ROWS,
     PAGE_ROWS_MAX,
@@ -19,7 +20,6 @@ from kibubu_admin.bulk.batches import (
     run,
     submitted_again,
 )
-from kibubu_client.errors import KibubuError
 from node.service.limits import BULK_PAY_ROWS_MAX, BULK_SHOW_ROWS_MAX
 
 REJECTED, APPROVED = bulk_pb2.BATCH_STATE_REJECTED, bulk_pb2.BATCH_STATE_APPROVED
@@ -84,7 +84,9 @@ class Office:
 
 @pytest.fixture
 def office(monkeypatch: pytest.MonkeyPatch) -> Any:
-    monkeypatch.setattr("kibubu_admin.bulk.batches.time", SimpleNamespace(monotonic=lambda: 0.0))  # no page is slow
+    monkeypatch.setattr(
+        "kibubu_shared.admin.bulk.batches.time", SimpleNamespace(monotonic=lambda: 0.0)
+    )  # no page is slow
     return Office()
 
 
@@ -123,7 +125,7 @@ def test_pages_grow_to_what_a_node_takes(office: Any) -> None:
 def test_a_slow_page_is_followed_by_a_smaller_one(office: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """400 rows take just as long as a page may."""
     clock = SimpleNamespace(monotonic=lambda: len(office.asked) / 400 * PAGE_S_MAX)
-    monkeypatch.setattr("kibubu_admin.bulk.batches.time", clock)
+    monkeypatch.setattr("kibubu_shared.admin.bulk.batches.time", clock)
     run(office, office.submit("m", [("1", 100, "")] * 1_900), lambda _: None)
     assert office.pages == [100, 200, 400, 800, 400]
 

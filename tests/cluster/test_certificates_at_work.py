@@ -17,13 +17,13 @@ from cluster.clients import operator_client
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup import config_files
-from kibubu_admin.access.certificate_authority import roles_are_proved
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout, free_port_base
-from kibubu_admin.nodes import processes, rolling_restart
-from kibubu_admin.nodes.health import find_leader, node_status
 from kibubu_client.errors import NotAppliedError
+from kibubu_shared.admin.access.certificate_authority import roles_are_proved
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes, rolling_restart
+from kibubu_shared.admin.nodes.health import find_leader, node_status
 from tests.cluster.command import kibubu
 from tests.cluster.phone import balance_minor, dial_now, wait_for
 from tests.cluster.test_rolling_restart import Load

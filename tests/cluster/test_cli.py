@@ -14,7 +14,7 @@ from cluster.cli import SECTIONS, main
 from cluster.command_tree import Root
 from cluster.commands.local import _print_addresses
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 COMMANDS = (
     "up", "down", "status", "kill", "start", "pause", "resume", "transfer", "balance", "statement", "verify", "bench",

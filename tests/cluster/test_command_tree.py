@@ -17,9 +17,9 @@ from click.testing import CliRunner
 
 from cluster.cli import main
 from cluster.operations.api_keys import RIGHTS
-from kibubu_admin import vocabulary
 from kibubu_client.callbacks import STATES
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
+from kibubu_shared.admin import vocabulary
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_cli import ASKING, TARIFF, commands, required
 from tests.cluster.test_without_cents import ACCOUNTS

@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from kibubu_admin.layout import free_port_base
-from kibubu_admin.nodes.services import process_environment
+from kibubu_shared.admin.layout import free_port_base
+from kibubu_shared.admin.nodes.services import process_environment
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 

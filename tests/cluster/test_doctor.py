@@ -18,10 +18,10 @@ from cluster.host import checking, doctor, machine, metric_checks, releases
 from cluster.host.findings import OK, PROBLEM, WARNING, Finding
 from cluster.host.metric_checks import Metrics, Process, findings_of
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout
-from kibubu_admin.nodes import processes
 from kibubu_client.errors import NotAppliedError
-from kibubu_process.setting_digest import setting_digest
+from kibubu_shared.admin.layout import EDGE, PROJECT_ROOT, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.process.setting_digest import setting_digest
 from tests.cluster.command import result_of
 from tests.cluster.host.plans import PLAN, install, made, run
 from ussd_edge.readiness import watch_store

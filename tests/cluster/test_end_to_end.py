@@ -18,15 +18,15 @@ from cluster.clients import operator_client
 from cluster.operations import inspection, lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import FRAUD, NODE_IDS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader, node_status
-from kibubu_admin.nodes.services import process_environment, start_service
-from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import new_id as new_number
 from kibubu_client import pack_transfer
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import FRAUD, NODE_IDS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader, node_status
+from kibubu_shared.admin.nodes.services import process_environment, start_service
+from kibubu_shared.admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.phone import Customer, balance_minor, dial, pay, promql, wait_for
 

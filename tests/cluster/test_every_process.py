@@ -17,14 +17,14 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
 from kibubu_client.channels import COMMAND_TO_NODE, COMMAND_TO_SIDECAR
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
 from tests.cluster.phone import Customer, balance_minor, dial, pay, promql, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

@@ -11,13 +11,13 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from cluster.clients import operator_client
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import NODE_IDS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader, node_status
-from kibubu_admin.nodes.services import start_service
-from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import NODE_IDS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader, node_status
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 from node.ledger.entry import decode_entry
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]

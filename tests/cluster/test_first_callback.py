@@ -9,8 +9,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import PROJECT_ROOT, Layout
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import PROJECT_ROOT, Layout
 from tests.cluster.first_steps import output_of, pasted, prepare
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]

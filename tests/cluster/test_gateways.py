@@ -10,8 +10,8 @@ import httpx
 import pytest
 
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
 from tests.cluster.phone import Customer, balance_minor
 from tests.ussd_edge.wires import LAST_INPUT, WIRES, Wire, replay
 from ussd_edge.menu import texts

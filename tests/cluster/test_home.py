@@ -15,7 +15,7 @@ import pytest
 from cluster import home_migration
 from cluster.environment import default_home
 from cluster.home import PROGRAM_FOLDER, HomeError
-from kibubu_admin.nodes import processes
+from kibubu_shared.admin.nodes import processes
 
 LEDGER = "data/n1/ledger/data.mdb"
 

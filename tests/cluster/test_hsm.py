@@ -15,11 +15,11 @@ from cluster.host.findings import OK, PROBLEM
 from cluster.host.plan import read_plan
 from cluster.operations import lifecycle
 from cluster.setup.config_files import prepare
-from kibubu_admin.access.certificates import write_secret
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout, free_port_base
-from kibubu_admin.nodes.services import process_environment
-from kibubu_process.pin_key_file import content_of
+from kibubu_shared.admin.access.certificates import write_secret
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout, free_port_base
+from kibubu_shared.admin.nodes.services import process_environment
+from kibubu_shared.process.pin_key_file import content_of
 from node.service.config import load_config
 from node.service.settings.key_files import KeyFileError, hsm_of, read_keys, read_master_keys
 from node.service.settings.pin_key import KeyFile

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 _EVERY_HELP = """
 def walk(command, words):
@@ -20,7 +20,7 @@ walk(main, [])
 assert run("--version") == run("completion", "zsh") == 0
 """
 _WITHOUT_ANSWERS = """
-from kibubu_admin import calls
+from kibubu_shared.admin import calls
 
 def no_leader(*_):
     raise calls.NotAppliedError
@@ -50,7 +50,7 @@ print(*set(sys.modules) - before)
 def test_help_usage_errors_and_completion_import_no_library_but_click(tmp_path: Path) -> None:
     imported = imported_by(_EVERY_HELP, tmp_path)
     packages = {name.partition(".")[0] for name in imported} - sys.stdlib_module_names
-    assert packages == {"click", "cluster", "kibubu_admin", "kibubu_client", "kibubu_process"}
+    assert packages == {"click", "cluster", "kibubu_client", "kibubu_shared"}
     assert not imported & {"asyncio", "ssl", "cluster.operations", "cluster.setup"}
 
 

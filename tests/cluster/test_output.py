@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 from tests.cluster.command import result_of
 
 pytestmark = pytest.mark.cluster

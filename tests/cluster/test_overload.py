@@ -22,14 +22,14 @@ from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.operations import inspection
 from cluster.operations.accounts import find_account
 from cluster.setup import demo
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import OPERATOR, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader, node_status
-from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES
 from kibubu_client.attempts import NOT_APPLIED_KEY, trailers_of
 from kibubu_client.channels import COMMAND_TO_NODE, TlsIdentity
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import OPERATOR, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader, node_status
+from kibubu_shared.admin.vocabulary import CODE_ISSUE, LEDGER_KES
 from node.service.limits import ENTRIES_IN_FLIGHT_MAX, QUEUED_TRANSFERS_MAX, TRANSFERS_IN_CALL_MAX
 from node.service.rpc.auth import STREAMS_PER_CONNECTION_MAX
 

@@ -6,7 +6,7 @@ import pytest
 from kibubu.admin.v1 import admin_pb2
 
 from cluster.operations.inspection import payments_line, status_table
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 FULL = "refused, the disk of data_dir is nearly full"
 

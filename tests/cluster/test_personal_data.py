@@ -23,10 +23,10 @@ from connectors.simulator.bank import HOLDER as AT_THE_BANK
 from console.access.audit_log import AuditLog
 from console.database.tables.care import account_notes
 from console.records import Records
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import NODE_IDS, REVIEW, SMS, Layout, free_port_base
-from kibubu_admin.nodes.health import node_status
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import NODE_IDS, REVIEW, SMS, Layout, free_port_base
+from kibubu_shared.admin.nodes.health import node_status
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.phone import dial, wait_for
 

@@ -17,7 +17,7 @@ import sys
 from cluster import confirmation, output, progress_line
 from cluster.cli import main
 from cluster.commands import local
-from kibubu_admin import progress
+from kibubu_shared.admin import progress
 
 def down():
     sys.stdin.readline()

@@ -15,7 +15,7 @@ from cluster.host.services import SERVICES
 from cluster.packages import ensure_packages
 from cluster.setup.config_files import PROMETHEUS_SOURCES, prepare
 from cluster.setup.grafana import DASHBOARD
-from kibubu_admin.layout import PROMETHEUS, Layout
+from kibubu_shared.admin.layout import PROMETHEUS, Layout
 from tests.architecture import monitoring_pages
 from tests.cluster.grafana.dashboard import NEVER
 
@@ -237,7 +237,7 @@ def served_metrics() -> set[str]:
         "api_edge",
         "connectors",
         "console",
-        "kibubu_process",
+        "kibubu_shared/process",
         "cluster/publishing",
     )
     files = [path for folder in folders for path in (RULES.parents[2] / folder).rglob("*.py")]

@@ -11,10 +11,10 @@ import pytest
 
 from cluster.fraud import thresholds
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
 from tests.cluster.phone import Customer, dial, wait_for
 from tests.cluster.test_sms import texts_to
 

@@ -14,12 +14,12 @@ from cluster.operations import lifecycle
 from cluster.setup.demo import DEMO_PIN, FLOAT_MINOR, OPENING_MINOR
 from cluster.setup.first_accounts import LEDGER_UGX, look_up
 from cluster.setup.partners import PREPAID_MINOR
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import CONNECTORS, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
-from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import CONNECTORS, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.grafana.dashboard import rules
 from tests.cluster.phone import balance_minor, dial, promql, wait_for

@@ -21,17 +21,17 @@ from kibubu.raft.v1 import raft_pb2, raft_pb2_grpc
 from cluster.operations.accounts import find_account
 from cluster.setup import demo
 from cluster.setup.config_files import SERVICE_CODE
-from kibubu_admin.access import certificates
-from kibubu_admin.access.certificate_authority import signing_authority
-from kibubu_admin.access.certificates import TlsPaths, tls_paths
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes.health import find_leader, node_status
-from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
 from kibubu_client import new_id as new_number
 from kibubu_client import pack_transfer
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.access import certificates
+from kibubu_shared.admin.access.certificate_authority import signing_authority
+from kibubu_shared.admin.access.certificates import TlsPaths, tls_paths
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes.health import find_leader, node_status
+from kibubu_shared.admin.vocabulary import LEDGER_KES, AccountKind
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 Customer = Callable[..., str]

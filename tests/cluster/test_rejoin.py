@@ -16,12 +16,12 @@ from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.operations import inspection, lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup import config_files, demo
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import NODE_IDS, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader, node_status
-from kibubu_admin.nodes.services import start_service
-from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import NODE_IDS, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader, node_status
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 SHORT_LOG = """

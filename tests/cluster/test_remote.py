@@ -8,8 +8,8 @@ import pytest
 import tomli_w
 
 from cluster.host.plan_state import PlanState, write_record
-from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.layout import OPERATOR, Layout
+from kibubu_shared.admin.access.certificates import ensure_certificates
+from kibubu_shared.admin.layout import OPERATOR, Layout
 from tests.cluster.host.plans import made, run
 from tests.cluster.one_node import served
 

@@ -12,12 +12,12 @@ import pytest
 from cluster.clients import operator_client
 from cluster.operations import inspection
 from cluster.operations.accounts import find_account
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import NODE_IDS, Layout
-from kibubu_admin.nodes import processes, rolling_restart
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import NODE_IDS, Layout
+from kibubu_shared.admin.nodes import processes, rolling_restart
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 Customer = Callable[..., str]

@@ -8,8 +8,8 @@ import secrets
 import pytest
 
 from cluster.operations.inspection import wait_for_followers
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
 from tests.cluster.phone import Customer, balance_minor, dial_now
 from ussd_edge.menu import texts
 from ussd_edge.septets import fits

@@ -12,11 +12,11 @@ import pytest
 
 from cluster.bench.decisions import decisions
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import EDGE, NODE_IDS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import EDGE, NODE_IDS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
 from tests.cluster.phone import Customer, balance_minor, dial_now, wait_for
 from tests.cluster.test_sms import texts_to
 from tests.ussd_edge.wires import LAST_INPUT, WIRES, Hubtel, Shown, Wire, replay

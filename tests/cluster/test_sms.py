@@ -10,10 +10,10 @@ import httpx
 import pytest
 
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import SMS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.services import start_service
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import SMS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.services import start_service
 from tests.cluster.phone import Customer, dial, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

@@ -18,11 +18,11 @@ from cluster.fraud import thresholds
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import EDGE, NODE_IDS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import EDGE, NODE_IDS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster.phone import Customer, balance_minor, dial, wait_for
 from tests.cluster.test_questions import AS_SHIPPED, ASKS_ALL

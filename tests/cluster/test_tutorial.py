@@ -10,7 +10,7 @@ import pytest
 
 from cluster.operations import lifecycle
 from cluster.packages import ensure_packages
-from kibubu_admin.layout import PROJECT_ROOT, Layout, free_port_base
+from kibubu_shared.admin.layout import PROJECT_ROOT, Layout, free_port_base
 from tests.cluster.first_steps import output_of, pasted
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(600)]

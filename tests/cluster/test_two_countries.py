@@ -20,10 +20,10 @@ from kibubu.review.v1 import review_pb2
 from cluster.fraud import review
 from fraud.ledger.replay import Replay
 from fraud.ledger.store import HistoryFolder
-from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.reports import books
+from kibubu_shared.admin.access.certificates import ensure_certificates
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.reports import books
 from node.ledger import features as f
 from node.ledger.columns import AccountKind
 from node.payments.tariffs import DatedTariffs, Tariff, tariff_of

@@ -8,8 +8,8 @@ import secrets
 import pytest
 
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
 from tests.cluster.phone import Customer, balance_minor, dial
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

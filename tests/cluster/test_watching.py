@@ -21,15 +21,15 @@ from cluster.setup import sandbox
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.grafana import DASHBOARD
 from fraud.drift import ROWS_MIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import LOOPBACK, PROMETHEUS, Layout
 from kibubu_client.channels import COMMAND_TO_SIDECAR
-from kibubu_process.start import serve_metrics
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import LOOPBACK, PROMETHEUS, Layout
+from kibubu_shared.process.start import serve_metrics
 from node.ledger.features import FEATURE_COUNT, FEATURE_SCHEMA
 from tests.cluster.grafana.dashboard import rules
 from tests.cluster.phone import Customer, dial, pay, promql, wait_for
-from tests.kibubu_process.spans import spans_of
+from tests.kibubu_shared.process.spans import spans_of
 from ussd_edge.smpp.bridge import BridgeMetrics
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

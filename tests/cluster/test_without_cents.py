@@ -18,7 +18,7 @@ from cluster import cli
 from cluster.fraud import review
 from cluster.operations import payments
 from cluster.output import Report
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 
 NAKATO = ledger_pb2.Account(

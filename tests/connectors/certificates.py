@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from connectors.partner_tls import InboundTls, OutboundTls
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 
 
 def client(folder: Path, name: str = "partner") -> OutboundTls:

@@ -32,7 +32,7 @@ from connectors.simulator.host import host_app
 from connectors.simulator.network import Network
 from kibubu_client.errors import NotAppliedError, UnknownOutcomeError
 from node.ledger.columns import AccountKind
-from node.service.products.rails import routes
+from node.products.rails import routes
 from tests.connectors import certificates
 from tests.service.leader import available_minor
 from tests.service.one_node import OneNode

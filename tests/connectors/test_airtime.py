@@ -12,8 +12,8 @@ from connectors.provider_http import ProviderError
 from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
 from connectors.simulator.bills import VTPASS
 from connectors.simulator.network import DeliveryStatus, Fate, Reply
-from kibubu_admin.reconciliation.statement import read_statement
 from kibubu_client.country_clock import HOME
+from kibubu_shared.admin.reconciliation.statement import read_statement
 from tests.connectors.rig import PARTNER_OF
 from tests.service.products.rails.exchange import PRICE_MINOR
 

@@ -11,10 +11,10 @@ from cluster.setup import simulator as simulator_files
 from cluster.setup.partners import ROUTES_FILE
 from connectors.config import load_config
 from connectors.simulator import __main__ as simulator
-from kibubu_admin.layout import CONNECTORS, SIMULATOR, Layout
-from kibubu_admin.nodes import services
-from kibubu_process.config import ConfigError
-from node.service.products.rails.plan import PLANS
+from kibubu_shared.admin.layout import CONNECTORS, SIMULATOR, Layout
+from kibubu_shared.admin.nodes import services
+from kibubu_shared.process.config import ConfigError
+from node.products.rails.plan import PLANS
 from tests.cluster.command import kibubu
 
 

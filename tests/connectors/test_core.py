@@ -24,7 +24,7 @@ from connectors.partner_tls import InboundTls, OutboundTls
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
 from connectors.serving import serving
 from kibubu_client.errors import NotAppliedError
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from tests.connectors import certificates
 
 BILL = pb.Claim(action=pb.ACTION_SEND, bill=pb.Destination(account="1"))

@@ -22,7 +22,7 @@ from connectors.iso20022.writing import Holder, Original, Status, Writer, origin
 from connectors.provider_http import Answer, NotSentError
 from connectors.simulator import bank
 from connectors.simulator.bank import BANK_ID, KIBUBU_ID, TRUST_ACCOUNT
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 
 SCHEMAS_VARIABLE = "KIBUBU_SCHEMAS"
 NOW, OWN = datetime(2027, 1, 1, 22, tzinfo=UTC), original_of(bytes(range(16)))

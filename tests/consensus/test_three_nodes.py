@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from kibubu_admin.layout import free_port_base
+from kibubu_shared.admin.layout import free_port_base
 from tests.consensus.certs import Authority
 
 pytestmark = pytest.mark.cluster

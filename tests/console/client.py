@@ -3,7 +3,7 @@
 import html
 import re
 
-from kibubu_admin.ids import new_id
+from kibubu_shared.admin.ids import new_id
 
 
 class Client:

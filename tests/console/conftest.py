@@ -20,9 +20,9 @@ from console.database.engine import Postgres
 from console.index.search_index import SearchIndex
 from console.records import FILE_NAME, Records, secret
 from console.state import AppState
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.calls import Caller
 from kibubu_client.errors import NotAppliedError
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.calls import Caller
 from tests.console import postgres
 from tests.console.access.invited import Invited
 from tests.console.client import Client

@@ -7,9 +7,9 @@ from console.app import ROUTES
 from console.limits import FIELDS_MAX, FORM_BYTES_MAX, NOTE_BYTES_MAX
 from console.web.context import RequestContext
 from console.web.guards import RESPONSE_HEADERS
-from kibubu_admin.access.analyst_tokens import new_token, remove_analyst
-from kibubu_admin.access.certificates import issue_with_password
-from kibubu_admin.access.console_users import ANALYST, folder_of
+from kibubu_shared.admin.access.analyst_tokens import new_token, remove_analyst
+from kibubu_shared.admin.access.certificates import issue_with_password
+from kibubu_shared.admin.access.console_users import ANALYST, folder_of
 from tests.console.access.invited import is_inside
 from tests.console.conftest import HOST
 

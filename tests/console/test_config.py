@@ -3,8 +3,8 @@
 import pytest
 
 from console.config import load_config
-from kibubu_admin.access.certificates import write_secret
-from kibubu_process.config import ConfigError
+from kibubu_shared.admin.access.certificates import write_secret
+from kibubu_shared.process.config import ConfigError
 from tests.console.conftest import HOST
 
 

@@ -6,7 +6,7 @@ import grpc
 from kibubu.config.v1 import config_pb2
 
 from console.web.context import RequestContext
-from kibubu_admin.calls import Caller
+from kibubu_shared.admin.calls import Caller
 
 
 class InvalidArgumentError(grpc.RpcError):

@@ -176,7 +176,7 @@ def test_the_timed_backup_is_restored_from_restic(run, released, place, tmp_path
 @pytest.mark.skipif(shutil.which("restic") is None, reason="restic is not installed")
 def test_the_timed_backup_removes_the_lock_of_a_killed_prune(run, released, tmp_path, monkeypatch):
     repository = use_new_repository(tmp_path / "repository", monkeypatch, locked_at_s=0)
-    monkeypatch.setattr("kibubu_process.restic.LOCKED_PAUSE_S", 0)
+    monkeypatch.setattr("kibubu_shared.process.restic.LOCKED_PAUSE_S", 0)
     with pytest.raises(maintenance.restic.StoreLockedError):
         maintenance.restic.run("backup", "--stdin", text="any")
     run("import", released)

@@ -4,7 +4,7 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from console.web.context import RequestContext
-from kibubu_admin.calls import method_for
+from kibubu_shared.admin.calls import method_for
 from tests.service.one_node import START_NS
 
 ORDER = pb.StandingOrder(

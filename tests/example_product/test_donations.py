@@ -13,13 +13,13 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import NODE_IDS, PROJECT_ROOT, Launch, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
 from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.access.certificates import ensure_certificates
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import NODE_IDS, PROJECT_ROOT, Launch, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
 from node.ledger import compiled
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster.command import kibubu
@@ -33,7 +33,7 @@ DONATION, DONOR, CHARITY = 100, "254712000001", "888880"
 def layout(tmp_path):
     source = tmp_path / "source"
     shutil.copytree(PROJECT_ROOT / "node", source / "node", ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copytree(Path(__file__).with_name("donations"), source / "node/service/products/donations")
+    shutil.copytree(Path(__file__).with_name("donations"), source / "node/products/donations")
     kernels = Path(compiled.__file__).with_name("__pycache__")
     from_the_copy = Launch(("env", "-C", str(source)), {"KIBUBU_CACHE": str(kernels)})
     made = Layout(home=tmp_path / "home", port_base=free_port_base(), launches=dict.fromkeys(NODE_IDS, from_the_copy))

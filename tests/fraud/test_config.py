@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fraud.config import load_config
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 
 
 @pytest.mark.parametrize(

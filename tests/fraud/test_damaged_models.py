@@ -18,8 +18,8 @@ from catboost import CatBoostClassifier
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
 from fraud.model import SHIPPED, ModelError, load_model, sha256_of
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.layout import free_port_base
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.layout import free_port_base
 from node.ledger import features
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(180)]

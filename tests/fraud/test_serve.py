@@ -23,7 +23,7 @@ from fraud.model import SHIPPED, Model, load_model
 from fraud.serve import MESSAGE_BYTES_MAX, ROWS_MAX, build_server
 from fraud.simulate import simulate
 from fraud.train import train
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from node.ledger import features
 
 SCHEMA, COUNT = features.FEATURE_SCHEMA, features.FEATURE_COUNT

@@ -9,8 +9,8 @@ import httpx
 import pytest
 
 from cluster.operations import fraud_mode, lifecycle
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout, free_port_base
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout, free_port_base
 from tests.guards.scene import Cluster, Scene
 
 

@@ -16,9 +16,9 @@ from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 from cluster.operations import api_keys, console_users
 from cluster.operations.accounts import find_account
 from cluster.setup import demo
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.cluster import command
 from tests.console.client import Client
 

@@ -40,7 +40,7 @@ def sync(site: Site) -> None:
     for name in run("git", "ls-files", "--cached", "--others", "--exclude-standard", cwd=ROOT).splitlines():
         inside = Path(name.removeprefix("proto/gen/"))
         for target in (folder / inside for folder in installed if (folder / inside.parts[0]).is_dir()):
-            if inside.parts[0] != "packaging" and not (target.exists() and filecmp.cmp(ROOT / name, target)):
+            if not (target.exists() and filecmp.cmp(ROOT / name, target)):
                 target.parent.mkdir(parents=True, exist_ok=True)
                 target.unlink(missing_ok=True)  # It may be a hard link into uv's cache.
                 shutil.copy(ROOT / name, target)

@@ -17,7 +17,8 @@ from pathlib import Path
 from uv import find_uv_bin
 
 ROOT = Path(__file__).resolve().parents[2]
-PROJECTS = {"kibubu": ROOT, "kibubu-host": ROOT / "packaging" / "host", "kibubu-client": ROOT / "packaging" / "client"}
+PACKAGING = ROOT / "deploy" / "packaging"
+PROJECTS = {"kibubu": ROOT, "kibubu-host": PACKAGING / "host", "kibubu-client": PACKAGING / "client"}
 # Taken before any test moves HOME, for there are pip's settings and uv's cache.
 OUTSIDE = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "KIBUBU_", "VIRTUAL_"))}
 WARM_UP = {  # by the folder in which an installation looks for the kernels
@@ -61,7 +62,7 @@ def once(name: str, make) -> Path:
 
 @functools.cache
 def uv_variables() -> dict[str, str]:
-    return OUTSIDE | runpy.run_path(str(ROOT / "packaging" / "uv_as_pip.py"))["variables"]()
+    return OUTSIDE | runpy.run_path(str(PACKAGING / "uv_as_pip.py"))["variables"]()
 
 
 def uv(*arguments) -> str:
@@ -133,7 +134,7 @@ def _stamp(source: Path) -> bytes:
 def kernels() -> Path:
     """A folder for KIBUBU_CACHE that has the kernels which this checkout has compiled so far."""
     from fraud import compiled as of_fraud
-    from kibubu_process.kernel_cache import KernelCache
+    from kibubu_shared.process.kernel_cache import KernelCache
     from node.ledger import compiled as of_ledger
 
     for sources in (of_ledger.SOURCES, of_fraud.SOURCES):

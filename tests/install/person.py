@@ -8,7 +8,7 @@ import tomllib
 from functools import cache
 from pathlib import Path
 
-from kibubu_admin.layout import free_port_base
+from kibubu_shared.admin.layout import free_port_base
 from tests.install.environments import ROOT, kernels, run
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]

@@ -87,6 +87,6 @@ def test_uv_gets_the_settings_of_pip(tmp_path, monkeypatch):
     monkeypatch.delenv("PIP_INDEX_URL", raising=False)
     monkeypatch.setenv("PIP_CERT", "/b.pem")
     monkeypatch.setenv("PIP_FIND_LINKS", f"{tmp_path} {tmp_path}/gone https://c.example.org")
-    found = runpy.run_path(str(ROOT / "packaging" / "uv_as_pip.py"))["variables"]()
+    found = runpy.run_path(str(ROOT / "deploy" / "packaging" / "uv_as_pip.py"))["variables"]()
     assert (found["UV_INDEX_URL"], found["SSL_CERT_FILE"]) == ("https://b.example.org", "/b.pem")
     assert found["UV_FIND_LINKS"] == f"{tmp_path},https://c.example.org"

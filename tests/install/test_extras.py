@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from cluster.operations import lifecycle
-from kibubu_admin.layout import Launch, Layout, free_port_base
-from kibubu_process.extras import OF_SERVICE
+from kibubu_shared.admin.layout import Launch, Layout, free_port_base
+from kibubu_shared.process.extras import OF_SERVICE
 from tests.install.environments import ROOT, kernels, make_environment, once, run, site_packages, uv, wheel
 from tests.install.person import Person
 
@@ -21,13 +21,14 @@ for name in sys.argv[1:]:
             importlib.import_module(module.name)
 """
 CODE = {
-    "": "cluster.commands cluster.host cluster.setup kibubu_admin.tables kibubu_admin.nodes kibubu_tables",
+    "": "cluster.commands cluster.host cluster.setup kibubu_shared.admin.tables "
+    "kibubu_shared.admin.nodes kibubu_shared.tables",
     "node": "node",
     "edge": "ussd_edge api_edge connectors",
     "console": "console",
     "training": "fraud",
     "bench": "cluster.bench cluster.chaos cluster.harness",
-    "pdf": "kibubu_admin.reports.statement_pdf kibubu_admin.reports.customer_statement",
+    "pdf": "kibubu_shared.admin.reports.statement_pdf kibubu_shared.admin.reports.customer_statement",
 }
 
 

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_client import Client, TlsFiles
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from tests.kibubu_client.scripted import ScriptedNode
 
 DEADLINE_S = 1.0

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kibubu_admin.access import certificate_authority, certificates
 from kibubu_client.channels import ROLES_PROVED
+from kibubu_shared.admin.access import certificate_authority, certificates
 
 
 def make(folder: Path, wanted: list[tuple[str, str]], *, days_ago: int = 0) -> None:

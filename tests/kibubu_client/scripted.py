@@ -11,9 +11,9 @@ import numpy as np
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-from kibubu_admin.access.certificates import TlsPaths
 from kibubu_client import id_bytes, new_id, pack_transfer
 from kibubu_client.records import REPLY, TRANSFER
+from kibubu_shared.admin.access.certificates import TlsPaths
 
 OK, NOT_LEADER, BREAKS, LATE, INVALID, FULL, FORBIDDEN, OLDER = (
     "ok", "not leader", "breaks", "late", "invalid", "full", "forbidden", "older",

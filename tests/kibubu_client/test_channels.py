@@ -16,11 +16,11 @@ from pathlib import Path
 import grpc
 import pytest
 
-from kibubu_admin.access.certificate_authority import roles_are_proved
-from kibubu_admin.access.certificates import ROLES, ensure_certificates, renew, require_server_roles, tls_paths
-from kibubu_admin.nodes.health import proves_role
 from kibubu_client import Client, TlsFiles, channels, pack_transfer
 from kibubu_client.channels import Callee, TlsIdentity, server_credentials
+from kibubu_shared.admin.access.certificate_authority import roles_are_proved
+from kibubu_shared.admin.access.certificates import ROLES, ensure_certificates, renew, require_server_roles, tls_paths
+from kibubu_shared.admin.nodes.health import proves_role
 from tests.kibubu_client import released_certificates
 from tests.kibubu_client.scripted import ScriptedNode
 
@@ -107,9 +107,7 @@ def test_no_caller_and_no_server_has_credentials_or_options_of_its_own() -> None
     packages = (
         "node",
         "kibubu_client",
-        "kibubu_process",
-        "kibubu_tables",
-        "kibubu_admin",
+        "kibubu_shared",
         "ussd_edge",
         "fraud",
         "cluster",

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.layout import PROJECT_ROOT
-from kibubu_admin.nodes.health import answers_http
 from kibubu_client.channels import TlsIdentity, server_credentials
 from kibubu_client.proxies import USE_PROXY
+from kibubu_shared.admin.access.certificates import ensure_certificates
+from kibubu_shared.admin.layout import PROJECT_ROOT
+from kibubu_shared.admin.nodes.health import answers_http
 from tests.kibubu_client.test_channels import CALLEES, files, is_taken, served
 from ussd_edge.smpp.bridge import Bridge, BridgeMetrics
 from ussd_edge.smpp.ussd import Delivered, LinkSettings
@@ -91,9 +91,8 @@ def test_no_source_calls_urlopen() -> None:
         "cluster",
         "console",
         "fraud",
-        "kibubu_admin",
         "kibubu_client",
-        "kibubu_process",
+        "kibubu_shared",
         "node",
         "ussd_edge",
     )

@@ -12,9 +12,9 @@ import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_client import Client, TlsFiles, screen_reads
 from kibubu_client.channels import server_credentials
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 
 
 class Node(screens_pb2_grpc.ScreenReadsServiceServicer):

@@ -14,10 +14,10 @@ from kibubu.ledger.v1 import ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2_grpc
 from kibubu.streams.v1 import streams_pb2, streams_pb2_grpc
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_client import Client, InvalidRequestError, NotAppliedError, TlsFiles, UnknownOutcomeError, streams
 from kibubu_client.channels import server_credentials
 from kibubu_client.reasons import reason
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from node.service.rpc.auth import STREAMED, RoleChecks
 from tests.kibubu_client.conftest import PATIENCE_S, connected
 from tests.kibubu_client.scripted import FULL, INVALID, NOT_LEADER, OK, ScriptedNode, packed, payment

@@ -14,11 +14,11 @@ from prometheus_client import CollectorRegistry
 
 from fraud.config import FraudConfig
 from fraud.serve import build_server
-from kibubu_admin.access import certificates
-from kibubu_admin.access.certificates import ensure_certificates, write_secret
 from kibubu_client import Client
 from kibubu_client.channels import TO_SIDECAR, TlsIdentity
 from kibubu_client.tls_source import TlsFiles, source_of
+from kibubu_shared.admin.access import certificates
+from kibubu_shared.admin.access.certificates import ensure_certificates, write_secret
 from node.service.fraud.client import FraudClient
 from node.service.rpc.metrics import NodeMetrics
 from tests.consensus.test_links import Node
@@ -141,7 +141,7 @@ async def test_calls_and_the_feed_move_to_new_channels_and_the_former_ones_are_c
 ) -> None:
     for name in ("leader.RELOAD_EVERY_S", "leader.REPLACED_OPEN_S", "feed.RELOAD_EVERY_S"):
         monkeypatch.setattr(f"kibubu_client.{name}", 0)
-    monkeypatch.setattr("node.service.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.01)
+    monkeypatch.setattr("node.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.01)
     async with open_books(tmp_path) as books:
         paths = books.authority.issue("operator", "amina")
         async with Client([books.address], TlsFiles(paths.ca, paths.cert, paths.key), deadline_s=60) as client:

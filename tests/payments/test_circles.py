@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-import node.service.installed  # noqa: F401 (it adds the products' kinds)
+import node.installed  # noqa: F401 (it adds the products' kinds)
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
 from node.payments.tariff_changes import best_circle, best_ring

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import node.service.installed  # noqa: F401 (it adds the products' kinds)
+import node.installed  # noqa: F401 (it adds the products' kinds)
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms, Signer, terms_of
 from node.payments.tariff_changes import reaches_floats

@@ -12,13 +12,13 @@ from cluster.chaos import shim
 from cluster.chaos.cluster_under_test import wait_for
 from cluster.operations import lifecycle
 from cluster.packages import TEST_CACHE
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import CURRENCY, NODE_IDS, PROJECT_ROOT, Launch, Layout, free_port_base
-from kibubu_admin.nodes import processes, rolling_restart
-from kibubu_admin.nodes.health import find_leader, listens
-from kibubu_admin.nodes.services import addresses, process_environment, start_service
 from kibubu_client.country_clock import clock_of
 from kibubu_client.proxies import open_cluster_url
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import CURRENCY, NODE_IDS, PROJECT_ROOT, Launch, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes, rolling_restart
+from kibubu_shared.admin.nodes.health import find_leader, listens
+from kibubu_shared.admin.nodes.services import addresses, process_environment, start_service
 from tests.cluster.command import environment
 from tests.simulation.platform import planted
 

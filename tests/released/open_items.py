@@ -21,10 +21,10 @@ from cluster.setup.demo import DEMO_PIN
 from cluster.setup.first_accounts import FirstAccount, create_accounts
 from cluster.setup.partners import ROUTES_FILE
 from connectors.simulator.network import Fate
-from kibubu_admin.calls import ask_leader
-from kibubu_admin.ids import new_id
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.calls import ask_leader
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.released.mixed_cluster import WAIT_S_MAX
 
 FUNDS_MINOR, AMOUNT_MINOR, SAVED_MINOR, LOCKED_MINOR = 3_000_000, 10_000, 1_200_000, 1_000_000

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from cluster.operations import lifecycle
-from kibubu_admin.layout import Layout, free_port_base
+from kibubu_shared.admin.layout import Layout, free_port_base
 from tests.cluster import command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]

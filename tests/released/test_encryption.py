@@ -12,12 +12,12 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.chaos.cluster_under_test import wait_for
 from cluster.operations import lifecycle
 from cluster.setup.config_files import prepare
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.ids import fixed_id
-from kibubu_admin.layout import FRAUD, NODE_IDS, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.ids import fixed_id
+from kibubu_shared.admin.layout import FRAUD, NODE_IDS, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
 from node.ledger import encrypted_text
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from tests.cluster.command import kibubu

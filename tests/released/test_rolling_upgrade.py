@@ -33,10 +33,21 @@ from cluster.setup.demo import DEMO_PIN
 from connectors.simulator import __main__ as partners
 from connectors.simulator.bank import Bank
 from connectors.simulator.network import Network
-from kibubu_admin.layout import API, CONNECTORS, EDGE, FRAUD, LOOPBACK, NODE_IDS, OPERATOR, REVIEW, SIMULATOR, SMS
-from kibubu_admin.nodes import processes
 from kibubu_client import Client, TlsFiles
-from kibubu_process.tasks import cancel_all
+from kibubu_shared.admin.layout import (
+    API,
+    CONNECTORS,
+    EDGE,
+    FRAUD,
+    LOOPBACK,
+    NODE_IDS,
+    OPERATOR,
+    REVIEW,
+    SIMULATOR,
+    SMS,
+)
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.process.tasks import cancel_all
 from node.ledger.ruleset import NEWEST, SAFEGUARDS
 from tests.released.mixed_cluster import WAIT_S_MAX, cluster_of_release
 from tests.released.open_items import AMOUNT_MINOR, INSTALMENTS, LOCK_DAYS, UNSERVED, OpenItems, Wallets, settles

@@ -20,18 +20,18 @@ from prometheus_client import CollectorRegistry
 from kibubu_client import Client, TlsFiles
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
-from node.service.outputs.feed.events import FeedReader
-from node.service.outputs.feed.outbox_lease import OutboxServicer
-from node.service.outputs.feed.servicer import FeedServicer
+from node.outputs.feed.events import FeedReader
+from node.outputs.feed.outbox_lease import OutboxServicer
+from node.outputs.feed.servicer import FeedServicer
+from node.products.bulk.batches import Batches
+from node.products.bulk.servicer import BulkServicer
+from node.products.compliance.servicer import ComplianceServicer
+from node.products.holdings.servicer import HoldingsServicer
+from node.products.pay_requests.servicer import PayRequestsServicer
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.intake import order_of
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
-from node.service.products.bulk.batches import Batches
-from node.service.products.bulk.servicer import BulkServicer
-from node.service.products.compliance.servicer import ComplianceServicer
-from node.service.products.holdings.servicer import HoldingsServicer
-from node.service.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import RoleChecks, server_options
@@ -41,10 +41,10 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.tls import load_server_credentials
-from node.service.servicers.ledger import LedgerServicer
-from node.service.servicers.payments import PaymentsServicer
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.servicers.ledger import LedgerServicer
+from node.servicers.payments import PaymentsServicer
 from node.storage.books.ledger_store import EntryResult
 from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up

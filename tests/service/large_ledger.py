@@ -15,13 +15,13 @@ from unittest.mock import patch
 from kibubu.customers.v1.personal_data_pb2 import Person
 from kibubu.raft.v1.raft_pb2 import Command
 
-from kibubu_process import small_calls
+from kibubu_shared.process import small_calls
 from node.ledger.columns import AccountKind
+from node.products.bills.reading import Bills
+from node.products.customers.names import BusinessNames
+from node.products.customers.persons import find_person
+from node.products.savings.daily import daily_run
 from node.service.accounts.sub_accounts import SubAccounts
-from node.service.products.bills.reading import Bills
-from node.service.products.customers.names import BusinessNames
-from node.service.products.customers.persons import find_person
-from node.service.products.savings.daily import daily_run
 from node.wiring import _SWITCH_INTERVAL_S
 from tests.service.outputs.audit.bank import AMINA
 from tests.service.test_budgets import Platform

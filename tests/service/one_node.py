@@ -17,13 +17,13 @@ from node.consensus.contract import (
     ProposalStatus,
     ReadCallback,
 )
+from node.jobs.rules import receipt_key_command
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER
 from node.payments import keyed_receipts
 from node.payments import pin as pin_rules
-from node.service.jobs.rules import receipt_key_command
 from node.service.settings.master_key import ENCRYPTION
 from node.storage.books import personal_data
 from node.storage.books.ledger_store import EntryResult, LedgerStore, StoreConfig

@@ -11,16 +11,16 @@ from kibubu.review.v1 import review_pb2
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
+from node.outputs.feed.events import FeedReader
+from node.products.fraud_review.labels import Labels
+from node.products.fraud_review.queue import ReviewQueue
+from node.products.fraud_review.verdicts import Verdicts
 from node.service.fraud.thresholds import Thresholds
-from node.service.outputs.feed.events import FeedReader
 from node.service.payments.quotes import quote_of
-from node.service.products.fraud_review.labels import Labels
-from node.service.products.fraud_review.queue import ReviewQueue
-from node.service.products.fraud_review.verdicts import Verdicts
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.payments import PaymentsServicer
-from node.service.servicers.review import ReviewServicer
+from node.servicers.payments import PaymentsServicer
+from node.servicers.review import ReviewServicer
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.town import Party, Town
 

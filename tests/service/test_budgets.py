@@ -18,10 +18,10 @@ from kibubu.rails.v1 import rails_pb2
 import node
 from node.ledger.columns import AccountKind
 from node.ledger.entry import decode_entry
+from node.outputs.callbacks.dispatch import Dispatcher
+from node.products.rails import orders, routes
+from node.products.rails.engine import OutgoingEngine
 from node.service.accounts.sub_accounts import opening
-from node.service.outputs.callbacks.dispatch import Dispatcher
-from node.service.products.rails import orders, routes
-from node.service.products.rails.engine import OutgoingEngine
 from tests.service.one_node import PIN
 from tests.service.outputs.callbacks.office import URL, put_key
 from tests.service.products.overdraft.lending import Lending

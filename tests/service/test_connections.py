@@ -13,7 +13,7 @@ import sys
 import grpc
 import pytest
 
-from kibubu_process import memory as process
+from kibubu_shared.process import memory as process
 from node.service.rpc.auth import CALLS_ARRIVED_MAX, STREAMS_PER_CONNECTION_MAX, server_options
 
 
@@ -69,7 +69,7 @@ def test_connections_leave_files_for_the_journal(monkeypatch: pytest.MonkeyPatch
 
 def test_a_node_takes_all_files_that_it_may_have() -> None:
     script = (
-        "import resource; from kibubu_process.open_files import allow_files; "
+        "import resource; from kibubu_shared.process.open_files import allow_files; "
         "hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]; "
         "resource.setrlimit(resource.RLIMIT_NOFILE, (256, hard)); assert allow_files() == hard; "
         "assert resource.getrlimit(resource.RLIMIT_NOFILE) == (hard, hard)"

@@ -15,7 +15,7 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
 from node.service.config import load_config
 from node.service.rpc.metrics import RateMeter
-from node.service.servicers.admin import AdminServicer
+from node.servicers.admin import AdminServicer
 from node.storage.books.verify import VerifyReport
 from tests.service.served import ServedNode, running
 from tests.service.test_small_parts import GOOD
@@ -67,7 +67,7 @@ async def test_the_whole_history_comes_out_and_its_chain_holds(served: Served) -
 
 
 async def test_a_range_says_what_was_before_it(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.servicers.admin.EXPORT_PAGE_BYTES_MAX", 1)  # every entry a page of its own
+    monkeypatch.setattr("node.servicers.admin.EXPORT_PAGE_BYTES_MAX", 1)  # every entry a page of its own
     served.node.people()
     pages = await _export(served.stub("operator"), from_position=4, to_position=6)
     assert [[entry.position for entry in page.entries] for page in pages] == [[4], [5], [6]]

@@ -6,7 +6,7 @@ from unittest.mock import patch
 from kibubu.business.v1 import callbacks_pb2, operations_pb2
 from kibubu.rails.v1 import rails_pb2
 
-from node.service.outputs.callbacks import dispatch
+from node.outputs.callbacks import dispatch
 from node.service.records.record_type import RETENTIONS
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.documents import ArchivedDocument

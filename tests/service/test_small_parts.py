@@ -8,11 +8,11 @@ import lmdb
 import pytest
 from prometheus_client import CollectorRegistry
 
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from node.consensus.contract import ProposalStatus
+from node.jobs.expiry import Expiry
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.service.config import load_config
-from node.service.jobs.expiry import Expiry
 from node.service.rpc.auth import role_of
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics

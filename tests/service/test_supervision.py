@@ -12,12 +12,12 @@ from kibubu.rails.v1 import rails_pb2
 from node.ledger import ruleset
 from node.ledger.columns import AccountKind
 from node.ledger.history import BrokenHistoryError
+from node.products.rails import states
+from node.products.rails.product import PRODUCT
+from node.products.savings import daily
 from node.service import sources, supervision
 from node.service.accounts.sub_accounts import SubAccounts, opening
 from node.service.daily_run import DailyRun
-from node.service.products.rails import states
-from node.service.products.rails.product import PRODUCT
-from node.service.products.savings import daily
 from node.service.supervision import SET_ASIDE_MAX, SET_ASIDE_S, Job, Jobs
 from node.storage.archive.catalog import ArchiveError
 from tests.service.leader import Leader
@@ -232,7 +232,7 @@ async def test_paused_partner_payments_book_a_resolution_but_do_not_time_out(nod
 
 async def test_debts_are_charged_and_repaid_across_pages_of_the_index(tmp_path, monkeypatch):
     monkeypatch.setattr("node.service.accounts.sub_accounts.SCANNED_MAX", 4)
-    monkeypatch.setattr("node.service.products.overdraft.collecting.ACCOUNTS_IN_LOOK_MAX", 1)
+    monkeypatch.setattr("node.products.overdraft.collecting.ACCOUNTS_IN_LOOK_MAX", 1)
     lending = Lending.begin(tmp_path)
     with closing(lending.bank):
         debtors = [await lending.borrower() for _ in range(5)]

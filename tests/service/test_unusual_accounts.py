@@ -13,8 +13,8 @@ from node.ledger.entry import encode_entry
 from node.ledger.rows import Rows
 from node.ledger.statuses import CommandStatus, TransferCode
 from node.payments.plan import Leg, pack_chain
+from node.products.overdraft.collecting import Collector
 from node.service.accounts.sub_accounts import SubAccounts, opening, owner_of
-from node.service.products.overdraft.collecting import Collector
 from tests.service.one_node import OneNode, raw
 from tests.service.products.overdraft.lending import Lending
 from tests.service.products.savings.bank import Bank

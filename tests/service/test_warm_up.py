@@ -14,7 +14,7 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 from numba.extending import is_jitted
 
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
 from node.ledger.overlay import FIELDS, lay_over

@@ -17,10 +17,10 @@ from pathlib import Path
 
 from kibubu.rails.v1 import rails_pb2 as pb
 
-from kibubu_admin.reconciliation.statement import Line
+from kibubu_shared.admin.reconciliation.statement import Line
 from node.ledger.records import TransferFlag
-from node.service.products.rails.states import PROGRESS
-from node.service.products.rails.take_backs import REVIEW
+from node.products.rails.states import PROGRESS
+from node.products.rails.take_backs import REVIEW
 from tests.service.one_node import raw
 from tests.service.products.rails.finance import DAY_S, Finance
 from tests.service.products.rails.hub import BANK

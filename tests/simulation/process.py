@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any
 
 from prometheus_client import CollectorRegistry
 
+from node.assembly import Services, Surroundings
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.interfaces import InstallSnapshotNow
+from node.jobs.expiry import Expiry
 from node.ledger.columns import AccountKind
 from node.service import background
 from node.service.accounts.sub_accounts import SubAccounts
-from node.service.assembly import Services, Surroundings
 from node.service.config import NodeConfig
-from node.service.jobs.expiry import Expiry
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.errors import ServiceError

@@ -14,8 +14,8 @@ from multiprocessing import get_context
 from pathlib import Path
 from unittest import mock
 
+from node.products.savings import daily
 from node.service import sources
-from node.service.products.savings import daily
 from node.storage.books import row_sums
 from tests.simulation.canaries import switched_on
 from tests.simulation.plan import Plan, make_plan

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from node.service.products.rails import booking, differences, settling
+from node.products.rails import booking, differences, settling
 from tests.simulation.partner_books import run_seed
 
 

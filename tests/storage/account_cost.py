@@ -17,8 +17,8 @@ import numpy as np
 import psutil
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_process.memory import keep_memory
-from kibubu_process.small_calls import freeze_startup_objects
+from kibubu_shared.process.memory import keep_memory
+from kibubu_shared.process.small_calls import freeze_startup_objects
 from node.consensus.contract import LogEntry
 from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.restic import BackupError
 from node.storage.backup import restore, take
 from node.storage.books.ledger_db import ForeignDataError, read_copy
 from node.storage.data_folder import open_data_folder

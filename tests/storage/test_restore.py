@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.restic import BackupError
 from node.consensus.contract import LogEntry
 from node.ledger.generation import POSITIONS_PER_S, Generation, entry_of, parse_generation
 from node.storage.backup import restore, take

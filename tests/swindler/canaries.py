@@ -11,10 +11,10 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms
+from node.products.standing_orders import schedule
+from node.products.standing_orders.run import OrderRun
 from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.products.standing_orders import schedule
-from node.service.products.standing_orders.run import OrderRun
 from tests.swindler import country
 
 

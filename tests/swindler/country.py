@@ -21,9 +21,9 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
+from node.outputs.feed.events import FeedReader
+from node.products.standing_orders.run import OrderRun
 from node.service.accounts.sub_accounts import SubAccounts
-from node.service.outputs.feed.events import FeedReader
-from node.service.products.standing_orders.run import OrderRun
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import EntryResult
 from node.storage.tariff_files import SAMPLE_FOLDER

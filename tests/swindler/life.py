@@ -11,7 +11,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.billers import BEARERS
-from node.service.products.reversals.orders import propose_reversal
+from node.products.reversals.orders import propose_reversal
 from tests.service.every_kind.ways import signed_by
 from tests.service.one_node import raw
 from tests.service.operations.instruments import CODE, MANDATE

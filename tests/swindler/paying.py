@@ -10,8 +10,8 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
+from node.products.savings.orders import SAVE, WITHDRAW
 from node.service.accounts.sub_accounts import SubAccounts, opening
-from node.service.products.savings.orders import SAVE, WITHDRAW
 from tests.service.every_kind.by_key import order_to_pay, payment_id_of
 from tests.service.every_kind.ways import Case, Request, Salary, signed_by
 from tests.service.one_node import PIN, raw

@@ -12,9 +12,9 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 from kibubu.standing_orders.v1.standing_orders_pb2_grpc import add_StandingOrdersServiceServicer_to_server
 
 from kibubu_client.country_clock import HOME
+from node.products.standing_orders import instalments
+from node.products.standing_orders.store import OrderStore
 from node.service.payments.stored import StoredPayments
-from node.service.products.standing_orders import instalments
-from node.service.products.standing_orders.store import OrderStore
 from tests.service.one_node import PIN, raw
 from tests.service.operations.shop import Context
 from tests.swindler.acts import BUSINESS, SHOP, Act

@@ -16,7 +16,7 @@ from babel.messages.pofile import read_po, write_po
 import console
 from console import languages as console_languages
 from fraud import words as fraud_words
-from kibubu_admin.reports.customer_statement import wording
+from kibubu_shared.admin.reports.customer_statement import wording
 from ussd_edge import menu, sms
 from ussd_edge.catalogues import FOLDER, MENU_DOMAIN, SMS_DOMAIN, SOURCE_LANGUAGE, STATEMENT_DOMAIN
 from ussd_edge.menu.texts import LANGUAGES
@@ -49,7 +49,7 @@ def extracted(language: str, domain: str = MENU_DOMAIN) -> Catalog:
             for message in words.values():
                 catalogue.add(message)
     elif domain == STATEMENT_DOMAIN:
-        import node.service.installed  # noqa: F401 - It adds the products' texts.
+        import node.installed  # noqa: F401 - It adds the products' texts.
         from node.service.statements.lines import _OF_TRANSFER, TRANSFER_WORDS, WORDS
 
         found = extract_from_dir(Path(wording.__file__).parent, keywords={"_": None})

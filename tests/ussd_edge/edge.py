@@ -14,8 +14,8 @@ import httpx
 from kibubu.payments.v1 import payments_pb2
 from prometheus_client import CollectorRegistry, generate_latest
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_client import Client, TlsFiles
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from tests.kibubu_client.scripted import NOT_LEADER, ScriptedNode
 from tests.ussd_edge.wires import CODE
 from ussd_edge.app import EdgeSettings, GatewaySettings, UssdApp

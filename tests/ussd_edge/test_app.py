@@ -146,7 +146,7 @@ async def test_health_is_that_a_leader_answers(
     gateway: httpx.AsyncClient, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A load balancer must not send customers to an edge that can only say that it cannot."""
-    monkeypatch.setattr("kibubu_process.readiness.GOOD_FOR_S", 0.0)
+    monkeypatch.setattr("kibubu_shared.process.readiness.GOOD_FOR_S", 0.0)
     assert ((await gateway.get("/healthz")).status_code, (await gateway.get("/healthz")).text) == (200, "ok")
     node.leads = False
     answer = await gateway.get("/healthz")

@@ -1,7 +1,7 @@
 """Tests a payment in CFA francs from Côte d'Ivoire to a Senegalese number, from the menu to the SMS."""
 
+from node.outputs.feed.events import FeedReader
 from node.payments.tariffs import DatedTariffs
-from node.service.outputs.feed.events import FeedReader
 from tests.cluster.test_two_countries import Country, open_accounts, tariffs_of
 from tests.service.leader import Leader
 from tests.service.one_node import PIN

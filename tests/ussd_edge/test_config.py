@@ -10,7 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from redis.asyncio.connection import parse_url
 
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from ussd_edge.__main__ import report_settings
 from ussd_edge.config import load_config
 from ussd_edge.guard import Access

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_process.config import ConfigError
+from kibubu_shared.admin.access.certificates import ensure_certificates
+from kibubu_shared.process.config import ConfigError
 from tests.ussd_edge.test_config import write
 from ussd_edge.config import EdgeConfig, load_config
 from ussd_edge.gateways import GATEWAYS

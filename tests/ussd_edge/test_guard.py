@@ -9,7 +9,7 @@ import httpx
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
-from kibubu_process.rates import RateLimit
+from kibubu_shared.process.rates import RateLimit
 from tests.ussd_edge.edge import OPEN, PIN, Node, counted, running_edge
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Airtel, Arkesel, Mtn, Safaricom, Wire
 from ussd_edge.app import GatewaySettings

@@ -8,7 +8,7 @@ import contextlib
 import httpx
 import pytest
 
-from kibubu_process.http import HEAD_BYTES_MAX
+from kibubu_shared.process.http import HEAD_BYTES_MAX
 from ussd_edge.http_server import HttpServer, Response
 from ussd_edge.limits import BODY_BYTES_MAX
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from tests.ussd_edge.edge import PIN, Node
 from tests.ussd_edge.test_config import write
 from tests.ussd_edge.test_gateway_config import HTTPS, edge_file

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from cluster.profile.products import PRODUCTS, TARIFF_TABLES
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from tests.service.one_node import PIN
 from tests.ussd_edge.catalogue_sources import CATALOGUES, stored
 from tests.ussd_edge.edge import SharedStore

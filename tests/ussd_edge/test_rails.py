@@ -11,7 +11,7 @@ import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountFlag
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
 from tests.service.leader import Leader
 from tests.service.one_node import PIN
 from tests.service.products.rails.hub import PLAN

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from kibubu_client.country_clock import HOME
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountFlag
-from node.service.outputs.feed.events import FeedReader
-from node.service.products.savings.daily import daily_run
+from node.outputs.feed.events import FeedReader
+from node.products.savings.daily import daily_run
 from tests.service.one_node import PIN
 from tests.service.products.savings.bank import offer
 from tests.ussd_edge.sms.events import STYLE, WORDS_OF

@@ -6,7 +6,7 @@ import httpx
 import pytest
 from kibubu.feed.v1 import feed_pb2
 
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
 from tests.service.one_node import PIN
 from tests.ussd_edge.streets import Streets
 from tests.ussd_edge.wires import AfricasTalking, Shown

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from node.ledger.columns import AccountKind
+from node.outputs.feed.events import FeedReader
 from node.payments.tariffs import DatedTariffs, tariff_of
-from node.service.outputs.feed.events import FeedReader
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import Leader
 from tests.service.one_node import PIN

@@ -9,7 +9,7 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import tiers
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
 from tests.service.one_node import PIN
 from tests.ussd_edge.sms.test_messages import STYLE, WORDS_OF
 from tests.ussd_edge.streets import Streets

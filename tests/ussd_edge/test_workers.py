@@ -14,7 +14,7 @@ import psutil
 import pytest
 from prometheus_client import CollectorRegistry
 
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from tests.ussd_edge.edge import PIN
 from tests.ussd_edge.redis_servers import running
 from tests.ussd_edge.test_config import write

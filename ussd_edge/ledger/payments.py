@@ -8,7 +8,7 @@ from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
 from kibubu_client.taxes import taxes_of
-from kibubu_process.payment_tracing import ERROR, TRACER
+from kibubu_shared.process.payment_tracing import ERROR, TRACER
 from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.menu.answers import (
     NOT_DELIVERED,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 
-from kibubu_process.start import begin, until_stopped
+from kibubu_shared.process.start import begin, until_stopped
 from ussd_edge.smpp.bridge import Bridge, BridgeMetrics
 from ussd_edge.smpp.config import BridgeConfig, load_config
 

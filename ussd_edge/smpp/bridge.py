@@ -15,7 +15,7 @@ from smpplib import consts
 from yarl import URL
 
 from kibubu_client.proxies import uses_proxy
-from kibubu_process.http_client import open_session
+from kibubu_shared.process.http_client import open_session
 from ussd_edge.gateways.interface import SECRET_HEADER
 from ussd_edge.smpp import ussd
 from ussd_edge.smpp.connection import LinkError

@@ -9,9 +9,9 @@ from typing import Annotated
 from msgspec import Meta
 from smpplib import consts
 
-from kibubu_process.config import Table, reading
-from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import (
+from kibubu_shared.process.config import Table, reading
+from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import (
     Address,
     Listen,
     Log,

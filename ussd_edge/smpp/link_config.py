@@ -7,8 +7,8 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from kibubu_process.config import ConfigError, Table
-from kibubu_process.settings import OptionalPath, between, one_of
+from kibubu_shared.process.config import ConfigError, Table
+from kibubu_shared.process.settings import OptionalPath, between, one_of
 from ussd_edge.smpp.alphabets import ALPHABETS, GSM
 
 TRANSCEIVER, SEPARATE = "transceiver", "separate"

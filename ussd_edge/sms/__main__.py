@@ -15,7 +15,7 @@ import uvloop
 
 from kibubu_client import Client, InvalidRequestError
 from kibubu_client.tls_source import source_of
-from kibubu_process.start import begin, refuse, until_stopped
+from kibubu_shared.process.start import begin, refuse, until_stopped
 from ussd_edge.catalogues import load_sentences
 from ussd_edge.sms.config import SmsConfig, load_config
 from ussd_edge.sms.lease import Lease

@@ -15,9 +15,9 @@ from msgspec import Meta
 from kibubu_client import TlsFiles
 from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock, home_clock
 from kibubu_client.operator import current_operator
-from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.operator_table import OperatorTable
-from kibubu_process.settings import (
+from kibubu_shared.process.config import ConfigError, Table, reading
+from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import (
     Address,
     CustomerCare,
     FilePath,

@@ -1,6 +1,6 @@
 """This module requests and renews an outbox's lease from the leader, and tracks until when the outbox may send.
 
-The leader's side is node/service/outputs/feed/outbox_lease.py.
+The leader's side is node/outputs/feed/outbox_lease.py.
 """
 
 from __future__ import annotations

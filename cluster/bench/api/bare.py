@@ -10,9 +10,9 @@ import sys
 import falcon.asgi
 
 from api_edge.limits import CONNECTIONS_MAX
-from kibubu_admin.layout import LOOPBACK
-from kibubu_process import http
-from kibubu_process.small_calls import freeze_startup_objects
+from kibubu_shared.admin.layout import LOOPBACK
+from kibubu_shared.process import http
+from kibubu_shared.process.small_calls import freeze_startup_objects
 
 
 class _Endpoint:

@@ -39,11 +39,11 @@ from cluster.clients import operator_client
 from cluster.environment import layout_from_environment
 from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import LOOPBACK
-from kibubu_admin.nodes.health import find_leader
 from kibubu_client import Client
-from kibubu_process.settings import host_and_port
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import LOOPBACK
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.process.settings import host_and_port
 
 _REQUEST = (
     b"POST /v1.2/mm/transactions/type/merchantpay HTTP/1.1\r\nHost: edge\r\nContent-Type: application/json\r\n"

@@ -22,10 +22,10 @@ from cluster.bench.meters import Meter, cost
 from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Timing, run_once, warm_up
 from cluster.bench.workloads import API_CALLBACKS, API_JOURNEYS, RECEIVERS, Workload
 from cluster.clients import operator_client
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import EDGE, LOOPBACK, Layout
-from kibubu_admin.nodes.health import find_leader
 from kibubu_client import Client
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import EDGE, LOOPBACK, Layout
+from kibubu_shared.admin.nodes.health import find_leader
 
 RECEIVER_DELAY_S = 0.05
 WAITING_PER_S = 2_000  # Callbacks queued in advance for each second of a repeat and its warm-up.

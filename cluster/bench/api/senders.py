@@ -12,7 +12,7 @@ from typing import cast
 from cluster.bench.arrival_schedule import ArrivalSchedule
 from cluster.bench.load import Tally
 from cluster.bench.ussd import whole_answer
-from kibubu_process.settings import host_and_port
+from kibubu_shared.process.settings import host_and_port
 
 
 class _Connection(asyncio.Protocol):

@@ -9,10 +9,10 @@ from dataclasses import dataclass, replace
 import psutil
 import tomli_w
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.layout import API, LOOPBACK, PROJECT_ROOT, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import answers_http, wait_healthy
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.layout import API, LOOPBACK, PROJECT_ROOT, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import answers_http, wait_healthy
 
 START_TIMEOUT_S = 60.0
 _EDGE, _BARE = "another-api", "bare-api"

@@ -17,9 +17,9 @@ from kibubu.payments.v1 import payments_pb2
 from cluster.bench.load import PAID_MINOR, Payers
 from cluster.operations import api_keys
 from cluster.setup.demo import DEMO_PIN, DemoAccount, create_accounts
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client, id_bytes, new_id
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import AccountKind
 
 REQUESTS_PER_S = 1_000_000  # High enough that the key's rate limit never applies.
 PAYMENTS_AT_ONCE = 256

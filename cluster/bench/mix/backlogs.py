@@ -10,8 +10,8 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from cluster.bench.memory import largest, node_memory
-from kibubu_admin.layout import REVIEW, SMS, Layout
 from kibubu_client.proxies import open_cluster_url
+from kibubu_shared.admin.layout import REVIEW, SMS, Layout
 
 DRAIN_S_MAX, _POLL_S, _TIMEOUT_S = 300.0, 0.5, 10.0
 

@@ -17,9 +17,9 @@ from kibubu.savings.v1 import savings_pb2
 from cluster.bench.api.journeys import Journeys
 from cluster.setup.demo import DEMO_PIN, LENDER
 from cluster.setup.first_accounts import ISSUANCE, FirstAccount, create_accounts, look_up
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES, AccountKind
 from kibubu_client import Client, UnknownOutcomeError, id_bytes, new_id, pack_transfer
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import CODE_ISSUE, LEDGER_KES, AccountKind
 
 # In percent. The shares are an assumption, because no operator publishes its mix.
 SHARES = {

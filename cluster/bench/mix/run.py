@@ -20,13 +20,13 @@ from cluster.bench.mix.backlogs import drain, provider_requests, read_backlogs
 from cluster.bench.mix.customers import Customers
 from cluster.bench.repeats import CLIENT_DEADLINE_S, WARM_UP_S, warm_up
 from cluster.bench.run import WrongBooksError, check_books
-from kibubu_admin.calls import Caller, operator_caller
-from kibubu_admin.layout import API, CONNECTORS, LOOPBACK, REVIEW, SIMULATOR, SMS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
-from kibubu_admin.progress import Say
 from kibubu_client import Client, TlsFiles
+from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.layout import API, CONNECTORS, LOOPBACK, REVIEW, SIMULATOR, SMS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.progress import Say
 
 CALLERS, SHOPS, REPORT_EVERY_S = 256, 8, 30.0
 _ROLES = {SMS: "sms", REVIEW: "console", API: "api", CONNECTORS: "connector", SIMULATOR: "provider"}

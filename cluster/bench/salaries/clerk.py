@@ -15,7 +15,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
-from kibubu_admin.layout import HOME_VARIABLE, PORT_BASE_VARIABLE, PROJECT_ROOT, Layout
+from kibubu_shared.admin.layout import HOME_VARIABLE, PORT_BASE_VARIABLE, PROJECT_ROOT, Layout
 
 
 class Clerk:

@@ -26,9 +26,9 @@ from cluster.bench.salaries.clerk import Clerk, clerk_of
 from cluster.bench.workloads import BESIDE_PER_SECOND, Workload
 from cluster.clients import operator_client
 from cluster.setup.first_accounts import FirstAccount, create_accounts, look_up
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.vocabulary import AccountKind
 
 WARM_UP_ROWS = 500
 _CHECKER = "bench-checker"

@@ -21,8 +21,8 @@ from cluster.bench.tigerbeetle.session import ACCOUNT, EVENTS_MAX, NativeSession
 from cluster.bench.wallets import OPENING_MINOR
 from cluster.bench.workloads import REPLICAS, SYNCED_REPLICAS, Workload
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
-from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES
 from kibubu_client.records import TRANSFER, Records
+from kibubu_shared.admin.vocabulary import CODE_ISSUE, LEDGER_KES
 
 ANSWER_WAIT_S = 60.0  # TigerBeetle's client has no timeout of its own.
 

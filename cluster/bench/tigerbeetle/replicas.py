@@ -20,8 +20,8 @@ import psutil
 
 from cluster.bench.peers import PeerError
 from cluster.bench.workloads import REPLICAS
-from kibubu_admin.layout import LOOPBACK, free_port_base
-from kibubu_admin.nodes.processes import log_tail
+from kibubu_shared.admin.layout import LOOPBACK, free_port_base
+from kibubu_shared.admin.nodes.processes import log_tail
 
 CLUSTER_ID = 25  # 0 is reserved for tests, and a replica warns of it
 VERSION_WAIT_S = 10.0

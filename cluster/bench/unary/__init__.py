@@ -16,10 +16,10 @@ from pathlib import Path
 
 from cluster.bench.load import Tally
 from cluster.home import cache_folder, is_checkout
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_admin.layout import OPERATOR, PROJECT_ROOT, Layout
-from kibubu_admin.vocabulary import CODE_BENCH, LEDGER_KES
 from kibubu_client.channels import NODE, server_name
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.admin.layout import OPERATOR, PROJECT_ROOT, Layout
+from kibubu_shared.admin.vocabulary import CODE_BENCH, LEDGER_KES
 
 FOLDER = Path(__file__).resolve().parent
 PROTO = PROJECT_ROOT / ("proto" if is_checkout() else "") / "kibubu" / "ledger" / "v1" / "ledger.proto"

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from cluster.chaos.cluster_under_test import ClusterUnderTest, wait_for
 from cluster.chaos.events import Event
 from cluster.chaos.faults.kinds import fault
-from kibubu_admin.layout import NODE_IDS
-from kibubu_admin.nodes.health import is_serving
+from kibubu_shared.admin.layout import NODE_IDS
+from kibubu_shared.admin.nodes.health import is_serving
 
 SLOW_SYNC_US = 150_000
 BAD_FOR_S = 3.0

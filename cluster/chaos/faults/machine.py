@@ -7,7 +7,7 @@ from pathlib import Path
 from cluster.chaos.cluster_under_test import ClusterUnderTest, wait_for
 from cluster.chaos.faults.kinds import fault
 from cluster.chaos.memory import MemoryLimit
-from kibubu_admin.layout import NODE_IDS, Launch
+from kibubu_shared.admin.layout import NODE_IDS, Launch
 
 _HOUR_NS = 3_600 * 1_000_000_000
 WRONG_FOR_S = 3.0

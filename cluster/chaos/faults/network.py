@@ -11,7 +11,7 @@ from cluster.chaos.events import Event
 from cluster.chaos.faults.kinds import fault
 from cluster.chaos.minority_probe import probe_minority
 from cluster.chaos.network import Network, every_link
-from kibubu_admin.layout import NODE_IDS
+from kibubu_shared.admin.layout import NODE_IDS
 
 CUT_FOR_S = 3.5
 BAD_FOR_S = 4.0

@@ -7,10 +7,10 @@ import time
 
 from cluster.chaos.cluster_under_test import ClusterUnderTest, NotRecoveredError, wait_for
 from cluster.chaos.faults.kinds import fault
-from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, PROMETHEUS
-from kibubu_admin.nodes.rolling_restart import restart
-from kibubu_admin.nodes.services import ClusterError
 from kibubu_client.proxies import open_cluster_url
+from kibubu_shared.admin.layout import EDGE, FRAUD, NODE_IDS, PROMETHEUS
+from kibubu_shared.admin.nodes.rolling_restart import restart
+from kibubu_shared.admin.nodes.services import ClusterError
 
 DEAD_FOR_S = 0.5
 STOPPED_FOR_S = 2.0

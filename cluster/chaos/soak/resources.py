@@ -12,9 +12,9 @@ from dataclasses import dataclass
 import psutil
 
 from cluster.chaos.monitors import Monitor, memory_bytes
-from kibubu_admin.layout import NODE_IDS, Layout
-from kibubu_admin.nodes import processes
 from kibubu_client.proxies import open_cluster_url
+from kibubu_shared.admin.layout import NODE_IDS, Layout
+from kibubu_shared.admin.nodes import processes
 
 SAMPLE_EVERY_S = 2.0
 JUDGED_FROM_S = 1_200  # In a shorter run, the caches are still filling.

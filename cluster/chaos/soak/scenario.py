@@ -22,12 +22,23 @@ from cluster.chaos.report import ChaosReport
 from cluster.chaos.soak import evidence, traffic
 from cluster.chaos.soak.resources import JUDGED_FROM_S, ResourceMonitor, check_restarts
 from cluster.operations import inspection
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import API, CONNECTORS, CURRENCY, EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, REVIEW, SMS, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import listens
 from kibubu_client import Client
 from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import (
+    API,
+    CONNECTORS,
+    CURRENCY,
+    EDGE,
+    FRAUD,
+    NODE_IDS,
+    PROJECT_ROOT,
+    REVIEW,
+    SMS,
+    Layout,
+)
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import listens
 
 SERVICES = (EDGE, API, CONNECTORS, SMS, REVIEW, FRAUD)
 SURVIVOR = NODE_IDS[0]  # the node that is not killed after the first third

@@ -17,11 +17,11 @@ from kibubu.standing_orders.v1 import standing_orders_pb2, standing_orders_pb2_g
 
 from cluster.chaos.soak.evidence import COMPLETED, FAILED, Payout, UtilityBill
 from cluster.setup import demo, sandbox
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import fixed_id, new_id
-from kibubu_admin.layout import CURRENCY, Layout
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client, KibubuError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import fixed_id, new_id
+from kibubu_shared.admin.layout import CURRENCY, Layout
+from kibubu_shared.admin.vocabulary import AccountKind
 
 PAYEES, BILL_PAYERS, STANDING_PAYERS = (
     [f"25474{group}{number:06}" for number in range(1, count + 1)] for group, count in ((5, 50), (6, 20), (7, 100))

@@ -20,8 +20,8 @@ from console.limits import CASE_NOTE_BYTES_MAX, FLOW_PAYMENTS_MAX, LONG_LIST_MAX
 from console.web import flows, paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import COMPLIANCE
 from kibubu_client.currencies import Currency, currency_of
+from kibubu_shared.admin.access.console_users import COMPLIANCE
 
 pages = Pages()
 QUEUE, CASE, OFFICERS = "/compliance/cases", "/compliance/cases/{case}", (COMPLIANCE,)

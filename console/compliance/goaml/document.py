@@ -17,8 +17,8 @@ from xml.etree.ElementTree import Element
 from anyascii import anyascii
 
 from console.compliance.goaml.profile import Profile, code_in
-from kibubu_admin.money import plain
 from kibubu_client.currencies import Currency
+from kibubu_shared.admin.money import plain
 
 _NOT_IN_XML = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff]")
 _NOT_IN_NAME = re.compile("[^A-Za-z0-9.'-]+")

@@ -28,8 +28,8 @@ from console.index.writer import HOLDERS, PAID, handle_of
 from console.languages import N_
 from console.limits import CASE_NOTE_BYTES_MAX, LONG_LIST_MAX, REPORT_READ_S_MAX
 from console.web.context import RequestContext
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.columns import AccountFlag
 
 TEXT, LONG_TEXT, DAY, COUNTRY, CHOICE = "text", "long text", "date", "country", "choice"

@@ -11,8 +11,8 @@ from kibubu.payments.v1 import payments_pb2
 from msgspec import Meta, field
 
 from console.compliance.cases.labels import RULES
-from kibubu_process.config import ConfigError, Table, table_of
-from kibubu_process.settings import between
+from kibubu_shared.process.config import ConfigError, Table, table_of
+from kibubu_shared.process.settings import between
 
 SAMPLE = (Path(__file__).parent / "sample_profile.toml").read_bytes()
 DEFAULT = "default"

@@ -17,7 +17,7 @@ from console.languages import N_
 from console.web.context import RequestContext
 from console.web.downloads import attachment
 from console.web.routes import Pages
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 
 pages = Pages()
 _HERE = "/compliance/settings"

@@ -17,7 +17,7 @@ from console.compliance.monitoring.state_log import StateLog
 from console.compliance.monitoring.thresholds import versions
 from console.compliance.worker import Check, Write
 from console.index.tables import place_of
-from kibubu_process.tasks import in_thread
+from kibubu_shared.process.tasks import in_thread
 
 LOOK_UP_EVERY_S = DAY_S  # an account's ID document and KYC tier may change
 LOOK_BACK_S = DAY_S  # payments from before monitoring began fill the rules' periods, but older ones raise no alerts

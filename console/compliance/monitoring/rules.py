@@ -27,8 +27,8 @@ from console.compliance.monitoring.activity import (
 from console.compliance.monitoring.movements import DONE, HELD, RELEASED, Movement
 from console.compliance.monitoring.thresholds import ENTRIES_MAX, Thresholds, ThresholdVersion, in_force
 from console.index.tables import position_and_offset
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import currency_of_ledger
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.statuses import PaymentKind
 
 PATTERNS = STRUCTURING, PASS_THROUGH, MANY_SENDERS, DORMANT, COMMISSION_RING = (

@@ -20,7 +20,7 @@ from console.languages import N_
 from console.limits import LONG_LIST_MAX
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from kibubu_admin.access.console_users import COMPLIANCE
+from kibubu_shared.admin.access.console_users import COMPLIANCE
 
 pages = Pages()
 PATH = "/compliance/thresholds"

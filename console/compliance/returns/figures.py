@@ -20,9 +20,9 @@ from console.index.tables import accounts, openings, payments, uses
 from console.index.writer import HOLDERS, PAID, RETURNS
 from console.languages import N_
 from console.records import Records
-from kibubu_admin.calls import Caller, ask_leader
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import Currency
+from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.statuses import PaymentStatus, TransferCode
 
 ACTIVE_DAYS = 90

@@ -22,7 +22,7 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.access.console_users import AUDITOR, COMPLIANCE, FINANCE, OPERATIONS
+from kibubu_shared.admin.access.console_users import AUDITOR, COMPLIANCE, FINANCE, OPERATIONS
 
 pages = Pages()
 OUTAGE, MAINTENANCE, SECURITY = "outage", "maintenance", "security"

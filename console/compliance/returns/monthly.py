@@ -24,7 +24,7 @@ from console.limits import RETURN_READ_S_MAX
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Percent, Sheet, Total
 from console.web.templates import time_text
-from kibubu_admin.reports import books
+from kibubu_shared.admin.reports import books
 
 _SUMS = ("payments", "amount_minor", "fee_minor", "duty_minor", "commission_minor")
 _Rows = list[Sequence[Cell]]

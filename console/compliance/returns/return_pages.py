@@ -20,9 +20,9 @@ from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download, download_workbook
 from console.web.routes import Pages
 from console.web.templates import time_text
-from kibubu_admin.access.console_users import COMPLIANCE, FINANCE
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.country_clock import date_of_day
+from kibubu_shared.admin.access.console_users import COMPLIANCE, FINANCE
+from kibubu_shared.admin.vocabulary import AccountKind
 
 pages = Pages()
 _ROLES = (COMPLIANCE, FINANCE)

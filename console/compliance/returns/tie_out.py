@@ -18,8 +18,8 @@ from console.database.columns import total
 from console.index import queries
 from console.index.tables import deductions
 from console.languages import N_
-from kibubu_admin.reports.books import TrialRow
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.reports.books import TrialRow
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.statuses import PaymentKind, TransferCode
 
 # These only move money between a customer's wallet, savings and overdraft, so the return counts no payment for them.

@@ -14,8 +14,8 @@ from console.compliance.sanctions import freezes, lists, subjects
 from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext
-from kibubu_admin.calls import ask_leader
 from kibubu_client import reason
+from kibubu_shared.admin.calls import ask_leader
 
 
 def _holders(ctx: RequestContext, **selection: Any) -> list[pb.AccountHolder]:

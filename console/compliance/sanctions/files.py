@@ -12,10 +12,10 @@ from pathlib import Path
 
 from console.compliance.sanctions import ofac_csv, table_list, xml_lists
 from console.compliance.sanctions.entries import SanctionsList
-from kibubu_tables import xls_files
-from kibubu_tables.header import best_header
-from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.table import AS_FOUND, ReadOptions, read_lines
+from kibubu_shared.tables import xls_files
+from kibubu_shared.tables.header import best_header
+from kibubu_shared.tables.problems import TableError, quoted
+from kibubu_shared.tables.table import AS_FOUND, ReadOptions, read_lines
 
 FILE_BYTES_MAX = 96 << 20
 _HEAD_BYTES, _ZIPPED_FILES_MAX = 4_096, 2

@@ -15,7 +15,7 @@ from console.languages import N_
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from console.web.uploads import as_file, saved_as
-from kibubu_admin.access.console_users import COMPLIANCE
+from kibubu_shared.admin.access.console_users import COMPLIANCE
 
 pages = Pages()
 PATH = "/compliance/sanctions"

@@ -15,7 +15,7 @@ from console.database.engine import Database
 from console.database.tables.sanctions import sanctions_entries as entries
 from console.database.tables.sanctions import sanctions_imports as imports
 from console.database.tables.sanctions import sanctions_progress
-from kibubu_tables.problems import TableError, quoted
+from kibubu_shared.tables.problems import TableError, quoted
 
 REMOVED_PERCENT_MAX = 2  # of a list's entries or names; a file that removes more is probably incomplete
 _LIST_NAME = re.compile(r"[A-Z0-9][A-Z0-9_-]{0,23}")

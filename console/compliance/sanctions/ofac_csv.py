@@ -7,8 +7,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from console.compliance.sanctions.entries import Entry, SanctionsList, make_entry, read_born
-from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.table import Line
+from kibubu_shared.tables.problems import TableError, quoted
+from kibubu_shared.tables.table import Line
 
 OFAC = "OFAC"
 NOT_ACCOUNT_HOLDERS = ("vessel", "aircraft")

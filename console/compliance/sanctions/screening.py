@@ -31,7 +31,7 @@ from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.errors import OlderReleaseError
 from kibubu_client.feed import Feed
-from kibubu_process.tasks import in_thread
+from kibubu_shared.process.tasks import in_thread
 from node.ledger.columns import AccountFlag
 
 LOOK_EVERY_S = 1.0  # for a new list and for officers' decisions; also the shortest time between idle commits

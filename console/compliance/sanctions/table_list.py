@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from console.compliance.sanctions.entries import Born, Entry, SanctionsList, make_entry, read_born
 from console.compliance.sanctions.names import words_of
-from kibubu_tables import values
-from kibubu_tables.header import Column, folded, name_and_unit, spellings
-from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.table import Line, ReadOptions, Table, read_table, says_total
+from kibubu_shared.tables import values
+from kibubu_shared.tables.header import Column, folded, name_and_unit, spellings
+from kibubu_shared.tables.problems import TableError, quoted
+from kibubu_shared.tables.table import Line, ReadOptions, Table, read_table, says_total
 
 NAME = Column(
     "name",

@@ -10,7 +10,7 @@ from defusedxml import DefusedXmlException, ElementTree
 
 from console.compliance.sanctions.entries import ROUGH_YEARS, Born, Entry, SanctionsList, make_entry, read_born, years
 from console.compliance.sanctions.ofac_csv import ID_WORDS, NOT_ACCOUNT_HOLDERS, OFAC, PHONE
-from kibubu_tables.problems import TableError, quoted
+from kibubu_shared.tables.problems import TableError, quoted
 
 UN = "UN"
 _UN_NAMES = ("FIRST_NAME", "SECOND_NAME", "THIRD_NAME", "FOURTH_NAME")

@@ -24,7 +24,7 @@ from console.finance.bank.scope import Scope
 from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement
 from console.limits import MATCH_DAYS_MAX
 from kibubu_client.bank_references import is_same_account, kind_of_line, normalise
-from kibubu_tables.problems import TableError
+from kibubu_shared.tables.problems import TableError
 
 BANK_ACCOUNTS_MAX = 50  # for each currency
 _SAME_LINES_MIN = 3  # two bank accounts may get the same amount on the same day, so fewer equal lines prove nothing

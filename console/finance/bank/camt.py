@@ -26,10 +26,10 @@ from kibubu_client.amounts import whole_minor
 from kibubu_client.bank_references import references_of_parts, terms_of_entry
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import CURRENCY_RULE
-from kibubu_process.saved_text import unicode_encoding
-from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.text_files import decoded
-from kibubu_tables.values import AMOUNT_MINOR_MAX, cleaned
+from kibubu_shared.process.saved_text import unicode_encoding
+from kibubu_shared.tables.problems import TableError, quoted
+from kibubu_shared.tables.text_files import decoded
+from kibubu_shared.tables.values import AMOUNT_MINOR_MAX, cleaned
 
 TAGS_MAX = 4_000_000  # more than a real statement file can contain
 _AMOUNT = re.compile(r"\+?(?:[0-9]{1,18}(?:\.[0-9]{0,5})?|\.[0-9]{1,5})")

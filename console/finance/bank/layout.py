@@ -12,10 +12,10 @@ from itertools import pairwise, permutations
 from pathlib import Path
 
 from kibubu_client.amounts import currencies_named
-from kibubu_tables import cells
-from kibubu_tables.header import Column, folded, name_and_unit, spellings
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import Line, ReadOptions, read_lines
+from kibubu_shared.tables import cells
+from kibubu_shared.tables.header import Column, folded, name_and_unit, spellings
+from kibubu_shared.tables.problems import TableError
+from kibubu_shared.tables.table import Line, ReadOptions, read_lines
 
 DATE, AMOUNT, CREDIT, DEBIT, SIDE, BALANCE = "date", "amount", "credit", "debit", "side", "balance"
 REFERENCE, DESCRIPTION, CURRENCY, IGNORED = "reference", "description", "currency", "ignored"

@@ -17,9 +17,9 @@ import sqlalchemy as sa
 
 from console.finance.bank.matching import Item, distinctive_references
 from console.finance.bank.statement import BankLine, Statement
-from kibubu_admin.money import money
 from kibubu_client.bank_references import normalise
-from kibubu_tables.problems import TableError
+from kibubu_shared.admin.money import money
+from kibubu_shared.tables.problems import TableError
 
 Movements = Counter[tuple[date, int]]  # the number of lines for each date and amount
 

@@ -27,10 +27,10 @@ from kibubu_client.amounts import whole_minor
 from kibubu_client.bank_references import REVERSAL, kind_of_line
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import CURRENCY_RULE
-from kibubu_process.saved_text import unicode_encoding
-from kibubu_tables.problems import TableError, quoted
-from kibubu_tables.text_files import HEAD_BYTES
-from kibubu_tables.values import AMOUNT_MINOR_MAX, cleaned
+from kibubu_shared.process.saved_text import unicode_encoding
+from kibubu_shared.tables.problems import TableError, quoted
+from kibubu_shared.tables.text_files import HEAD_BYTES
+from kibubu_shared.tables.values import AMOUNT_MINOR_MAX, cleaned
 
 _ACCOUNT_FIELD = re.compile(rb"(?:^|[\r\n])[ \t]*:25[A-Z]?:")
 _OTHER_FIELD = re.compile(rb"[\r\n][ \t]*:(?:60[FM]?|61|28C?):")

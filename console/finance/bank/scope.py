@@ -16,8 +16,8 @@ from console.limits import INDEX_FRESH_S
 from console.records import Records
 from console.web.context import RequestContext
 from console.web.templates import time_text
-from kibubu_admin.money import money
 from kibubu_client.currencies import Currency
+from kibubu_shared.admin.money import money
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,9 +9,9 @@ from datetime import date, timedelta
 from typing import NamedTuple
 
 from console.limits import BANK_LINES_MAX
-from kibubu_admin.money import money
-from kibubu_tables.header import folded
-from kibubu_tables.problems import TableError
+from kibubu_shared.admin.money import money
+from kibubu_shared.tables.header import folded
+from kibubu_shared.tables.problems import TableError
 
 TEXT_CHARACTERS_MAX = 500
 STATEMENTS_MAX = 2_000  # in one file: enough for a year of daily statements of a few accounts

@@ -33,12 +33,12 @@ from console.finance.bank.layout import (
     cell,
 )
 from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement, check_line_count
-from kibubu_admin.money import money
 from kibubu_client.amounts import currencies_named
-from kibubu_tables import cells, values
-from kibubu_tables.header import folded, name_and_unit, spellings
-from kibubu_tables.problems import Problem, TableError, quoted
-from kibubu_tables.table import Line, says_total
+from kibubu_shared.admin.money import money
+from kibubu_shared.tables import cells, values
+from kibubu_shared.tables.header import folded, name_and_unit, spellings
+from kibubu_shared.tables.problems import Problem, TableError, quoted
+from kibubu_shared.tables.table import Line, says_total
 
 Value = TypeVar("Value")
 _OPENING, _CLOSING = "opening", "closing"

@@ -13,8 +13,8 @@ from typing import Annotated
 import msgspec
 
 from kibubu_client.currencies import CURRENCIES, currency_of_ledger
-from kibubu_process.config import ConfigError, Table, table_of
-from kibubu_process.settings import IS_CURRENCY, between
+from kibubu_shared.process.config import ConfigError, Table, table_of
+from kibubu_shared.process.settings import IS_CURRENCY, between
 from node.ledger.tiers import Tiers
 from node.ledger.usage import TIERS_MAX
 from node.payments.document_rules import parse_toml

@@ -25,7 +25,7 @@ from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 from kibubu_client.channels import KEEPALIVE_S, TO_SIDECAR, TlsFiles, TlsIdentity
 from kibubu_client.currencies import CURRENCIES, currency_of_ledger
 from kibubu_client.default_amounts import reference_minor
-from kibubu_process.payment_tracing import Step
+from kibubu_shared.process.payment_tracing import Step
 from node.ledger import features
 from node.ledger.statuses import FraudDecision
 from node.service import sources

@@ -14,7 +14,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
 from kibubu.business.v1.operations_pb2 import Answer, DecideOperationRequest, Decision, Operation, Submission
 
-from kibubu_process.pin_key_file import KEYS_MAX, fingerprint_of
+from kibubu_shared.process.pin_key_file import KEYS_MAX, fingerprint_of
 from node.service.api_keys.keys import Keys
 from node.service.operations import approvals, parties, stored
 from node.service.operations import operation_limits as limits

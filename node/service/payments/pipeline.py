@@ -19,7 +19,7 @@ from typing import cast
 
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_process.payment_tracing import TRACER
+from kibubu_shared.process.payment_tracing import TRACER
 from node.ledger.statuses import PaymentStatus
 from node.payments.fast_path import PAYEE, PAYER
 from node.service.fraud.client import FraudClient

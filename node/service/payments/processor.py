@@ -14,7 +14,7 @@ from operator import attrgetter
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_process.payment_tracing import TRACER, Step
+from kibubu_shared.process.payment_tracing import TRACER, Step
 from node.ledger.history import Int64s
 from node.ledger.overlay import Payments
 from node.ledger.records import PAYMENT, TRANSFER

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from kibubu.payments.v1.payments_pb2 import MakePaymentRequest
 
-from kibubu_process.payment_tracing import ERROR, TRACER, Fields, Step
+from kibubu_shared.process.payment_tracing import ERROR, TRACER, Fields, Step
 from node.payments.kinds import KINDS
 from node.service.payments.calls import Result
 from node.service.payments.order import Order

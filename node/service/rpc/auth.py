@@ -21,7 +21,7 @@ from kibubu.streams.v1 import streams_pb2
 
 from kibubu_client import reasons
 from kibubu_client.streams import ACCEPTED_KEY
-from kibubu_process.memory import port_options
+from kibubu_shared.process.memory import port_options
 from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
 from node.service.rpc.actors import Actor, write_for
 from node.service.rpc.edge_limits import EdgeLimiter

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry, Gauge
 
-from kibubu_process.hsm import Hsm, HsmError, HsmSettings
-from kibubu_process.master_key_file import MASTER_KEY_SETTING, master_keys_in
-from kibubu_process.pin_key_file import fingerprint_of, keys_in
-from kibubu_process.wrapped_key_file import KeyKind, wrapped_in
+from kibubu_shared.process.hsm import Hsm, HsmError, HsmSettings
+from kibubu_shared.process.master_key_file import MASTER_KEY_SETTING, master_keys_in
+from kibubu_shared.process.pin_key_file import fingerprint_of, keys_in
+from kibubu_shared.process.wrapped_key_file import KeyKind, wrapped_in
 
 _SETTINGS = {KeyKind.PIN: "pin.key_file", KeyKind.MASTER: MASTER_KEY_SETTING}
 

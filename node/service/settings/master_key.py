@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from kibubu_process.master_key_file import MASTER_KEY_SETTING
+from kibubu_shared.process.master_key_file import MASTER_KEY_SETTING
 from node.consensus.contract import Consensus
 from node.ledger import ruleset
 from node.service import sources

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from kibubu_process.hsm import Hsm
-from kibubu_process.pin_key_file import PIN_KEY_METRIC, fingerprint_of
+from kibubu_shared.process.hsm import Hsm
+from kibubu_shared.process.pin_key_file import PIN_KEY_METRIC, fingerprint_of
 from node.consensus.contract import Consensus
 from node.payments.plan import derived_id
 from node.service.background import repeat

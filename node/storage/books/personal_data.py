@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap, aes_key_wrap
 from msgspec.structs import replace
 
-from kibubu_process.pin_key_file import fingerprint_of
+from kibubu_shared.process.pin_key_file import fingerprint_of
 from node.ledger import encrypted_text
 from node.ledger.history import Document, Erasure, Profile, StoredCommand
 

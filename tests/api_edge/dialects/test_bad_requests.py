@@ -15,7 +15,7 @@ import pytest
 
 from api_edge.dialects import discover
 from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
-from node.service.products.qr.terms import TERMS
+from node.products.qr.terms import TERMS
 from tests.api_edge.shop import Shop
 
 WRONG = (None, True, -1, 10**30, 1.005, [], {"a": 1}, "7", "\x00", "\ud800", "٣😀", "x" * 200, "9" * 3_000)

@@ -14,8 +14,8 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, MakePaymen
 from api_edge.dialects import discover
 from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
 from node.ledger.columns import AccountFlag, AccountKind
-from node.service.products.qr import codes, emv
-from node.service.products.qr.terms import PAYER_APPS_MAX, TERMS
+from node.products.qr import codes, emv
+from node.products.qr.terms import PAYER_APPS_MAX, TERMS
 from tests.api_edge.running import Api, auth_of
 from tests.service.one_node import PIN
 from tests.service.products.qr.pictures import scanned

@@ -7,8 +7,8 @@ import pytest
 
 from cluster.bench.feed import BLOCK_TRANSFERS, TransferFeed
 from cluster.harness.packed_transfers import IdSource
-from kibubu_admin.vocabulary import CODE_BENCH, LEDGER_KES
 from kibubu_client.records import TRANSFER
+from kibubu_shared.admin.vocabulary import CODE_BENCH, LEDGER_KES
 
 ACCOUNTS = [5, 9, 12, 40]
 

@@ -9,7 +9,7 @@ from cluster.bench.mix import customers
 from cluster.bench.mix.run import MixPlan, measure_mix
 from cluster.bench.run import WrongBooksError
 from cluster.harness.temporary_cluster import temporary_cluster
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 
 @pytest.mark.cluster

@@ -9,7 +9,7 @@ import pytest
 from cluster.bench.outgoing import measure_outgoing
 from cluster.bench.repeats import Timing
 from cluster.harness.temporary_cluster import temporary_cluster
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(600)]
 

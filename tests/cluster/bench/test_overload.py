@@ -10,7 +10,7 @@ from cluster.bench.memory import Footprint, NodeMemory, Peak, account_line, foot
 from cluster.bench.overload import CALLERS_MAX, TRANSFERS_IN_FLIGHT_MAX, overloads, steps, with_overload
 from cluster.bench.report import size_lines
 from cluster.bench.workloads import TABLE, Target, Workload
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 from tests.cluster.bench.conftest import Make
 
 SINGLES = Workload("transfers", 1, 64, target=Target(per_second=1))

@@ -26,11 +26,11 @@ from cluster.bench.workloads import Workload
 from cluster.operations import lifecycle
 from cluster.setup import config_files
 from cluster.setup.first_accounts import look_up
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader, is_serving, node_status
-from kibubu_admin.nodes.services import start_service
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader, is_serving, node_status
+from kibubu_shared.admin.nodes.services import start_service
 from tests.cluster.bench.stand_in import StandIn
 from tests.cluster.phone import wait_for
 

@@ -11,8 +11,8 @@ from cluster.bench.measurement import BulkImpact
 from cluster.bench.run import line_of
 from cluster.bench.salaries.row import write_payroll
 from cluster.bench.workloads import BULK, P99_CALLS_MIN, SALARIES, Target, Workload
-from kibubu_admin.tables.salaries import read_salaries
-from kibubu_admin.vocabulary import BATCH_ROWS_MAX
+from kibubu_shared.admin.tables.salaries import read_salaries
+from kibubu_shared.admin.vocabulary import BATCH_ROWS_MAX
 from tests.cluster.bench.conftest import Make
 
 

@@ -10,7 +10,7 @@ from cluster.chaos.soak.resources import MEMORY, OPEN_FILES, UNUSED_SPACE
 from cluster.chaos.soak.scenario import SERVICES
 from cluster.chaos.soak.traffic import STANDING_PAYERS
 from cluster.chaos.testbed import open_testbed
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(900)]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from cluster.chaos.state_comparison import Comparison
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 
 def test_another_state_at_a_shared_position_is_a_problem() -> None:

@@ -8,8 +8,8 @@ import pytest
 from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 
 from cluster.setup.demo import AGENTS, DEMO_PIN
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 

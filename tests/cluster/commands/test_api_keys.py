@@ -14,8 +14,8 @@ from kibubu.business.v1.operations_pb2 import Submission
 from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 
 from api_edge import limits
-from kibubu_admin.access.certificates import TlsPaths
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.access.certificates import TlsPaths
+from kibubu_shared.admin.layout import Layout
 from node.ledger.columns import AccountKind
 from tests.api_edge.own.test_approvals import large_pay_out
 from tests.api_edge.running import Api, running_api
@@ -36,7 +36,7 @@ async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
         monkeypatch.setattr(
             "cluster.commands.shared_options.existing_layout", partial(Layout, tmp_path / "home", 20_000)
         )
-        monkeypatch.setattr("kibubu_admin.calls.tls_paths", tls_paths)
+        monkeypatch.setattr("kibubu_shared.admin.calls.tls_paths", tls_paths)
         monkeypatch.setattr(limits, "KEY_STALE_S", 0.0)
         yield api
 
@@ -53,7 +53,7 @@ async def test_the_life_of_a_key(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
     async def at_edge(output: str) -> dict[str, object]:
         return (await api.http.get("/kibubu/v1/key", auth=(key_id, shown("secret", output)))).json()
 
-    monkeypatch.setattr("node.service.servicers.api_keys.KEYS_PAGE", 1)
+    monkeypatch.setattr("node.servicers.api_keys.KEYS_PAGE", 1)
     made = await run(f"key create duka --holder Juma --account till:{api.shop.number} --right pay-out --daily-max 900")
     key_id = shown("key", made)
     assert "KES 900.00 a day, 100 requests a second" in made

@@ -15,9 +15,9 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 import kibubu_client
 from cluster.clients import operator_client
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout
 from kibubu_client.records import TRANSFER
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout
 from node.warm_up import warm_up
 from tests.cluster.command import kibubu
 from tests.cluster.one_node import served

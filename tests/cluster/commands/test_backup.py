@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import NODE_IDS, SMS, Layout
+from kibubu_shared.admin.layout import NODE_IDS, SMS, Layout
 from tests.cluster.command import kibubu
 
 GENERATION = "20261220T140533Z-0123456789abcdef"

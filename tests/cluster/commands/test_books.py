@@ -12,10 +12,10 @@ from pypdf import PdfReader
 
 from cluster.operations.accounts import find_account
 from cluster.operations.inspection import wait_for_followers
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.reports import books
-from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.reports import books
+from kibubu_shared.admin.vocabulary import LEDGER_KES, AccountKind
 from tests.cluster.command import kibubu
 from tests.cluster.phone import Customer, pay
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from node import installed  # noqa: F401 - registers the `customers` setting
 from node.ledger import ruleset
 from node.ledger.columns import Column
 from node.ledger.fraud_costs import Costs
-from node.service import installed  # noqa: F401 - registers the `customers` setting
 from node.service.fraud.thresholds import thresholds_in_force
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.one_node import served

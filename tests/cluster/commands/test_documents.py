@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from cluster.setup.demo import DEMO_PIN, TIERS_FILE
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import start_service
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import start_service
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster.phone import dial, wait_for
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
 from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

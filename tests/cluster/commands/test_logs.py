@@ -11,7 +11,7 @@ import pytest
 
 from cluster.operations import logs
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 from tests.cluster.command import kibubu
 from tests.cluster.host.plans import install, made, run
 

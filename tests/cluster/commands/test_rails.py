@@ -11,8 +11,8 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from cluster.cli import main
 from cluster.operations import jobs
 from kibubu_client.country_clock import HOME
-from node.service.products.rails import staff_servicer
-from node.service.products.rails.incoming import IncomingPayments
+from node.products.rails import staff_servicer
+from node.products.rails.incoming import IncomingPayments
 from node.service.supervision import Jobs
 from tests.cluster.scripted import answer_commands
 from tests.service.products.rails.exchange import FUNDS_MINOR

@@ -13,18 +13,18 @@ from prometheus_client import CollectorRegistry
 
 from cluster.cli import main
 from cluster.commands import shared_options
-from kibubu_admin.access.certificates import TlsPaths
-from kibubu_admin.bulk import submission
-from kibubu_admin.calls import Caller
+from kibubu_shared.admin.access.certificates import TlsPaths
+from kibubu_shared.admin.bulk import submission
+from kibubu_shared.admin.calls import Caller
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.config import ConfigServicer
 from node.service.settings.tariffs import TariffsInForce
+from node.servicers.config import ConfigServicer
 from node.storage.tariff_files import load_tariffs
-from tests.kibubu_admin.tables.test_documents import TARIFF, TIERS
-from tests.kibubu_tables.savings import saved
+from tests.kibubu_shared.admin.tables.test_documents import TARIFF, TIERS
+from tests.kibubu_shared.tables.savings import saved
 from tests.service.books import Books, open_books
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler

@@ -24,9 +24,9 @@ from fraud.config import load_config
 from fraud.ledger.labelling import FRAUDS_MIN
 from fraud.ledger.replay import PAID, Replay
 from fraud.model import FIRST, SHIPPED, load_model
-from kibubu_admin.calls import Caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import Layout
 from node.ledger import features as f
 from tests.cluster.command import result_of
 from tests.cluster.phone import Customer

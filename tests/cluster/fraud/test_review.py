@@ -9,10 +9,10 @@ from click.testing import Result
 
 from cluster.operations import lifecycle
 from fraud.model import PROTECTION, SHIPPED, sha256_of
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import FRAUD, Layout
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.services import start_service
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import FRAUD, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.services import start_service
 from tests.cluster.command import result_of
 from tests.cluster.phone import Customer, balance_minor, pay
 

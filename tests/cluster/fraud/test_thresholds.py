@@ -10,7 +10,7 @@ from kibubu.config.v1 import config_pb2
 from kibubu.fraud.v1 import fraud_pb2
 
 from cluster.fraud import thresholds
-from kibubu_admin.vocabulary import COMMAND_OK
+from kibubu_shared.admin.vocabulary import COMMAND_OK
 from node.service.fraud.thresholds import thresholds_from
 
 

@@ -7,7 +7,7 @@ import re
 from collections import Counter
 
 from cluster.setup.grafana import DASHBOARD
-from kibubu_admin.layout import PROJECT_ROOT
+from kibubu_shared.admin.layout import PROJECT_ROOT
 from tests.cluster.grafana.dashboard import as_json, rules
 
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import numpy as np
 
 from cluster.harness.packed_transfers import IdSource, fresh_batch, id_bytes, template
-from kibubu_admin.ids import counted_id, fixed_id, new_id
+from kibubu_shared.admin.ids import counted_id, fixed_id, new_id
 
 
 def ids_of(high: int, low: np.ndarray) -> list[int]:

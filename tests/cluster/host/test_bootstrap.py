@@ -17,15 +17,15 @@ from cluster.host.plan_state import RECORD
 from cluster.host.services import HostError
 from cluster.operations import fraud_mode
 from cluster.operations.accounts import find_account
-from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.calls import Caller, operator_tls
-from kibubu_admin.layout import OPERATOR, Layout
-from kibubu_admin.nodes.diagnosis import node_problems
-from kibubu_admin.remote_layout import RemoteLayout
 from kibubu_client.errors import KibubuError, NotAppliedError
+from kibubu_shared.admin.access.certificates import ensure_certificates
+from kibubu_shared.admin.calls import Caller, operator_tls
+from kibubu_shared.admin.layout import OPERATOR, Layout
+from kibubu_shared.admin.nodes.diagnosis import node_problems
+from kibubu_shared.admin.remote_layout import RemoteLayout
 from node.service.approvals.maker_checker_rules import parse_setting
 from node.service.rpc.errors import InvalidRequestError
-from node.service.servicers.admin import ClusterBootstrap
+from node.servicers.admin import ClusterBootstrap
 from tests.cluster.one_node import served
 from tests.consensus.harness import Cluster
 

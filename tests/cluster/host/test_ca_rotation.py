@@ -18,11 +18,11 @@ from cluster.host.bundle import unpack
 from cluster.host.plan import read_plan
 from cluster.host.signing_requests import read_certificates
 from cluster.operations.revoked_certificates import revocation_cutoff
-from kibubu_admin.access import certificate_authority, certificates, console_users
-from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, issue_with_password, tls_paths
 from kibubu_client.tls_source import TlsFiles, TlsSource
-from kibubu_process.certificates import note_certificate
-from kibubu_process.reloading import Reloader
+from kibubu_shared.admin.access import certificate_authority, certificates, console_users
+from kibubu_shared.admin.access.certificates import TlsPaths, ensure_certificates, issue_with_password, tls_paths
+from kibubu_shared.process.certificates import note_certificate
+from kibubu_shared.process.reloading import Reloader
 from node.service.config import load_config
 from node.service.settings.key_files import hsm_of, note_master_key, read_master_keys
 from node.service.settings.pin_key import KeyFile, PinKeyCheck

@@ -19,7 +19,7 @@ from cluster.host import machine, releases
 from cluster.host.bundle import Manifest
 from cluster.host.findings import OK, PROBLEM, WARNING
 from cluster.host.services import NODE
-from kibubu_admin.layout import free_port_base
+from kibubu_shared.admin.layout import free_port_base
 from tests.cluster.host.plans import PLAN, install, made, run
 
 MANIFEST = Manifest(1, "kibubu-ug", "", "a", {"a": "a.example.org"}, {"b": "b.example.org:7113"}, [], {})

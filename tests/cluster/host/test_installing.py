@@ -11,7 +11,7 @@ from cluster.host.bundle import Bundle, digests_of, pack, unpack
 from cluster.host.models import offer
 from cluster.host.plan_state import read_record, write_record
 from cluster.host.services import under
-from kibubu_admin.layout import PROJECT_ROOT
+from kibubu_shared.admin.layout import PROJECT_ROOT
 from tests.cluster.host.plans import PLAN, install, made, run, state_of, written
 
 

@@ -15,8 +15,8 @@ from cluster.host.keys import rotate_master_key
 from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record, write_record
 from cluster.host.services import HostError
-from kibubu_admin.access.certificates import write_secret
-from kibubu_process.master_key_file import master_keys_in
+from kibubu_shared.admin.access.certificates import write_secret
+from kibubu_shared.process.master_key_file import master_keys_in
 from tests.cluster.host.plans import PLAN, install, made, run, state_of
 from tests.cluster.host.test_ca_rotation import HOSTS, Site
 

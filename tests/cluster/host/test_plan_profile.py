@@ -7,7 +7,7 @@ import pytest
 from cluster.host.bundle import unpack
 from cluster.host.plan import profile_of_cluster
 from cluster.host.plan_state import read_record, write_record
-from kibubu_admin.remote_layout import read_cluster_file
+from kibubu_shared.admin.remote_layout import read_cluster_file
 from tests.cluster.host.plans import PLAN, made, run, state_of, written
 
 WITH_PROFILE = PLAN.replace('currency = "UGX"', 'profile = "acme.toml"')

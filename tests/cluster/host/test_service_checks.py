@@ -17,13 +17,13 @@ from cluster.profile.reading import profile_of
 from cluster.profile.samples import new_profile
 from cluster.setup import system_accounts
 from cluster.setup.first_accounts import FirstAccount, create_accounts
-from kibubu_admin.access.certificates import ensure_certificates
-from kibubu_admin.calls import Caller, ask_leader, operator_tls
-from kibubu_admin.layout import OPERATOR
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.operator import operator_of
+from kibubu_shared.admin.access.certificates import ensure_certificates
+from kibubu_shared.admin.calls import Caller, ask_leader, operator_tls
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.vocabulary import AccountKind
+from node import installed  # noqa: F401
 from node.ledger.columns import AccountFlag
-from node.service import installed  # noqa: F401
 from tests.cluster.one_node import served
 from tests.service.one_node import START_NS
 

@@ -13,9 +13,9 @@ import pytest
 
 from cluster.operations import grafana, lifecycle
 from cluster.setup.grafana import DASHBOARD
-from kibubu_admin.layout import GRAFANA, PROMETHEUS, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_process.settings import host_and_port
+from kibubu_shared.admin.layout import GRAFANA, PROMETHEUS, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.process.settings import host_and_port
 
 SERVER = """
 import configparser, os, sys

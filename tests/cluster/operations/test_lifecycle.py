@@ -14,8 +14,8 @@ import pytest
 from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.operations import lifecycle
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout, free_port_base
-from kibubu_admin.nodes import processes, services
+from kibubu_shared.admin.layout import API, EDGE, FRAUD, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes, services
 from tests.cluster.phone import wait_for
 
 

@@ -14,9 +14,9 @@ from cluster.operations import profiles
 from cluster.profile.reading import ProfileError, profile_of
 from cluster.profile.samples import new_profile
 from cluster.setup.first_documents import has_document
-from kibubu_admin.calls import ask_leader
-from kibubu_admin.ids import new_id
 from kibubu_client.operator import operator_of
+from kibubu_shared.admin.calls import ask_leader
+from kibubu_shared.admin.ids import new_id
 from tests.cluster.setup.test_system_accounts import Served, everybody
 from tests.service.served import running
 

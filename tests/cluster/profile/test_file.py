@@ -14,7 +14,7 @@ from cluster.profile import checking
 from cluster.profile.local import choose_profile, profile_of_home
 from cluster.profile.reading import read_profile
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 from node.check_documents import errors_in
 from node.ledger.statuses import PaymentKind
 from node.payments.tariff_changes import best_ring, circle_text

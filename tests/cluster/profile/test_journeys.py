@@ -15,10 +15,10 @@ from cluster.operations import lifecycle
 from cluster.profile.local import profile_of_home
 from cluster.setup.demo import AGENTS, CUSTOMERS, DEMO_PIN
 from cluster.setup.localising import local_minor, local_phone, local_units
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import national
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.phone import balance_minor, dial, wait_for
 from ussd_edge.catalogues import MENU_DOMAIN, load_catalogue

@@ -19,7 +19,7 @@ from cluster.cli import main
 from cluster.host.releases import metrics_at
 from cluster.publishing.broker import Connection
 from cluster.publishing.kafka import producer_settings
-from kibubu_admin.layout import PROJECT_ROOT
+from kibubu_shared.admin.layout import PROJECT_ROOT
 from tests.cluster.publishing.brokers import Kafka, running_nats
 from tests.service.books import open_books
 from tests.ussd_edge.redis_servers import held_port

@@ -10,7 +10,7 @@ import fraud.config
 import node.service.config
 import ussd_edge.config
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, Layout
+from kibubu_shared.admin.layout import EDGE, FRAUD, NODE_IDS, Layout
 
 
 def files(folder: Path) -> dict[str, tuple[int, bytes]]:

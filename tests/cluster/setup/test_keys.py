@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from cluster.setup.config_files import prepare
-from kibubu_admin.access.certificate_authority import CertificateError
-from kibubu_admin.access.certificates import write_secret
-from kibubu_admin.layout import NODE_IDS, Layout
-from kibubu_process.pin_key_file import fingerprint_of
+from kibubu_shared.admin.access.certificate_authority import CertificateError
+from kibubu_shared.admin.access.certificates import write_secret
+from kibubu_shared.admin.layout import NODE_IDS, Layout
+from kibubu_shared.process.pin_key_file import fingerprint_of
 from node import backup
 from tests.service.one_node import MASTER_KEY
 from tests.service.town import Town

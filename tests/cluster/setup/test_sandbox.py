@@ -14,15 +14,15 @@ from api_edge.config import load_config
 from cluster.operations.lifecycle import begin_ledger, begin_sandbox
 from cluster.setup import api_edge, config_files, sandbox
 from cluster.setup.first_accounts import FirstAccount, create_accounts
-from kibubu_admin.calls import Caller
-from kibubu_admin.layout import API, Layout
-from kibubu_admin.vocabulary import AccountKind
-from kibubu_process.config import ConfigError
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.layout import API, Layout
+from kibubu_shared.admin.vocabulary import AccountKind
+from kibubu_shared.process.config import ConfigError
 from node.service.api_keys.keys import Keys
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.api_keys import KeysServicer
+from node.servicers.api_keys import KeysServicer
 from tests.cluster.setup.test_system_accounts import Served, everybody
 from tests.service.one_node import PIN_KEY
 from tests.service.served import running

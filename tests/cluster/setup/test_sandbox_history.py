@@ -4,7 +4,7 @@ import httpx
 import pytest
 
 from cluster.setup import sandbox
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 
 @pytest.mark.cluster

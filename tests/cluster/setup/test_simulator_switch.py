@@ -9,7 +9,7 @@ import pytest
 
 from cluster.operations import lifecycle
 from cluster.setup import simulator
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.layout import Layout
 
 
 @pytest.mark.parametrize(

@@ -15,16 +15,16 @@ from cluster.operations.accounts import find_account
 from cluster.operations.lifecycle import begin_ledger
 from cluster.setup import demo, system_accounts
 from cluster.setup.first_accounts import FirstAccount, create_accounts
-from kibubu_admin.access.certificates import TlsPaths
-from kibubu_admin.calls import Caller
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.access.certificates import TlsPaths
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.config import ConfigServicer
-from node.service.servicers.ledger import LedgerServicer
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.servicers.config import ConfigServicer
+from node.servicers.ledger import LedgerServicer
 from node.storage.tariff_files import load_tariffs
 from tests.service.one_node import PIN_KEY
 from tests.service.served import ServedNode, running

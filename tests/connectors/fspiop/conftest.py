@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from kibubu_process import http_client
+from kibubu_shared.process import http_client
 from tests.connectors.fspiop.rig import Scheme, running
 from tests.service.one_node import OneNode
 

@@ -6,7 +6,7 @@ import pytest
 
 from connectors.fspiop.payer import transfer_id_of
 from connectors.simulator.wallets import KIBUBU
-from kibubu_admin.reconciliation.statement import read_statement
+from kibubu_shared.admin.reconciliation.statement import read_statement
 from tests.service.one_node import raw
 from tests.service.products.rails.finance import Finance
 from tests.service.products.rails.hub import AMOUNT_MINOR

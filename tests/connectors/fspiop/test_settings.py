@@ -16,7 +16,7 @@ from connectors.config import load_config
 from connectors.fspiop.messages import Code, Error, PartyId, Registered, RegistrationResult
 from connectors.provider_http import Answer, ProviderHttp, Request
 from connectors.simulator.wallets import KIBUBU, SWITCH
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 from tests.connectors.fspiop.keys import key_files
 from tests.connectors.fspiop.rig import Scheme
 from tests.connectors.fspiop.test_receiving import ID

@@ -21,13 +21,13 @@ from kibubu.rails.v1.rails_pb2_grpc import RailsServiceStub
 
 from cluster.operations import lifecycle
 from cluster.setup.demo import CUSTOMERS, DEMO_PIN, OPENING_MINOR
-from kibubu_admin.access.certificates import tls_paths
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import find_leader
-from kibubu_admin.nodes.services import process_environment, start_service
 from kibubu_client import Client, TlsFiles, id_bytes, new_id
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.services import process_environment, start_service
 from tests.cluster.command import kibubu
 from tests.cluster.phone import balance_minor, wait_for
 from tests.connectors.fspiop import manual

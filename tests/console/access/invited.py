@@ -6,7 +6,7 @@ import re
 
 import pyotp
 
-from kibubu_admin.access import console_users
+from kibubu_shared.admin.access import console_users
 
 PASSWORD = "maji ya chai moto"
 WRONG_PASSWORD = "Wrong name or password"

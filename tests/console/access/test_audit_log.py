@@ -16,7 +16,7 @@ from console.database.audit_chain import hash_of
 from console.database.tables.access import trail
 from console.languages import say
 from console.records import Records
-from node.service.outputs.audit import console_anchors
+from node.outputs.audit import console_anchors
 from node.service.rpc.errors import InvalidRequestError
 from tests.console.database.released import released_file
 from tests.service.staff.desk import Desk

@@ -7,7 +7,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from console.access.factors import Secrets
 from console.access.roster import Member
-from kibubu_admin.access.console_users import CARE, ConsoleUser
+from kibubu_shared.admin.access.console_users import CARE, ConsoleUser
 
 
 def test_the_seal_stays_as_it_is_stored_for_no_row_says_its_cost(served):

@@ -11,7 +11,7 @@ from console.access.logins import Logins
 from console.access.roster import Member
 from console.database.tables import access
 from console.limits import IDLE_S, LOGIN_S, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
-from kibubu_admin.access.console_users import CARE, ConsoleUser
+from kibubu_shared.admin.access.console_users import CARE, ConsoleUser
 
 
 def member(name):

@@ -12,7 +12,7 @@ from console.app import ROUTES
 from console.database.tables.base import metadata
 from console.navigation import MENUS
 from console.operations import nodes
-from kibubu_admin.nodes.services import ClusterError
+from kibubu_shared.admin.nodes.services import ClusterError
 from tests.console.conftest import database_table
 from tests.console.fraud.test_reports import CASE, protect, report
 

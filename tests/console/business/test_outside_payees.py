@@ -6,7 +6,7 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 
 from console.business import accounts, payouts
-from kibubu_admin.access.console_users import BUSINESS
+from kibubu_shared.admin.access.console_users import BUSINESS
 from node.ledger.columns import AccountKind
 from tests.console.conftest import database_table
 from tests.service.api_keys.made import put_key

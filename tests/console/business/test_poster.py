@@ -10,8 +10,8 @@ from cluster.setup import demo_products
 from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
 from console.business import accounts, poster, settlement
 from node.ledger.columns import AccountKind
-from node.service.products.qr import codes
-from node.service.products.qr.terms import TERMS
+from node.products.qr import codes
+from node.products.qr.terms import TERMS
 from tests.console.office import _Caller
 from tests.service.api_keys.made import put_key
 from tests.service.products.qr.pictures import scanned

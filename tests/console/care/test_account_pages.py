@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 
 from console.web.templates import _phone
-from kibubu_admin.ids import new_id
+from kibubu_shared.admin.ids import new_id
 from node.ledger.columns import AccountKind
 from tests.console.conftest import database_table
 

@@ -1,7 +1,7 @@
 from console.care.accounts import TEMPORARY_PINS
-from kibubu_admin.calls import Caller
 from kibubu_client.errors import NotAppliedError
 from kibubu_client.reasons import METADATA, REASON_KEY
+from kibubu_shared.admin.calls import Caller
 from node.payments.pin import problem_with
 
 

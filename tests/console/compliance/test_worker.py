@@ -13,7 +13,7 @@ from console.database.tables.monitoring import compliance_cursor
 from console.feed_reading import ReadAhead
 from kibubu_client import AheadOfLogError, TlsFiles
 from kibubu_client.leader import LeaderCaller
-from node.service.outputs.feed import servicer
+from node.outputs.feed import servicer
 from tests.service.books import open_books
 from tests.service.one_node import START_NS
 

@@ -16,14 +16,14 @@ from cluster.operations import console_users, fraud_mode, lifecycle
 from cluster.operations.accounts import find_account
 from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup import demo
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import REVIEW, Layout, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import answers_http
-from kibubu_admin.nodes.services import start_service
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.country_clock import HOME
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import REVIEW, Layout, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import answers_http
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.cluster.command import kibubu
 from tests.cluster.phone import avoid_midnight, wait_for
 from tests.console.client import Client

@@ -11,8 +11,8 @@ from selenium.webdriver import ActionChains, Keys
 from cluster.operations import fraud_mode
 from cluster.setup import demo_products
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import ask_leader
-from kibubu_admin.ids import new_id
+from kibubu_shared.admin.calls import ask_leader
+from kibubu_shared.admin.ids import new_id
 from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -13,9 +13,9 @@ from console.compliance.monitoring.thresholds import Thresholds, ThresholdVersio
 from console.config import load_config
 from console.database.tables.cases import cases
 from console.records import Records
-from kibubu_admin.layout import REVIEW
-from kibubu_admin.nodes import processes
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin.layout import REVIEW
+from kibubu_shared.admin.nodes import processes
 from tests.cluster.phone import wait_for
 from tests.console.days.conftest import restart_console
 

@@ -16,11 +16,11 @@ from pypdf import PdfReader
 
 from cluster.chaos.faults.machine import FAKETIME
 from cluster.setup import demo
-from kibubu_admin.layout import NODE_IDS, REVIEW, Launch
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import answers_http
-from kibubu_admin.nodes.services import start_service
 from kibubu_client.country_clock import HOME
+from kibubu_shared.admin.layout import NODE_IDS, REVIEW, Launch
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import answers_http
+from kibubu_shared.admin.nodes.services import start_service
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster.phone import wait_for
 

@@ -5,9 +5,9 @@ import re
 import pytest
 
 from cluster.operations import lifecycle
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
-from kibubu_admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.diagnosis import wait_for_healthy_nodes
+from kibubu_shared.admin.nodes.health import find_leader
 from tests.cluster.phone import dial
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]

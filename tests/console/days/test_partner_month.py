@@ -13,7 +13,7 @@ from console.app import application
 from kibubu_client.country_clock import HOME
 from tests.console.conftest import HOST
 from tests.console.days.desk import Desk
-from tests.kibubu_tables.savings import saved
+from tests.kibubu_shared.tables.savings import saved
 from tests.service.products.rails.hub import BANK
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]

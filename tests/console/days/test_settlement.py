@@ -7,8 +7,8 @@ import pytest
 
 from cluster.operations import fraud_mode, lifecycle
 from cluster.operations.api_keys import all_keys
-from kibubu_admin.calls import operator_caller
-from kibubu_admin.layout import Layout, free_port_base
+from kibubu_shared.admin.calls import operator_caller
+from kibubu_shared.admin.layout import Layout, free_port_base
 from tests.console.days.conftest import Town
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]

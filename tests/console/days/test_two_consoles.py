@@ -16,13 +16,13 @@ from kibubu.staff.v1 import staff_pb2
 
 from console.config import load_config
 from console.records import Records
-from kibubu_admin.calls import ask_leader
-from kibubu_admin.ids import new_id
-from kibubu_admin.layout import PROJECT_ROOT, REVIEW, free_port_base
-from kibubu_admin.nodes import processes
-from kibubu_admin.nodes.health import answers_http
-from kibubu_admin.nodes.services import start_service
 from kibubu_client.country_clock import HOME
+from kibubu_shared.admin.calls import ask_leader
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import PROJECT_ROOT, REVIEW, free_port_base
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import answers_http
+from kibubu_shared.admin.nodes.services import start_service
 from tests.cluster.phone import wait_for
 from tests.console.days.test_finance import camt
 

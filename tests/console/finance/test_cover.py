@@ -10,7 +10,7 @@ from kibubu.rails.v1 import reconciliation_pb2
 from console.finance.balances import BalanceRow
 from console.finance.bank.coverage import latest_position
 from console.finance.cover import Queues, cover_of
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.console.finance.bank.desk import TODAY, Desk, statement
 from tests.service.products.rails.finance import Finance
 from tests.service.products.rails.test_reconciliation import PRICE, line, pay

@@ -16,7 +16,7 @@ from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import BATCH_TRANSFERS_MAX
-from node.service.products.treasury import interest as node
+from node.products.treasury import interest as node
 from tests.console.index.conftest import db, shared_index  # noqa: F401 (fixtures)
 
 DAY = 20_700

@@ -6,7 +6,7 @@ from kibubu.savings.v1 import savings_pb2 as pb
 from console.finance import savings
 from console.finance.balances import BalanceRow
 from console.web.context import RequestContext
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.vocabulary import AccountKind
 from tests.service.one_node import START_NS
 
 ANSWERS = {

@@ -7,8 +7,8 @@ import sqlalchemy as sa
 
 from console.database.tables import bank, bank_formats
 from console.finance.bank.table_store import UPLOAD_KEPT_NS, UPLOADS_MAX
-from kibubu_admin.access.console_users import FINANCE
-from kibubu_admin.ids import new_id
+from kibubu_shared.admin.access.console_users import FINANCE
+from kibubu_shared.admin.ids import new_id
 from tests.console.client import text_of
 from tests.console.conftest import database_table
 from tests.console.finance.bank import test_camt, test_mt940, test_table

@@ -19,12 +19,12 @@ from cluster.operations import payments
 from cluster.publishing.cloud_events import EventWriter
 from console.operations import uploads
 from fraud.ledger.replay import Replay
-from kibubu_admin.reports.books import statement as transfers_of
-from kibubu_admin.reports.customer_statement.pdf import write_pdf
-from kibubu_admin.reports.customer_statement.reading import CustomerStatement
-from kibubu_admin.reports.customer_statement.spreadsheet import write_csv
-from kibubu_admin.tables.documents import read_document
 from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.reports.books import statement as transfers_of
+from kibubu_shared.admin.reports.customer_statement.pdf import write_pdf
+from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement
+from kibubu_shared.admin.reports.customer_statement.spreadsheet import write_csv
+from kibubu_shared.admin.tables.documents import read_document
 from node.ledger import features
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
@@ -33,8 +33,8 @@ from tests.console.compliance.returns.filing import go_to, index_until_now, mont
 from tests.console.compliance.returns.test_monthly_return import decide, pay
 from tests.console.office import _Caller
 from tests.fraud.ledger.test_replay import entries, facts_of
-from tests.kibubu_admin.tables.test_documents import RATES
-from tests.kibubu_tables.savings import saved
+from tests.kibubu_shared.admin.tables.test_documents import RATES
+from tests.kibubu_shared.tables.savings import saved
 from tests.service.one_node import PIN
 from tests.service.town import Town
 from tests.ussd_edge.sms.events import WORDS_OF

@@ -6,7 +6,7 @@ import pytest
 from kibubu.review.v1 import review_pb2
 
 from console.web.context import RequestContext
-from kibubu_admin.access.analyst_tokens import new_token
+from kibubu_shared.admin.access.analyst_tokens import new_token
 from tests.console.client import text_of
 
 PAYMENT = "/payments/" + "01" * 16

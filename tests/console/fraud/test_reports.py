@@ -13,11 +13,11 @@ from kibubu.raft.v1.raft_pb2 import Command
 from console.compliance.monitoring.movements import movements_in
 from console.fraud.money_path import picture_of
 from console.web.flows import BOXES_MAX, OTHERS
-from kibubu_admin.calls import _as_call_error
+from kibubu_shared.admin.calls import _as_call_error
 from node.ledger.columns import AccountKind
+from node.products.rails import routes
 from node.protection_settings import Protection
 from node.service.payments import own_limits
-from node.service.products.rails import routes
 from node.service.settings.protection import TERMS
 from tests.console.client import text_of
 from tests.console.compliance.returns.filing import go_to, index_until_now, local_ns, monthly

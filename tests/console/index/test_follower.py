@@ -13,7 +13,7 @@ from console.index import follower, queries, search_index, writer
 from console.index.search_index import SearchIndex
 from kibubu_client import TlsFiles
 from kibubu_client.leader import LeaderCaller
-from node.service.outputs.feed import events, servicer
+from node.outputs.feed import events, servicer
 from tests.service.books import open_books
 from tests.service.one_node import START_NS
 

@@ -12,14 +12,14 @@ from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
 
 from console.index import bulk, partitions, queries, tables, writer
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind as Kind
 from node.ledger.statuses import TransferCode
+from node.outputs.feed import transfer_events
 from node.payments.plan import Leg, pack_chain
-from node.service.outputs.feed import transfer_events
-from node.service.products.treasury.interest import CODE as INTEREST
+from node.products.treasury.interest import CODE as INTEREST
 from tests.console.index.watched import DAY_S, Watched, rows, take
 from tests.service.every_kind.test_every_kind import ROWS
 from tests.service.every_kind.ways import CUSTOMER

@@ -7,10 +7,10 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from console.index import writer
 from node.ledger.columns import AccountKind, Column
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.ledger import LedgerServicer
+from node.servicers.ledger import LedgerServicer
 from tests.service import every_kind
 from tests.service.every_kind.all_ways import WAYS
 from tests.service.every_kind.circumstances import COLUMNS, Scene

@@ -9,7 +9,7 @@ from console.app import ROUTES
 from console.limits import PASSWORD_CHARACTERS_MAX, PASSWORD_CHARACTERS_MIN, WRONG_TRIES_MAX, WRONG_TRIES_S
 from console.login import login_pages
 from console.web import guards
-from kibubu_admin.access import console_users
+from kibubu_shared.admin.access import console_users
 from tests.console.access.invited import PASSWORD, WRONG_PASSWORD, actions, is_inside, login_of
 
 LETTERS = "twiga na ndovu " * 20

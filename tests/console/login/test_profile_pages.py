@@ -3,7 +3,7 @@
 import pytest
 
 from console.limits import LOGIN_S, WRONG_TRIES_MAX
-from kibubu_admin.access import console_users
+from kibubu_shared.admin.access import console_users
 from tests.console.access.invited import PASSWORD, actions, is_inside
 
 NEW = "ugali na sukuma wiki"

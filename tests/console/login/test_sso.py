@@ -8,7 +8,7 @@ import pytest
 
 from console.access.disabled_users import disable
 from console.database.transfer import lock_users
-from kibubu_admin.access import console_users
+from kibubu_shared.admin.access import console_users
 from tests.console.access.invited import actions, is_inside, login_of
 from tests.console.login.provider import Provider, new_key
 

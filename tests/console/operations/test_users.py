@@ -12,8 +12,8 @@ from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key, KeyAccount
 from cluster.commands.console import console as console_command
 from cluster.operations.console_users import invite as invite_by_command
 from console.operations.user_requests import command_for
-from kibubu_admin.access import console_users
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.access import console_users
+from kibubu_shared.admin.layout import Layout
 from tests.console.access.invited import Invited, is_inside
 from tests.console.conftest import database_table
 from tests.service.api_keys.made import put_key

@@ -7,8 +7,8 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from console.access import roster
 from console.web.context import RequestContext
-from kibubu_admin.access import console_users
 from kibubu_client.errors import NotAppliedError, UnknownOutcomeError
+from kibubu_shared.admin.access import console_users
 from tests.console.access.invited import Invited
 
 OUTLET = {"id": "07" * 16, "kind": "till", "number": "123456", "name": 'Duka "la" <Mama>'}

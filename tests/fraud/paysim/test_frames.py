@@ -10,7 +10,7 @@ import pytest
 from fraud.paysim.errors import DataError
 from fraud.paysim.reading import blocks
 from fraud.paysim.unpacking import readable
-from tests.kibubu_tables.savings import SAVINGS, saved
+from tests.kibubu_shared.tables.savings import SAVINGS, saved
 
 LOG = """step,type,amount,nameOrig,oldbalanceOrg,nameDest,oldbalanceDest,isFraud
 1,TRANSFER,1200.50,C1,5000,C2,0,0

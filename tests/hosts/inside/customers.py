@@ -117,7 +117,7 @@ async def main(action, *nodes):
     from cluster.clients import operator_client
     from cluster.environment import existing_layout
     from cluster.setup import demo
-    from kibubu_admin.calls import operator_caller
+    from kibubu_shared.admin.calls import operator_caller
 
     if action == "open":
         with operator_caller(existing_layout()) as caller:

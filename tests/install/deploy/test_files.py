@@ -14,7 +14,7 @@ import yaml
 
 from cluster.host import bundle, installing, releases
 from cluster.host.services import SERVICES
-from kibubu_process.extras import LIBRARIES, OF_SERVICE
+from kibubu_shared.process.extras import LIBRARIES, OF_SERVICE
 from tests.install.deploy.chart import (
     CHART,
     DEPLOY,

@@ -66,7 +66,7 @@ def test_an_image_runs_as_its_user_and_fails_a_command_that_needs_another_images
 
 @pytest.mark.unhurried
 def test_the_consoles_image_can_export_pdf_files(images, network):
-    check = "from kibubu_process import extras; print(extras.missing('pdf'))"
+    check = "from kibubu_shared.process import extras; print(extras.missing('pdf'))"
     assert network.run(*images.command(COMPOSE["review"]["image"], {}, {}), "python", "-c", check) == "[]\n"
 
 

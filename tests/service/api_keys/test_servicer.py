@@ -20,7 +20,7 @@ from node.service.approvals.proposals import Proposals
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.api_keys import KeysServicer
+from node.servicers.api_keys import KeysServicer
 from tests.service.limits.borders import at_most, text_of
 from tests.service.one_node import PIN_KEY, START_NS
 from tests.service.served import ServedNode, running

@@ -17,30 +17,30 @@ from kibubu.overdraft.v1 import overdraft_pb2
 from kibubu.rails.v1 import rails_pb2, reconciliation_pb2
 from kibubu.review.v1 import review_pb2
 
+from node.business_wiring import BusinessApi
+from node.installed import APPROVAL_POLICIES
 from node.ledger.columns import AccountFlag
+from node.products.customers.personal_data_servicer import PersonalDataServicer
+from node.products.fraud_reports.servicer import FraudReportsServicer
+from node.products.holdings.servicer import HoldingsServicer
+from node.products.overdraft.servicer import OverdraftServicer
+from node.products.rails.bank_accounts import BANK_ACCOUNT
+from node.products.rails.engine import OutgoingEngine
+from node.products.rails.reconciliation_servicer import ReconciliationServicer
+from node.products.rails.staff_servicer import RailsServicer
+from node.products.rails.take_backs import open_reviews
 from node.service.accounts.legal_holds import LEGAL_HOLD
 from node.service.approvals.proposals import ProposalPolicy, Proposals
 from node.service.approvals.summaries import Summary
-from node.service.business_wiring import BusinessApi
-from node.service.installed import APPROVAL_POLICIES
 from node.service.payments.stages.intake import order_of
-from node.service.products.customers.personal_data_servicer import PersonalDataServicer
-from node.service.products.fraud_reports.servicer import FraudReportsServicer
-from node.service.products.holdings.servicer import HoldingsServicer
-from node.service.products.overdraft.servicer import OverdraftServicer
-from node.service.products.rails.bank_accounts import BANK_ACCOUNT
-from node.service.products.rails.engine import OutgoingEngine
-from node.service.products.rails.reconciliation_servicer import ReconciliationServicer
-from node.service.products.rails.staff_servicer import RailsServicer
-from node.service.products.rails.take_backs import open_reviews
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.actors import Actor, write_for
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.config import ConfigServicer
 from node.service.settings.tariffs import TariffsInForce
+from node.servicers.config import ConfigServicer
 from tests.service.api_keys.made import put_key
 from tests.service.leader import holding
 from tests.service.one_node import PIN

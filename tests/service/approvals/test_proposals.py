@@ -21,11 +21,11 @@ from node.service.approvals.proposals import EXPIRY_DAYS
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.config import ConfigServicer
-from node.service.servicers.ledger import LedgerServicer
 from node.service.settings.kinds import KINDS
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.servicers.config import ConfigServicer
+from node.servicers.ledger import LedgerServicer
 from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 from tests.service.one_node import PIN_KEY, START_NS, raw

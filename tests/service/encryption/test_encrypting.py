@@ -11,9 +11,9 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger import encrypted_text
 from node.ledger.entry import MalformedEntryError
 from node.ledger.statuses import CommandStatus
+from node.products.customers.registration_state import CustomerStates
 from node.service.accounts.customer_records import CUSTOMER, ID_CLAIMS, REGISTRATION
 from node.service.approvals.proposals import PROPOSAL, Proposals
-from node.service.products.customers.registration_state import CustomerStates
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from node.storage.books import customer_keys
 from tests.service.encryption.steps import (

@@ -8,15 +8,15 @@ import pytest
 from kibubu.customers.v1.personal_data_pb2 import Person
 from kibubu.raft.v1 import raft_pb2
 
+from node.jobs import personal_data
+from node.jobs.personal_data import PersonalDataJob, keep_erasure_lists
 from node.ledger import encrypted_text
 from node.ledger.columns import AccountFlag
 from node.ledger.history import Erasure
+from node.products.customers.erasing import erasure_commands
+from node.products.customers.persons import find_person
+from node.products.customers.registration_state import CustomerStates
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION
-from node.service.jobs import personal_data
-from node.service.jobs.personal_data import PersonalDataJob, keep_erasure_lists
-from node.service.products.customers.erasing import erasure_commands
-from node.service.products.customers.persons import find_person
-from node.service.products.customers.registration_state import CustomerStates
 from node.service.rpc.errors import NotAppliedError
 from node.service.settings.key_files import KeyFileError
 from node.service.settings.master_key import ENCRYPTION, MasterKeyCheck, MasterKeyRunner

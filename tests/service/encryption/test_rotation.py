@@ -7,8 +7,8 @@ import asyncio
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from node.service.jobs import personal_data
-from node.service.products.customers.registration_state import CustomerStates
+from node.jobs import personal_data
+from node.products.customers.registration_state import CustomerStates
 from node.service.settings.key_files import KeyFileError
 from node.service.settings.master_key import MasterKeyCheck
 from node.storage.books.ledger_db import copy_ledger

@@ -8,12 +8,12 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
+from node.products.reversals.orders import propose_reversal
+from node.products.savings import orders as savings
 from node.service.payments.stages.outcome import refusal
-from node.service.products.reversals.orders import propose_reversal
-from node.service.products.savings import orders as savings
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.payments import PaymentsServicer
+from node.servicers.payments import PaymentsServicer
 from tests.service.every_kind.by_key import ByKey
 from tests.service.every_kind.by_overdraft import Repayment
 from tests.service.every_kind.by_partner import FromPartner, ToInstitution

@@ -7,14 +7,14 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.consents.v1.consents_pb2 import ApproveConsentRequest
 from kibubu.consents.v1.consents_pb2_grpc import add_ConsentsServiceServicer_to_server
 
+from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.service.business_wiring import BusinessApi
+from node.products.mandates.store import ConsentStore
 from node.service.operations import operation_ids, stored
 from node.service.operations.operation_ids import IdSecret
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stored import StoredPayments
-from node.service.products.mandates.store import ConsentStore
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from tests.service.api_keys.made import put_key

@@ -5,15 +5,15 @@ from __future__ import annotations
 from kibubu.rails.v1 import rails_pb2 as pb
 from prometheus_client import CollectorRegistry
 
+from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import Signer
-from node.service.business_wiring import BusinessApi
+from node.products.rails import routes
+from node.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
+from node.products.rails.engine import OutgoingEngine
+from node.products.rails.incoming import IncomingPayments
 from node.service.product import NodeParts
-from node.service.products.rails import routes
-from node.service.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
-from node.service.products.rails.engine import OutgoingEngine
-from node.service.products.rails.incoming import IncomingPayments
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier

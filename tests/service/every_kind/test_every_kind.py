@@ -12,9 +12,9 @@ import pytest
 
 from node.ledger.columns import AccountKind
 from node.payments.kinds import CHECK_BALANCE, KINDS
-from node.service.products.pay_requests.terms import PAY_REQUEST_OF_BILLER
-from node.service.products.reversals.terms import REVERSAL_BY_OPERATOR, REVERSAL_BY_PAYER
-from node.service.products.vouchers.terms import VOUCHER_TO_ACCOUNT
+from node.products.pay_requests.terms import PAY_REQUEST_OF_BILLER
+from node.products.reversals.terms import REVERSAL_BY_OPERATOR, REVERSAL_BY_PAYER
+from node.products.vouchers.terms import VOUCHER_TO_ACCOUNT
 from node.warm_up import warm_up
 from tests.service.every_kind.all_ways import WAYS
 from tests.service.every_kind.circumstances import COLUMNS, LEFT, SLEEP_S, Scene

@@ -11,11 +11,10 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
-from node.service.payments.stages.outcome import refusal
-from node.service.products.airtime.delivery import AirtimeRunner
-from node.service.products.airtime.providers import SimulatedProvider
-from node.service.products.bulk.batches import Batches
-from node.service.products.bulk.documents import (
+from node.products.airtime.delivery import AirtimeRunner
+from node.products.airtime.providers import SimulatedProvider
+from node.products.bulk.batches import Batches
+from node.products.bulk.documents import (
     decision_command,
     header_of,
     lines_of,
@@ -24,8 +23,9 @@ from node.service.products.bulk.documents import (
     put,
     rows_in,
 )
-from node.service.products.bulk.servicer import BulkServicer
-from node.service.products.pay_requests.requests import PayRequests
+from node.products.bulk.servicer import BulkServicer
+from node.products.pay_requests.requests import PayRequests
+from node.service.payments.stages.outcome import refusal
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from tests.service.leader import Leader

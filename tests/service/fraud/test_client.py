@@ -15,7 +15,7 @@ import pytest
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from kibubu_admin.access.certificates import TlsPaths, ensure_certificates, tls_paths
+from kibubu_shared.admin.access.certificates import TlsPaths, ensure_certificates, tls_paths
 from node.ledger import features
 from node.ledger.statuses import FraudDecision
 from node.service.fraud import client as fraud_client

@@ -23,6 +23,8 @@ from node.ledger.columns import AccountKind
 from node.ledger.features import FEATURE_NAMES, FEATURE_SCHEMA
 from node.ledger.statuses import Status, TransferCode
 from node.payments.tariffs import DatedTariffs, tariff_of
+from node.products.fraud_review.lists import rules_with
+from node.products.fraud_review.verdicts import analysts_needed
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.config import _fraud_rules
 from node.service.config_file import Fraud
@@ -31,8 +33,6 @@ from node.service.fraud.rules import rules_of
 from node.service.fraud.thresholds import Thresholds, thresholds_from
 from node.service.payments.calls import response_of
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.products.fraud_review.lists import rules_with
-from node.service.products.fraud_review.verdicts import analysts_needed
 from node.service.settings.changes import DocumentChanges
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from tests.service.leader import Leader

@@ -15,11 +15,11 @@ from kibubu.admin.v1 import admin_pb2
 
 from cluster.cli import main
 from cluster.operations.archive import Archives
-from kibubu_admin.calls import Caller
-from kibubu_process import extras
-from kibubu_process.config import ConfigError
-from node.service.jobs import archiving
-from node.service.jobs.archiving import Archiver
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.process import extras
+from kibubu_shared.process.config import ConfigError
+from node.jobs import archiving
+from node.jobs.archiving import Archiver
 from tests.service.served import running
 from tests.service.test_export import Served
 from tests.storage.archive.moved import files_of, in_lmdb, move, oldest_file, three_days

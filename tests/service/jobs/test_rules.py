@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
+from node.jobs.rules import RulesRunner
 from node.ledger import ruleset
 from node.payments import keyed_receipts
 from node.payments.plan import derived_id
 from node.service.fraud import mode
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import thresholds_in_force
-from node.service.jobs.rules import RulesRunner
 from tests.service.leader import Leader
 from tests.service.one_node import PIN_KEY, OneNode
 
@@ -56,7 +56,7 @@ async def test_request_id_that_another_command_took_does_not_block_a_version(nod
 
 
 async def test_refused_version_is_not_proposed_again(node: OneNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.jobs.rules.AUTHOR", "")
+    monkeypatch.setattr("node.jobs.rules.AUTHOR", "")
     runner = RulesRunner(node, node.store, Leader(node).admission, lambda: 2, lambda: PIN_KEY)
     assert [await runner.look() for _ in range(3)] == [False] * 3
     assert node.store.applied_position == 1

@@ -9,10 +9,10 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import REPLY
+from node.outputs.feed import outbox_progress
+from node.products.bulk import batches, problems
+from node.products.bulk.documents import StoredRow
 from node.service.api_keys import keys
-from node.service.outputs.feed import outbox_progress
-from node.service.products.bulk import batches, problems
-from node.service.products.bulk.documents import StoredRow
 from node.service.rpc import codec
 from node.service.settings import revoked_certificates
 from node.service.statements import trial_balance

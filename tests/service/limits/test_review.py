@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from kibubu.review.v1 import review_pb2 as pb
 
+from node.products.fraud_review.verdicts import OPINIONS, OPINIONS_MAX, Opinion, command_for
 from node.service import limits
-from node.service.products.fraud_review.verdicts import OPINIONS, OPINIONS_MAX, Opinion, command_for
 from node.service.rpc.errors import InvalidRequestError
 from tests.service.limits.borders import at_most, text_of
 from tests.service.products.fraud_review.test_servicer import RELEASE, Office, certificates, office, warm

@@ -12,7 +12,7 @@ from kibubu.consents.v1.consents_pb2_grpc import add_ConsentsServiceServicer_to_
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
 from tests.service.one_node import PIN
 from tests.service.operations.shop import Context, Shop, named
 from tests.service.town import CURRENCY, Party

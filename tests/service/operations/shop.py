@@ -13,11 +13,11 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 
+from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
-from node.service.business_wiring import BusinessApi
+from node.products.pay_requests.servicer import PayRequestsServicer
 from node.service.operations import stored
 from node.service.payments.order import Order
-from node.service.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from tests.service.api_keys.made import put_key

@@ -16,13 +16,13 @@ from node.ledger.features import HOUR_NS
 from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import FraudDecision, Question
 from node.payments.pin import stored_verifier
+from node.products.fraud_review.verdicts import Opinion, Verdicts
 from node.service.accounts import customer_records
 from node.service.accounts.pin_origin import note_of_change
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PROOF_NUMBERS_MAX
 from node.service.payments.history import id_of
-from node.service.products.fraud_review.verdicts import Opinion, Verdicts
 from node.warm_up import warm_up
 from tests.service.one_node import OneNode
 from tests.service.payments.test_challenges import Asking

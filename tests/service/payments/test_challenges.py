@@ -17,22 +17,22 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.records import answered_id
 from node.ledger.statuses import Answer, FraudDecision, PaymentStatus, Question
+from node.outputs.feed.events import FeedReader
 from node.payments.challenges import ANSWER_S, evaluate_answer, question_for
+from node.products.fraud_review.labels import Labels
+from node.products.fraud_review.queue import ReviewQueue
+from node.products.fraud_review.verdicts import Opinion, Verdicts
+from node.products.reversals.orders import propose_reversal
+from node.products.reversals.review import pending_reversals
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
-from node.service.outputs.feed.events import FeedReader
 from node.service.payments.history import id_of
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.intake import order_of
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stops import PaymentStops
 from node.service.payments.stored import StoredPayments
-from node.service.products.fraud_review.labels import Labels
-from node.service.products.fraud_review.queue import ReviewQueue
-from node.service.products.fraud_review.verdicts import Opinion, Verdicts
-from node.service.products.reversals.orders import propose_reversal
-from node.service.products.reversals.review import pending_reversals
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.tariff_files import load_tariffs

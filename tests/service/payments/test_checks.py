@@ -8,11 +8,11 @@ import pytest
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.payments.v1 import payments_pb2 as p
 
+from node.installed import PRODUCTS
 from node.ledger import fraud_stops
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import FraudDecision
 from node.protection import DAY_NS
-from node.service.installed import PRODUCTS
 from node.service.payments import id_checks, own_limits
 from node.service.payments.calls import unpacked
 from node.service.payments.pipeline import PaymentPipeline

@@ -16,16 +16,16 @@ from fraud.model import SHIPPED, load_model
 from node.ledger.columns import AccountKind, Column
 from node.ledger.features import HOUR_NS
 from node.ledger.statuses import FraudDecision, Question
+from node.products.airtime.delivery import AirtimeRunner
+from node.products.airtime.providers import SimulatedProvider
+from node.products.rails import routes
+from node.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
 from node.service.accounts import customer_records
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.payments.challenges import payee_endings
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.intake import order_of
-from node.service.products.airtime.delivery import AirtimeRunner
-from node.service.products.airtime.providers import SimulatedProvider
-from node.service.products.rails import routes
-from node.service.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.leader import SENT, Check, Leader, available_minor
 from tests.service.one_node import PIN, OneNode

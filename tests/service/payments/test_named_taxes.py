@@ -12,16 +12,16 @@ from kibubu.screens.v1.screens_pb2 import ReadResponse
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
+from node.outputs.feed import transfer_events
 from node.payments.plan import Leg, pack_chain, pack_legs, pack_verdict
 from node.payments.tariffs import KIND_NAMES, DatedTariffs, Fee, tariff_of
 from node.payments.taxes import TAX_MARK
+from node.products.reversals.orders import propose_reversal
 from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX
-from node.service.outputs.feed import transfer_events
 from node.service.payments.calls import unpacked
 from node.service.payments.stages import posting
 from node.service.payments.stages.intake import order_or_result
-from node.service.products.reversals.orders import propose_reversal
-from node.service.servicers.screens.quotes import Quotes
+from node.servicers.screens.quotes import Quotes
 from tests.service import every_kind
 from tests.service.every_kind.circumstances import COLUMNS
 from tests.service.every_kind.test_every_kind import ROWS, _scene

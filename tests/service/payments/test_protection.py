@@ -15,6 +15,8 @@ from node.ledger import fraud_stops
 from node.ledger.columns import Column
 from node.ledger.statuses import FraudDecision
 from node.payments.kinds import KINDS
+from node.products.rails import orders
+from node.products.rails.destinations import PartnerQuote
 from node.protection import DAY_NS, PROTECTION_MODEL_VERSION
 from node.service.accounts.customer_records import PIN_CHANGE
 from node.service.accounts.pin_origin import note_of_change
@@ -24,8 +26,6 @@ from node.service.payments.calls import unpacked
 from node.service.payments.order import Request, Signing
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.intake import order_of
-from node.service.products.rails import orders
-from node.service.products.rails.destinations import PartnerQuote
 from node.service.settings.protection import DOCUMENT, TERMS
 from tests.service.leader import SENT, Check
 from tests.service.one_node import PIN, PIN_KEY, raw

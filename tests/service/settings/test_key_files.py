@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from cluster.setup.config_files import prepare
-from kibubu_admin.access.certificates import write_secret
-from kibubu_admin.layout import Layout
+from kibubu_shared.admin.access.certificates import write_secret
+from kibubu_shared.admin.layout import Layout
 from node.service.config import NodeConfig, load_config
 from node.service.settings.key_files import KeyFileError, read_master_keys
 

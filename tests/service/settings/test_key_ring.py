@@ -11,17 +11,17 @@ from kibubu.ledger.v1.ledger_pb2 import AccountUpdate, UpdateAccountsRequest
 from kibubu.payments.v1.payments_pb2 import ChangePinRequest
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_admin.access.certificates import write_secret
-from kibubu_process.pin_key_file import content_of, fingerprint_of
+from kibubu_shared.admin.access.certificates import write_secret
+from kibubu_shared.process.pin_key_file import content_of, fingerprint_of
 from node.ledger.tiers import NS
+from node.outputs.callbacks.records import SALTS
+from node.outputs.callbacks.signing import next_salts, signing_keys
 from node.payments import pin as pin_rules
 from node.payments.rates import VALID_S_MAX
+from node.products.vouchers.orders import secret_of
 from node.service.api_keys.keys import Keys
 from node.service.api_keys.limits import TOKEN_LIFETIME_S
-from node.service.outputs.callbacks.records import SALTS
-from node.service.outputs.callbacks.signing import next_salts, signing_keys
 from node.service.payments.view import LedgerView
-from node.service.products.vouchers.orders import secret_of
 from node.service.settings.key_files import KeyFileError
 from node.service.settings.key_ring import KEY, ON_ITS_WAY_S, PIN_KEY_FINGERPRINT
 from node.service.settings.pin_key import KeyFile, PinKeyCheck

@@ -31,7 +31,7 @@ def withdraw(node: OneNode, name: str, good_from: datetime.datetime = PUT) -> No
 async def test_a_withdrawn_certificate_opens_nothing_and_its_successor_is_taken_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.service.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.01)
+    monkeypatch.setattr("node.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.01)
     async with open_books(tmp_path) as books:
         issue, address = books.authority.issue, books.address
         paths = issue("operator", "amina", BEFORE)

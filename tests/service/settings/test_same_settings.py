@@ -9,9 +9,9 @@ from prometheus_client import CollectorRegistry
 
 from node.consensus.peer_settings import PeerSettings
 from node.payments.tariffs import DatedTariffs, tariff_of
+from node.products.remittances.rate_ages import RateAges
 from node.service.config import NodeConfig, TlsPaths
-from node.service.products.remittances.rate_ages import RateAges
-from node.service.setting_digests import SAME, SettingsCollector, settings_of
+from node.setting_digests import SAME, SettingsCollector, settings_of
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 from tests.service.one_node import START_NS, OneNode
 from tests.service.taxed import TAXED

@@ -11,19 +11,19 @@ from kibubu.config.v1 import config_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.staff.v1 import staff_pb2
 
+from node.installed import APPROVAL_POLICIES
+from node.outputs.feed.events import FeedReader
+from node.products.bulk.batches import Batches
+from node.products.bulk.servicer import BulkServicer
 from node.service.api_keys.keys import Keys
-from node.service.installed import APPROVAL_POLICIES
-from node.service.outputs.feed.events import FeedReader
-from node.service.products.bulk.batches import Batches
-from node.service.products.bulk.servicer import BulkServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.api_keys import KeysServicer
-from node.service.servicers.config import ConfigServicer
-from node.service.servicers.ledger import LedgerServicer
-from node.service.servicers.staff import StaffServicer
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.servicers.api_keys import KeysServicer
+from node.servicers.config import ConfigServicer
+from node.servicers.ledger import LedgerServicer
+from node.servicers.staff import StaffServicer
 from tests.service.one_node import PIN_KEY
 from tests.service.street import Context, Street
 

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from kibubu_admin import vocabulary
-from node.service.products.treasury import interest
+from kibubu_shared.admin import vocabulary
+from node.products.treasury import interest
 from node.service.rpc import roles
 from node.service.rpc.auth import STREAMED, RoleChecks
 from tests.service.street import AbortedError, Context

@@ -8,7 +8,7 @@ from typing import Any
 
 from kibubu.ledger.v1 import ledger_pb2
 
-from kibubu_admin.reports.customer_statement.reading import CustomerStatement, Totals
+from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement, Totals
 from node.ledger.columns import AccountKind
 from node.service.statements.pages import customer_page
 from node.service.statements.periods import balance_at

@@ -15,7 +15,7 @@ from node.service.limits import ARCHIVED_ENTRIES_MAX
 from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.ledger import LedgerServicer
+from node.servicers.ledger import LedgerServicer
 from node.storage.archive.catalog import ArchiveError
 from tests.ledger.building import joined
 from tests.service.one_node import PIN_KEY, OneNode, raw

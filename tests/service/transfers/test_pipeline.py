@@ -20,12 +20,12 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, PaymentKind, Status, TransferCode
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
+from node.products.fraud_review.queue import ReviewQueue
+from node.products.fraud_review.verdicts import verdict_of
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import SCORING_ROUNDS_MAX
-from node.service.products.fraud_review.queue import ReviewQueue
-from node.service.products.fraud_review.verdicts import verdict_of
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics

@@ -12,9 +12,9 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
+from node.products.reversals.orders import propose_reversal
 from node.service.payments.history import id_of
 from node.service.payments.stages.intake import order_of
-from node.service.products.reversals.orders import propose_reversal
 from node.service.transfers import reservation_owners as raw_ends
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.warm_up import warm_up

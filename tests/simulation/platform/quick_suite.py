@@ -11,7 +11,7 @@ from io import StringIO
 
 import pytest
 
-import node.service.installed  # noqa: F401 (loaded once, for all child processes)
+import node.installed  # noqa: F401 (loaded once, for all child processes)
 from tests.simulation.platform.planted import FAULTS, plant
 
 ELSEWHERE = {  # the tests of functions that their own package's tests do not cover

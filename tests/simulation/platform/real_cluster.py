@@ -30,16 +30,16 @@ from cluster.chaos.preload import Preload
 from cluster.chaos.testbed import open_testbed
 from cluster.operations import inspection
 from cluster.setup import config_files
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_admin.calls import method_for
-from kibubu_admin.layout import CLUSTER_ID, FRAUD, NODE_IDS, Layout
-from kibubu_admin.nodes.health import listens
-from kibubu_admin.nodes.services import start_service
 from kibubu_client.attempts import MAYBE_HAPPENED, failure_of
 from kibubu_client.channels import COMMAND_TO_NODE, TlsIdentity
-from kibubu_process.tasks import cancel_all
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.calls import method_for
+from kibubu_shared.admin.layout import CLUSTER_ID, FRAUD, NODE_IDS, Layout
+from kibubu_shared.admin.nodes.health import listens
+from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.process.tasks import cancel_all
+from node import assembly  # noqa: F401  # It loads the descriptors of all services.
 from node.ledger.ruleset import NEWEST
-from node.service import assembly  # noqa: F401  # It loads the descriptors of all services.
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from tests.simulation.calls import CallError
 from tests.simulation.clock import EPOCH_NS

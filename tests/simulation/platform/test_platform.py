@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from node.service.installed import PRODUCTS
+from node.installed import PRODUCTS
 from node.storage import backup
 from tests.simulation.platform.planted import FAULTS, plant
 from tests.simulation.platform.workloads import WORKLOADS

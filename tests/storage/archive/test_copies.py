@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kibubu_process.restic import BackupError
+from kibubu_shared.process.restic import BackupError
 from node.storage.archive import files
 from node.storage.archive.catalog import ArchiveError
 from node.storage.backup import restore, take

@@ -12,8 +12,8 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_REVERSAL
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
 from node.ledger.records import TransferFlag
+from node.outputs.feed.events import FeedReader
 from node.payments.receipts import parse_receipt
-from node.service.outputs.feed.events import FeedReader
 from node.service.payments.stored import StoredPayments
 from node.service.statements import trial_balance
 from node.service.statements.periods import balance_at, statement_page

@@ -14,7 +14,7 @@ from kibubu.consents.v1.consents_pb2 import DUE_DAY_LAST_FRIDAY
 from prometheus_client import CollectorRegistry
 
 from node.ledger.columns import AccountKind
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
 from tests.api_edge.running import Api, running_api
 from tests.service.one_node import PIN
 from tests.service.operations.instruments import CODE, LINK, MANDATE, asking

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from kibubu_admin.access.certificates import tls_paths
 from kibubu_client import Client, TlsFiles
-from kibubu_process.config import ConfigError
+from kibubu_shared.admin.access.certificates import tls_paths
+from kibubu_shared.process.config import ConfigError
 from tests.ussd_edge.edge import KEY, PIN, Node, running_node
 from tests.ussd_edge.message_centre import HANGS_UP, MESSAGE_REFERENCE, SESSION_INFO, SILENT, Submitted
 from tests.ussd_edge.phone import HOME

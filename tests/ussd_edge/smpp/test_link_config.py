@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_process.config import ConfigError
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.process.config import ConfigError
 from tests.ussd_edge.message_centre import DELIVER, HEADER, RESPONSE, SUBMIT
 from tests.ussd_edge.smpp.by_hand import by_hand, deliver_sm
 from tests.ussd_edge.smpp.test_deliver_sm import STEP

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from cluster.setup.config_files import prepare
-from kibubu_admin.layout import Layout
 from kibubu_client.country_clock import Clock
-from kibubu_process.config import ConfigError
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.process.config import ConfigError
 from ussd_edge.sms.config import load_config
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink

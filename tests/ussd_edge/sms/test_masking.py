@@ -7,7 +7,7 @@ import pytest
 from kibubu.feed.v1 import feed_pb2
 
 from kibubu_client.phones import national
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
 from tests.console.index.watched import Watched
 from tests.ussd_edge.sms.events import WORDS_OF
 from ussd_edge.sms.formatting import GRAMMARS, SmsFormatters, Style

@@ -228,7 +228,7 @@ async def test_killed_at_any_moment_it_forgets_nothing(books: Books, tmp_path: P
 async def test_a_new_outbox_begins_with_today_unless_told_otherwise(
     books: Books, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.service.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.02)
+    monkeypatch.setattr("node.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.02)
     await books.pay(1)
     gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     async with running(books, book, gateway, from_beginning=False):
@@ -261,7 +261,7 @@ async def test_old_news_is_not_told(books: Books, tmp_path: Path) -> None:
 
 async def test_a_wrong_clock_throws_nothing_away(books: Books, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of this machine: 25 hours ahead. Before a node was heard nobody knows, and the text waits."""
-    monkeypatch.setattr("node.service.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.02)
+    monkeypatch.setattr("node.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.02)
     await books.pay(1)
     gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     waits = Sms("1.0.payer", "254712000003", "hello", books.now_ns)
@@ -289,7 +289,7 @@ async def test_a_slow_answer_holds_one_sender_only(books: Books, tmp_path: Path)
 
 
 async def test_a_new_outbox_may_begin_at_a_time(books: Books, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.02)
+    monkeypatch.setattr("node.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.02)
     for number in range(1, 7):
         books.now_ns += 60 * 10**9
         await books.pay(number)
@@ -320,7 +320,7 @@ async def test_an_outbox_that_hears_no_node_says_since_when(books: Books, tmp_pa
 
 async def test_no_more_is_read_than_can_wait(books: Books, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ussd_edge.sms.outbox.WAITING_MAX", 4)
-    monkeypatch.setattr("node.service.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", 1)
+    monkeypatch.setattr("node.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", 1)
     for number in range(1, 9):
         await books.pay(number)
     gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")

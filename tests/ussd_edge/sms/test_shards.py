@@ -106,7 +106,7 @@ async def test_no_text_is_lost_or_repeated_when_the_number_of_shards_changes(
     books: Books, hosts, counts: tuple[int, ...], monkeypatch: pytest.MonkeyPatch  # noqa: F811
 ) -> None:  # fmt: skip
     """The hosts take turns, so each finds its own files behind. Each leaves a text to the next."""
-    monkeypatch.setattr("node.service.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", 1)
+    monkeypatch.setattr("node.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", 1)
     owed: list[str] = []
     for turn, count in enumerate(counts):
         host = hosts[turn % 2]

@@ -15,7 +15,7 @@ from urllib.parse import quote_plus, urlencode
 import aiohttp
 from yarl import URL
 
-from kibubu_process.http_client import open_session
+from kibubu_shared.process.http_client import open_session
 from ussd_edge.sms.interface import (
     OnPart,
     Sms,

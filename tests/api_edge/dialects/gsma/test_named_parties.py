@@ -6,13 +6,13 @@ import pytest
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE
 
 from api_edge import request as request_module
+from node.outputs.feed.events import FeedReader
+from node.products.bulk import api_rows
+from node.products.fraud_review.queue import FRAUD
+from node.products.fraud_review.verdicts import Opinion, Verdicts
 from node.service.fraud.thresholds import thresholds_in_force
-from node.service.outputs.feed.events import FeedReader
 from node.service.payments.blocked_parties import name_marks
 from node.service.payments.named_parties import HELD_S, NAMED
-from node.service.products.bulk import api_rows
-from node.service.products.fraud_review.queue import FRAUD
-from node.service.products.fraud_review.verdicts import Opinion, Verdicts
 from node.service.rpc.errors import InvalidRequestError
 from tests.api_edge.dialects.gsma.caller import ids
 from tests.api_edge.running import auth_of

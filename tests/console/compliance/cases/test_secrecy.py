@@ -13,7 +13,7 @@ from console.app import ROUTES
 from console.compliance.cases import evidence
 from console.database.tables import metadata
 from console.database.transfer import export_file
-from kibubu_admin.vocabulary import CONSOLE_ROLES
+from kibubu_shared.admin.vocabulary import CONSOLE_ROLES
 
 OTHER_ROLES = [role for role in CONSOLE_ROLES if role != "compliance"]
 OWN_LOGIN = {"/logout", "/me/password", "/me/passkey"}

@@ -12,7 +12,7 @@ from console.database.tables import metadata
 from console.erasure import Erasures
 from console.index.tables import accounts, erasures
 from console.web.context import RequestContext
-from kibubu_admin.vocabulary import AccountKind
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.service.accounts.sub_accounts import opening
 from tests.console.compliance.officer import DRAFT, SCHEMA_FILE
 from tests.console.conftest import database_table

@@ -2,7 +2,7 @@ import pytest
 
 from console.compliance.goaml.profile import SAMPLE, read_profile
 from console.compliance.goaml.schema import SCHEMA_BYTES_MAX, SchemaError, load_schema
-from kibubu_process.config import ConfigError
+from kibubu_shared.process.config import ConfigError
 
 XSD = '<xs:schema xmlns:xs="http://www.w3.org/2001/XMLSchema">{}</xs:schema>'
 REPORT = '<xs:element name="report" type="xs:string"/>'

@@ -14,8 +14,8 @@ from console.database.tables.cases import cases
 from console.index.tables import place_of
 from console.records import Records
 from node.ledger.columns import AccountKind
-from node.service.products.compliance.owners import account_owners
-from node.service.products.customers.public import CustomerStates
+from node.products.compliance.owners import account_owners
+from node.products.customers.public import CustomerStates
 from tests.console.index.watched import Watched
 from tests.service.one_node import START_NS
 from tests.service.products.customers.counter import OTHER_PHONE, OWN_PIN, PHONE, Counter

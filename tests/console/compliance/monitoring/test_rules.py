@@ -13,8 +13,8 @@ from console.compliance.monitoring.movements import HELD, RELEASED, Movement
 from console.compliance.monitoring.rules import CASH_ENTRIES_MAX, DAY_S, HOUR_S, Rules
 from console.compliance.monitoring.thresholds import ENTRIES_MAX, Thresholds, ThresholdVersion, sample_for
 from console.index.tables import place_of, position_and_offset
-from kibubu_admin.vocabulary import AccountKind
 from kibubu_client.currencies import CURRENCIES
+from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.statuses import PaymentKind as Kind
 
 MIDNIGHT_S = 1_799_960_400  # 15 January 2027 in Nairobi

@@ -11,8 +11,8 @@ from console.compliance.returns.figures import Month
 from console.compliance.returns.tie_out import tie_out
 from console.index import queries
 from console.index.search_index import SearchIndex
-from kibubu_admin.reports.books import TrialRow
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.reports.books import TrialRow
 from tests.console.index.watched import Watched
 from tests.service.every_kind.test_every_kind import CELLS
 from tests.service.town import KES, UGX

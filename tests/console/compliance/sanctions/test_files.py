@@ -13,7 +13,7 @@ from console.compliance.sanctions import lists
 from console.compliance.sanctions.entries import Born, Entry, SanctionsList, read_born, years
 from console.compliance.sanctions.files import read_list
 from console.records import Records
-from kibubu_tables.problems import TableError
+from kibubu_shared.tables.problems import TableError
 
 SAMPLES = Path(__file__).with_name("samples")
 

@@ -15,12 +15,12 @@ from console.database import schema
 from console.database.tables.cases import case_alerts, cases
 from console.database.tables.sanctions import sanctions_freezes, sanctions_progress
 from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.products.customers.public import CustomerStates
+from node.products.rails import routes
+from node.products.rails.incoming import IncomingPayments
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
 from node.service.payments.blocked_parties import BLOCK, Block, BlockedParties
 from node.service.product import NodeParts
-from node.service.products.customers.public import CustomerStates
-from node.service.products.rails import routes
-from node.service.products.rails.incoming import IncomingPayments
 from tests.console.compliance.test_worker import books, until, working  # noqa: F401
 
 pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler

@@ -14,8 +14,8 @@ from console.finance.bank.matching import EPOCH
 from console.finance.bank.scope import Scope
 from console.finance.bank.statement import BankLine, Statement
 from console.index.tables import issues
-from kibubu_admin.ids import new_id
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.ids import new_id
 
 KES = currency_of("KES")
 TODAY = 30

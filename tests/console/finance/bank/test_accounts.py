@@ -9,7 +9,7 @@ import pytest
 from console.finance.bank.accounts import BANK_ACCOUNTS_MAX
 from console.finance.bank.statement import BankLine
 from console.limits import MATCH_DAYS_MAX
-from kibubu_tables.problems import TableError
+from kibubu_shared.tables.problems import TableError
 from tests.console.finance.bank.desk import TODAY, day, statement
 
 WEEK = statement(100, (2, 50), (3, 7), (3, 7), (5, -20), (6, 30))  # closes with 174

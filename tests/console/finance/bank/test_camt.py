@@ -8,7 +8,7 @@ from console.finance.bank import camt
 from console.finance.bank.camt import STATEMENTS_MAX, camt_pages, is_xml
 from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement, joined_pages
 from console.limits import BANK_LINES_MAX
-from kibubu_tables.problems import TableError
+from kibubu_shared.tables.problems import TableError
 
 
 def read_camt(content):

@@ -14,9 +14,9 @@ from console.finance.bank.reports import Reports
 from console.index.search_index import SearchIndex
 from console.limits import STATEMENT_AGE_DAYS_MAX
 from console.records import Records
-from kibubu_admin.ids import new_id
-from kibubu_admin.vocabulary import AccountKind
-from kibubu_tables.problems import TableError
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.vocabulary import AccountKind
+from kibubu_shared.tables.problems import TableError
 from tests.console.finance.bank.desk import TODAY, Desk, day, statement
 from tests.console.finance.bank.test_camt import balance, document, entry, read_camt, stmt
 

@@ -9,7 +9,7 @@ from connectors.iso20022.notifications import read_deposits
 from connectors.simulator.bank import TRUST_ACCOUNT
 from console.errors import RefusedError
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, TAKEN, BankEvidence
-from kibubu_admin.ids import new_id
+from kibubu_shared.admin.ids import new_id
 from tests.connectors.test_iso20022 import detail, entry, notification
 from tests.console.finance.bank import test_camt as camt
 from tests.console.finance.bank.desk import day, ids, statement

@@ -7,10 +7,10 @@ import pytest
 
 from console.finance.bank import files
 from console.finance.bank.files import read_statements
-from kibubu_tables import limits
-from kibubu_tables.problems import TableError
+from kibubu_shared.tables import limits
+from kibubu_shared.tables.problems import TableError
 from tests.console.finance.bank import test_camt, test_mt940, test_table
-from tests.kibubu_tables.savings import workbook
+from tests.kibubu_shared.tables.savings import workbook
 
 
 def archive(members, method=zipfile.ZIP_DEFLATED):

@@ -14,8 +14,8 @@ from console.finance.bank.matches import Filter, Matches
 from console.index.search_index import SearchIndex
 from console.limits import ADJUSTMENT_DAYS_MAX, MATCH_DAYS_MAX
 from console.records import Records
-from kibubu_admin.ids import new_id
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin.ids import new_id
 from tests.console.database.released import released_file
 from tests.console.finance.bank.desk import Desk, day, ids, statement
 

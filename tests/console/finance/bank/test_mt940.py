@@ -6,7 +6,7 @@ import pytest
 
 from console.finance.bank.files import read_statements
 from console.finance.bank.statement import BankLine, Statement
-from kibubu_tables.problems import TableError
+from kibubu_shared.tables.problems import TableError
 
 HEAD = ":20:S1\n:25:01-234 56\n:28C:7/1\n"
 FIRST = ":61:2611011102C1500,NTRFFT1//B1\n:86:Café and\nSons\n"

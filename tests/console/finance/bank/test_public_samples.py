@@ -14,8 +14,8 @@ import pytest
 from console.finance.bank.files import read_statements
 from console.finance.bank.layout import guess_layout, read_grid
 from console.finance.bank.table import Given, TableReader
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import ReadOptions
+from kibubu_shared.tables.problems import TableError
+from kibubu_shared.tables.table import ReadOptions
 
 INDEX = Path(os.environ.get("KIBUBU_BANK_SAMPLES", "no such folder")) / "expected.json"
 EXPECTED = json.loads(INDEX.read_text(encoding="utf-8")) if INDEX.is_file() else {"absent": {}}

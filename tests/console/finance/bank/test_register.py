@@ -21,10 +21,10 @@ from console.finance.bank.statement import account_form
 from console.finance.bank.table import Given, TableReader
 from console.index.tables import issues
 from kibubu_client.bank_references import is_same_account
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import ReadOptions
+from kibubu_shared.tables.problems import TableError
+from kibubu_shared.tables.table import ReadOptions
 from node.ledger.columns import AccountKind
-from node.service.products.treasury.register import LINES, FloatLine
+from node.products.treasury.register import LINES, FloatLine
 from tests.console.days.test_finance import camt
 from tests.console.finance.bank.desk import TODAY, day, statement
 from tests.service.one_node import OneNode, raw

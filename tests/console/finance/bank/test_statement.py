@@ -5,7 +5,7 @@ import pytest
 
 from console.finance.bank.statement import BankLine, Statement, account_form
 from console.limits import BANK_LINES_MAX
-from kibubu_tables.problems import TableError
+from kibubu_shared.tables.problems import TableError
 
 DAY = date(2026, 11, 2)
 

@@ -14,9 +14,9 @@ from console.finance.bank import statement
 from console.finance.bank.layout import guess_layout, read_grid
 from console.finance.bank.statement import BankLine, Statement
 from console.finance.bank.table import Given, TableReader
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import ReadOptions
-from tests.kibubu_tables.savings import workbook
+from kibubu_shared.tables.problems import TableError
+from kibubu_shared.tables.table import ReadOptions
+from tests.kibubu_shared.tables.savings import workbook
 
 HEAD = "Date,Ref,Details,Amount,Balance\n"
 FIRST, LAST = "2026-11-02,FT1,Café,1500.00,2500.00\n", "2026-11-13,FT2,Fee,-250.50,2249.50\n"

@@ -19,11 +19,11 @@ from kibubu.review.v1 import review_pb2_grpc
 from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
 
 from kibubu_client.reasons import REASON_KEY
+from node.business_wiring import BusinessApi
 from node.ledger.entry import decode_entry
-from node.service.business_wiring import BusinessApi
-from node.service.outputs.audit.servicer import AuditServicer
-from node.service.products.customers.servicer import CustomersServicer
-from node.service.products.pay_requests.servicer import PayRequestsServicer
+from node.outputs.audit.servicer import AuditServicer
+from node.products.customers.servicer import CustomersServicer
+from node.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc import auth, roles
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier

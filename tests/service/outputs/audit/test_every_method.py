@@ -16,7 +16,7 @@ from kibubu.review.v1.review_pb2 import VERDICT_RELEASE
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
-from node.service.outputs.callbacks import records
+from node.outputs.callbacks import records
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.rpc import auth
 from node.service.rpc.codec import pack_transfers

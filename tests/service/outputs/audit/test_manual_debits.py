@@ -9,7 +9,7 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from cluster.host.bootstrap import SECOND_APPROVER
-from kibubu_admin.vocabulary import CODE_OPERATOR
+from kibubu_shared.admin.vocabulary import CODE_OPERATOR
 from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag

@@ -14,9 +14,9 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
+from node.outputs.callbacks.wiring import Callbacks
 from node.service.api_keys.keys import Keys
 from node.service.operations.stored import OPERATION
-from node.service.outputs.callbacks.wiring import Callbacks
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from tests.service.api_keys.made import put_key

@@ -11,7 +11,7 @@ import pytest
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.operations_pb2 import STATE_PENDING
 
-from node.service.outputs.callbacks import dispatch, limits, records, writer
+from node.outputs.callbacks import dispatch, limits, records, writer
 from tests.service.outputs.callbacks.office import URL, Office
 
 DEAD = "https://dead.example/paid"

@@ -10,7 +10,7 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_NOT_FOUND, REASON_UNAUTHENTICATED, Credential
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ
 
-from node.service.outputs.callbacks import history, limits
+from node.outputs.callbacks import history, limits
 from tests.service.api_keys.made import put_key
 from tests.service.outputs.callbacks.office import Office
 

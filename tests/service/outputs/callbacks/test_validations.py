@@ -9,9 +9,9 @@ import pytest
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, PAYMENT_KIND_PAY_TILL, PayRequest
 
-from node.service.outputs.callbacks import limits
-from node.service.outputs.callbacks.dispatch import Dispatcher
-from node.service.products.pay_requests.requests import PayRequests
+from node.outputs.callbacks import limits
+from node.outputs.callbacks.dispatch import Dispatcher
+from node.products.pay_requests.requests import PayRequests
 from node.service.rpc.errors import NotAppliedError, QueueFullError
 from tests.service.operations.shop import Context
 from tests.service.outputs.callbacks.office import Office

@@ -12,12 +12,12 @@ import pytest
 from kibubu.feed.v1 import feed_pb2
 
 from node.ledger.statuses import PaymentKind
+from node.outputs.feed import transfer_events
+from node.outputs.feed.events import FeedReader, Page
+from node.outputs.feed.shards import WHOLE, Shard, shard_of
+from node.outputs.feed.single_events import SingleEvents
 from node.payments.kinds import KINDS
 from node.service.limits import OUTBOX_SHARDS_MAX
-from node.service.outputs.feed import transfer_events
-from node.service.outputs.feed.events import FeedReader, Page
-from node.service.outputs.feed.shards import WHOLE, Shard, shard_of
-from node.service.outputs.feed.single_events import SingleEvents
 from node.service.rpc.errors import InvalidRequestError
 from tests.service.every_kind.circumstances import COLUMNS
 from tests.service.every_kind.test_every_kind import CELLS, _scene, town  # noqa: F401
@@ -37,7 +37,7 @@ PAGE = 25
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", PAGE)
+    monkeypatch.setattr("node.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", PAGE)
 
 
 async def pay_in_every_way(town: Town) -> None:  # noqa: F811

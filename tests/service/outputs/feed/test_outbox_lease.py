@@ -12,8 +12,8 @@ import pytest
 from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress, Shard
 
 from kibubu_client import InvalidRequestError, KibubuError
+from node.outputs.feed.outbox_progress import KEY, SMS_OUTBOX, StoredProgress
 from node.service.limits import FEED_EVENTS_IN_PAGE_MAX, OUTBOX_LEASE_S, OUTBOX_WAITING_MAX
-from node.service.outputs.feed.outbox_progress import KEY, SMS_OUTBOX, StoredProgress
 from tests.service.books import Books, open_books
 from ussd_edge.sms.limits import WAITING_MAX
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from node.outputs.feed.outbox_lease import ShardBalancer
+from node.outputs.feed.shards import WHOLE, Shard
 from node.service.limits import OUTBOX_HEARD_S, OUTBOX_LEASE_S
-from node.service.outputs.feed.outbox_lease import ShardBalancer
-from node.service.outputs.feed.shards import WHOLE, Shard
 
 
 class Leader:

@@ -17,8 +17,8 @@ from kibubu_client import AheadOfLogError, Client, InvalidRequestError, id_bytes
 from node.consensus.contract import EngineStatus
 from node.ledger.entry import decode_entry, encode_entry
 from node.ledger.statuses import PaymentStatus
+from node.outputs.feed.events import FeedReader, Page
 from node.payments.plan import HOLD_TIMEOUT_S, pack_verdict
-from node.service.outputs.feed.events import FeedReader, Page
 from node.service.payments.quotes import quote_of
 from node.service.payments.stages.intake import order_of
 from tests.service.books import Books, open_books
@@ -67,7 +67,7 @@ async def held(books: Books, number: int) -> None:
 
 
 async def test_all_of_the_log_comes_once_and_from_anywhere(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", 3)
+    monkeypatch.setattr("node.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", 3)
     await asyncio.gather(*(books.pay(n, payee="0712000003" if n % 2 else "0712000002") for n in range(1, 8)))
     books.node.write(b"")
     books.node.store.checkpoint(wait=True)
@@ -243,7 +243,7 @@ async def test_what_comes_later_arrives(books: Books) -> None:
 
 
 async def test_a_silent_feed_says_that_it_is_there(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.01)
+    monkeypatch.setattr("node.outputs.feed.servicer.FEED_HEARTBEAT_S", 0.01)
     async with books.client() as client:
         page = await anext(aiter(client.pages(books.node.store.applied_position + 1)))
         assert not page.events
@@ -251,7 +251,7 @@ async def test_a_silent_feed_says_that_it_is_there(books: Books, monkeypatch: py
 
 
 async def test_a_node_without_a_leader_sends_its_readers_away(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.outputs.feed.servicer.FEED_LEADERLESS_S", 0.0)
+    monkeypatch.setattr("node.outputs.feed.servicer.FEED_LEADERLESS_S", 0.0)
     monkeypatch.setattr(type(books.node), "status", lambda self: _leaderless())
     async with books.client() as client:
         stub = client.pages()._stubs
@@ -316,7 +316,7 @@ async def test_a_slow_reader_is_served_at_its_own_rate(books: Books, monkeypatch
 
 
 async def test_readers_are_counted(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.outputs.feed.servicer.FEED_FOLLOWERS_MAX", 1)
+    monkeypatch.setattr("node.outputs.feed.servicer.FEED_FOLLOWERS_MAX", 1)
     async with books.client() as client:
         first = client.feed()
         await anext(first)

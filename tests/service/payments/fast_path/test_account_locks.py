@@ -8,8 +8,9 @@ from itertools import compress
 import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 
-from kibubu_process.payment_tracing import TRACER
+from kibubu_shared.process.payment_tracing import TRACER
 from node.ledger.columns import AccountKind
+from node.products.bills.keys import BILL, BILLS, PAYMENTS, bill_key
 from node.service.fraud.client import SCORED_STEPS
 from node.service.limits import PAYMENTS_IN_CALL_MAX, QUEUED_PAYMENTS_MAX
 from node.service.payments import pipeline as pipeline_module
@@ -17,7 +18,6 @@ from node.service.payments.calls import response_of
 from node.service.payments.fast_path import validation
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.payments.scheduling import BATCHES_IN_FLIGHT_MAX
-from node.service.products.bills.keys import BILL, BILLS, PAYMENTS, bill_key
 from node.service.rpc.errors import NotLeaderError, QueueFullError, UnknownOutcomeError
 from tests.service.one_node import PIN, raw
 from tests.service.town import Town

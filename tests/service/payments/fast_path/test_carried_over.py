@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 
-from kibubu_process.payment_tracing import TRACER
+from kibubu_shared.process.payment_tracing import TRACER
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.statuses import Answer, FraudDecision, PinVerdict, Question
 from node.service.accounts import customer_records

@@ -19,11 +19,11 @@ from node.ledger.tiers import NS
 from node.payments import pin as pin_rules
 from node.payments.fast_path import bands_of
 from node.payments.tariffs import DatedTariffs, tariff_of
+from node.products.bills.keys import BILLS
 from node.service.accounts import customer_records
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import CAP_PROBES_AT_ONCE_MAX
 from node.service.payments.calls import response_of
-from node.service.products.bills.keys import BILLS
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.payments.fast_path.twins import TIERS, PickyPayee
 from tests.service.payments.fast_path.ways import COLUMN, HEADER, STAGES, STOPPED, Ways

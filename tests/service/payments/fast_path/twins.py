@@ -16,13 +16,13 @@ from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules
+from node.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
 from node.service.accounts.sub_accounts import opening
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import PAYMENTS_IN_SCORE_MAX
 from node.service.payments.calls import response_of
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
 from node.service.settings.protection import TERMS
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.one_node import PIN, PIN_KEY, START_NS, raw

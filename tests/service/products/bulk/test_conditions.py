@@ -12,13 +12,13 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.records import pack_transfer
-from kibubu_process.payment_tracing import TRACER
+from kibubu_shared.process.payment_tracing import TRACER
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.entry import encode_entry
 from node.payments.tariffs import DatedTariffs, tariff_of
+from node.products.bulk.batches import row_id
+from node.products.bulk.engine import FastPathRows
 from node.service.payments import pipeline
-from node.service.products.bulk.batches import row_id
-from node.service.products.bulk.engine import FastPathRows
 from tests.service.payments.fast_path.ways import HEADER
 from tests.service.products.bulk.test_fast_path import Firm
 

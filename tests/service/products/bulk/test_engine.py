@@ -10,8 +10,8 @@ from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.ledger.columns import AccountFlag, AccountKind
-from node.service.products.bulk import api_paying
-from node.service.products.bulk.engine import Engine
+from node.products.bulk import api_paying
+from node.products.bulk.engine import Engine
 from tests.service.operations.instruments import DAY_S, batch, read, row
 from tests.service.operations.shop import Context, Shop
 from tests.service.products.bulk.test_api_orders import decide

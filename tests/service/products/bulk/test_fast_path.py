@@ -13,15 +13,15 @@ from kibubu.bulk.v1 import bulk_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import PaymentKind
+from node.products.bulk import engine
+from node.products.bulk.batches import Batches, row_id
+from node.products.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
+from node.products.bulk.engine import Engine
+from node.products.bulk.paying import BatchPayer
+from node.products.bulk.row_reports import RowReports
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_PAY_ROWS_MAX
 from node.service.payments.fast_path.batch import FastBatch
-from node.service.products.bulk import engine
-from node.service.products.bulk.batches import Batches, row_id
-from node.service.products.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
-from node.service.products.bulk.engine import Engine
-from node.service.products.bulk.paying import BatchPayer
-from node.service.products.bulk.row_reports import RowReports
 from tests.service.payments.fast_path.twins import TIERS, PickyPayee
 from tests.service.town import CURRENCY, KES, MINOR, UGX, Town
 

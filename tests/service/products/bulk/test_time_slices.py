@@ -6,8 +6,8 @@ import itertools
 
 import pytest
 
+from node.products.bulk import time_slices
 from node.service.limits import BULK_REST_S_MAX
-from node.service.products.bulk import time_slices
 
 
 @pytest.mark.parametrize(

@@ -12,12 +12,12 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, PaymentKind
+from node.outputs.feed.events import FeedReader
 from node.service.operations.operation_limits import (
     ANSWER_S_DEFAULT,
     REFERENCE_CHARACTERS_MAX,
     REQUESTS_OF_BUSINESS_MAX,
 )
-from node.service.outputs.feed.events import FeedReader
 from node.service.payments.stages.intake import order_of
 from node.service.rpc.errors import NotAppliedError, QueueFullError
 from tests.service.one_node import PIN, raw

@@ -8,7 +8,7 @@ from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_TILL, PAYMENT_KIND_REVERSAL
 
-from node.service.products.reversals.orders import RESERVED_S
+from node.products.reversals.orders import RESERVED_S
 from tests.service.operations.shop import Shop, ending, pay
 
 

@@ -14,10 +14,10 @@ from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision, PaymentKind
+from node.products.rails.incoming import IncomingPayments
+from node.products.savings.orders import SAVE, WITHDRAW
 from node.service.accounts.freezes import LEGAL_FREEZE
 from node.service.limits import HOLDERS_PAGE_MAX
-from node.service.products.rails.incoming import IncomingPayments
-from node.service.products.savings.orders import SAVE, WITHDRAW
 from tests.service.one_node import PIN
 from tests.service.outputs.audit.bank import AMINA, Bank
 from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN, PHONE, SETTINGS, TIERS_FILE

@@ -6,9 +6,9 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
+from node.products.customers.names import RELOAD_S, SHOWN_CHARACTERS_MAX, marked
 from node.service.accounts.customer_settings import settings_from
 from node.service.accounts.identity import skeleton
-from node.service.products.customers.names import RELOAD_S, SHOWN_CHARACTERS_MAX, marked
 from tests.service.products.customers.counter import AbortedError, Counter
 from ussd_edge.menu.words import NAME_SEPTETS_MAX
 from ussd_edge.septets import to_gsm

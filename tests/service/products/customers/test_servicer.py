@@ -10,7 +10,7 @@ import pytest
 from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.feed.v1 import feed_pb2
 
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
 from node.service.rpc.edge_limits import EdgeLimiter, EdgeLimits
 from tests.service.products.customers.counter import (
     DAY_S,

@@ -9,12 +9,12 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind
+from node.products.fraud_reports import cases, filing, holds
+from node.products.rails import routes
 from node.service.accounts.blocks import is_blocked
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
 from node.service.payments import waits
 from node.service.payments.fraud_reports import REPORT
-from node.service.products.fraud_reports import cases, filing, holds
-from node.service.products.rails import routes
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN
 from tests.service.payments.test_waits import Down

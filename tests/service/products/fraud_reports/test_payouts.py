@@ -13,9 +13,9 @@ from kibubu.rails.v1 import rails_pb2
 from cluster.commands.fraud_reports import report
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import PaymentKind
-from node.service.products.rails import booking, states
-from node.service.products.rails.connector_servicer import ConnectorServicer
-from node.service.products.rails.engine import OutgoingEngine
+from node.products.rails import booking, states
+from node.products.rails.connector_servicer import ConnectorServicer
+from node.products.rails.engine import OutgoingEngine
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.service.products.fraud_reports.hotline import DAY_S, TAKEOVER
 from tests.service.products.rails.exchange import purchase_in_review

@@ -7,9 +7,9 @@ from msgspec import structs
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
+from node.products.fraud_reports.renewals import HoldRenewals
+from node.products.rails import routes, states
 from node.service.payments.fraud_reports import REPORT
-from node.service.products.fraud_reports.renewals import HoldRenewals
-from node.service.products.rails import routes, states
 from node.service.records.transaction import Transaction
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import raw

@@ -11,7 +11,7 @@ import grpc
 import pytest
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
-from kibubu_admin.access.certificates import ensure_certificates
+from kibubu_shared.admin.access.certificates import ensure_certificates
 from node.service.rpc.auth import RoleChecks, server_options
 from node.service.rpc.tls import load_server_credentials
 from node.warm_up import warm_up

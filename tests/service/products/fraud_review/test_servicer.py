@@ -15,13 +15,18 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import leg_id
 from node.ledger.statuses import CommandStatus, FraudDecision, PaymentStatus
 from node.payments.kinds import KindTerms
 from node.payments.plan import HOLD_TIMEOUT_S, VERDICT_LEG
+from node.products.fraud_review.labels import KIND as LABELS
+from node.products.fraud_review.labels import Labels
+from node.products.fraud_review.queue import ReviewQueue
+from node.products.fraud_review.verdicts import Verdicts
+from node.products.pay_requests.requests import PayRequests
 from node.service.fraud.client import FraudClient
 from node.service.fraud.rules import KIND as RULES
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule, rules_in_force
@@ -29,17 +34,12 @@ from node.service.fraud.thresholds import KEY, KIND, thresholds_in_force
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.intake import order_of
 from node.service.payments.view import LedgerView
-from node.service.products.fraud_review.labels import KIND as LABELS
-from node.service.products.fraud_review.labels import Labels
-from node.service.products.fraud_review.queue import ReviewQueue
-from node.service.products.fraud_review.verdicts import Verdicts
-from node.service.products.pay_requests.requests import PayRequests
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.review import ReviewServicer
 from node.service.settings.kinds import KINDS
+from node.servicers.review import ReviewServicer
 from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 from tests.ledger.building import transfer

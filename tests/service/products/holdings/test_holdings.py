@@ -10,22 +10,22 @@ from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
 
 from console.index import writer
 from kibubu_client.currencies import CURRENCIES
+from node.installed import PRODUCTS
 from node.ledger import frozen_owners, ruleset
 from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
+from node.products.customers.public import CustomerStates
+from node.products.holdings import court_holds
+from node.products.reversals.reversible_payments import PaymentReturns
+from node.products.savings.choices import NOTICE
+from node.products.savings.daily import daily_run
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
 from node.service.accounts.freezes import freeze_of
-from node.service.installed import PRODUCTS
 from node.service.payments.holdings import DECLARED, FUNDS, Holdings, fund_accounts
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.payments.quotes import quote_of
-from node.service.products.customers.public import CustomerStates
-from node.service.products.holdings import court_holds
-from node.service.products.reversals.reversible_payments import PaymentReturns
-from node.service.products.savings.choices import NOTICE
-from node.service.products.savings.daily import daily_run
 from node.service.rpc.codec import pack_transfers
 from tests.service.one_node import PIN
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.service.products.mandates import managing
+from node.products.mandates import managing
 from tests.service.operations.instruments import CODE, MANDATE, asking, read
 from tests.service.operations.shop import Shop, ending
 

@@ -9,10 +9,10 @@ import pytest
 from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu.consents.v1.consents_pb2 import DueDay, Terms
 
+from node.products.mandates import terms
+from node.products.mandates.terms import first_due_date, last_due_day
 from node.service import limits
 from node.service.operations.refusals import RefusedError
-from node.service.products.mandates import terms
-from node.service.products.mandates.terms import first_due_date, last_due_day
 from tests.service.operations.instruments import MANDATE
 
 

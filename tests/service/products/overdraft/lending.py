@@ -11,9 +11,9 @@ from kibubu.payments.v1 import payments_pb2
 from cluster.setup.system_accounts import TIERS_FILE
 from kibubu_client.overdrafts import agree_to_borrow
 from node.ledger.columns import AccountKind
+from node.products.overdraft.collecting import Collector
+from node.products.overdraft.terms import TERMS
 from node.service.payments.quotes import quote_of
-from node.service.products.overdraft.collecting import Collector
-from node.service.products.overdraft.terms import TERMS
 from tests.service.one_node import PIN
 from tests.service.outputs.audit.bank import AMINA, Bank
 from tests.service.town import Party

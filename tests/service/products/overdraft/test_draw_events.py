@@ -5,7 +5,7 @@ from contextlib import closing
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 
 from node.ledger import ruleset
-from node.service.products.overdraft.notices import NOTICE
+from node.products.overdraft.notices import NOTICE
 from tests.service.one_node import PIN
 from tests.service.products.overdraft.lending import Lending
 

@@ -8,8 +8,8 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.overdrafts import LOAN_BOOK_AMOUNTS
 from node.ledger.columns import AccountFlag, AccountKind
-from node.service.products.overdraft import loan_book
-from node.service.products.overdraft.metrics import LenderFunds
+from node.products.overdraft import loan_book
+from node.products.overdraft.metrics import LenderFunds
 from tests.service.operations.shop import put_key
 from tests.service.outputs.audit.bank import AMINA
 from tests.service.street import AbortedError

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision
+from node.products.overdraft import collecting, debts, servicer
+from node.products.reversals.orders import propose_reversal
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.payments.stages.intake import order_of
-from node.service.products.overdraft import collecting, debts, servicer
-from node.service.products.reversals.orders import propose_reversal
-from node.service.servicers.screens.quotes import Quotes
+from node.servicers.screens.quotes import Quotes
 from node.storage.archive.catalog import ArchiveError
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN

@@ -6,9 +6,9 @@ from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu_client.country_clock import HOME
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
+from node.products.overdraft import drawing
+from node.products.overdraft.reminders import Reminders
 from node.service.payments.pipeline import FAST_PATH_FROM
-from node.service.products.overdraft import drawing
-from node.service.products.overdraft.reminders import Reminders
 from tests.service.one_node import PIN
 from tests.service.products.overdraft.lending import Lending
 from tests.ussd_edge.sms.test_messages import STYLE, WORDS_OF

@@ -6,10 +6,10 @@ import random
 import pytest
 
 from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
-from node.service.products.qr import codes, emv
-from node.service.products.qr.codes import Code
-from node.service.products.qr.emv import CodeError
-from node.service.products.qr.terms import TERMS
+from node.products.qr import codes, emv
+from node.products.qr.codes import Code
+from node.products.qr.emv import CodeError
+from node.products.qr.terms import TERMS
 
 SETTINGS = TERMS.parse(SAMPLE)
 ACCOUNT, OWN = "0008ke.go.qr0106123456", "0019demo.kibubu.example010203"

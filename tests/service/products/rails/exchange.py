@@ -10,25 +10,25 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import reconciliation_pb2
 
+from node.business_wiring import BusinessApi
+from node.installed import APPROVAL_POLICIES
 from node.ledger.columns import AccountKind
-from node.service.business_wiring import BusinessApi
+from node.products.rails import orders, routes
+from node.products.rails.connector_servicer import ConnectorServicer
+from node.products.rails.destinations_servicer import DestinationsServicer
+from node.products.rails.differences import key_of_reference
+from node.products.rails.engine import OutgoingEngine
+from node.products.rails.incoming import IncomingPayments
+from node.products.rails.incoming_states import incoming_id
+from node.products.rails.product import PRODUCT
+from node.products.rails.reconciliation_servicer import ReconciliationServicer
+from node.products.rails.staff_servicer import RailsServicer
 from node.service.fraud.rules import FraudRules
-from node.service.installed import APPROVAL_POLICIES
 from node.service.product import NodeParts
-from node.service.products.rails import orders, routes
-from node.service.products.rails.connector_servicer import ConnectorServicer
-from node.service.products.rails.destinations_servicer import DestinationsServicer
-from node.service.products.rails.differences import key_of_reference
-from node.service.products.rails.engine import OutgoingEngine
-from node.service.products.rails.incoming import IncomingPayments
-from node.service.products.rails.incoming_states import incoming_id
-from node.service.products.rails.product import PRODUCT
-from node.service.products.rails.reconciliation_servicer import ReconciliationServicer
-from node.service.products.rails.staff_servicer import RailsServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.service.servicers.config import ConfigServicer
 from node.service.settings.tariffs import TariffsInForce
+from node.servicers.config import ConfigServicer
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
 from tests.service.street import Context, Street

@@ -11,9 +11,9 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
+from node.outputs.feed.events import FeedReader
+from node.products.rails import routes
 from node.service.fraud.rules import rules_of
-from node.service.outputs.feed.events import FeedReader
-from node.service.products.rails import routes
 from tests.service.leader import SENT, available_minor
 from tests.service.one_node import OneNode
 from tests.service.products.rails.exchange import Exchange

@@ -10,12 +10,12 @@ from typing import Any
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
+from node.products.rails import routes
+from node.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
+from node.products.rails.connector_servicer import ConnectorServicer
+from node.products.rails.destinations_servicer import DestinationsServicer
+from node.products.rails.engine import OutgoingEngine
 from node.service.product import NodeParts
-from node.service.products.rails import routes
-from node.service.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
-from node.service.products.rails.connector_servicer import ConnectorServicer
-from node.service.products.rails.destinations_servicer import DestinationsServicer
-from node.service.products.rails.engine import OutgoingEngine
 from tests.service.one_node import OneNode
 from tests.service.products.rails.hub import PLAN
 from tests.service.street import Context

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
-from node.service.products.rails import states
+from node.products.rails import states
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 
 

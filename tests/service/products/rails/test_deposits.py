@@ -12,11 +12,11 @@ from connectors.simulator.bank import TRUST_ACCOUNT
 from kibubu_client.country_clock import HOME
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
-from node.service.products.rails.deposits import TrustDeposits
-from node.service.products.rails.incoming import IncomingPayments
-from node.service.products.rails.incoming_states import Facts
-from node.service.servicers.staff import StaffServicer
+from node.products.rails.deposits import TrustDeposits
+from node.products.rails.incoming import IncomingPayments
+from node.products.rails.incoming_states import Facts
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.servicers.staff import StaffServicer
 from tests.connectors.test_iso20022 import detail, entry, notification
 from tests.service.one_node import raw
 from tests.service.products.rails.hub import PLAN, Hub

@@ -16,10 +16,10 @@ from node.consensus.contract import ProposalOutcome, ProposalStatus
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
-from node.service.products.rails import incoming, suspense
-from node.service.products.rails.incoming_states import incoming_id
-from node.service.products.rails.metrics import RailsMetrics
-from node.service.products.treasury.public import BankReferences
+from node.products.rails import incoming, suspense
+from node.products.rails.incoming_states import incoming_id
+from node.products.rails.metrics import RailsMetrics
+from node.products.treasury.public import BankReferences
 from tests.service.leader import Check
 from tests.service.one_node import OneNode
 from tests.service.products.rails.exchange import FUNDS_MINOR

@@ -12,11 +12,11 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountKind
+from node.products.rails import lookups, routes
+from node.products.rails.destinations import DESTINATION, QUOTE_VALID_S, is_nuban
 from node.service.limits import NAME_LOOKUPS_DAY_MAX
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.stored import StoredPayments
-from node.service.products.rails import lookups, routes
-from node.service.products.rails.destinations import DESTINATION, QUOTE_VALID_S, is_nuban
 from node.service.settings.changes import DocumentChanges
 from tests.service.leader import SENT, Check
 from tests.service.one_node import PIN, OneNode, raw

@@ -19,16 +19,16 @@ from node.ledger.columns import AccountFlag
 from node.ledger.entry import encode_entry
 from node.ledger.generation import Generation, entry_of
 from node.ledger.statuses import FraudDecision, Question
+from node.outputs.feed.events import FeedReader
 from node.payments.tariffs import DatedTariffs, tariff_of
+from node.products.airtime.delivery import AirtimeRunner
+from node.products.airtime.providers import SimulatedProvider
+from node.products.rails import connector_servicer, routes, staff_servicer, states
+from node.products.rails.engine import BATCH_MAX
+from node.products.rails.metrics import RailsMetrics
 from node.service.fraud.rules import FraudRules
-from node.service.outputs.feed.events import FeedReader
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.stages.intake import order_of
-from node.service.products.airtime.delivery import AirtimeRunner
-from node.service.products.airtime.providers import SimulatedProvider
-from node.service.products.rails import connector_servicer, routes, staff_servicer, states
-from node.service.products.rails.engine import BATCH_MAX
-from node.service.products.rails.metrics import RailsMetrics
 from node.service.settings.changes import DocumentChanges
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import SENT, Check, Leader, available_minor

@@ -7,14 +7,14 @@ import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import reconciliation_pb2 as r
 
-from kibubu_admin.partner_days import entry_pages
-from kibubu_admin.reconciliation import matching
-from kibubu_admin.reconciliation.statement import Line
 from kibubu_client.errors import InvalidRequestError
+from kibubu_shared.admin.partner_days import entry_pages
+from kibubu_shared.admin.reconciliation import matching
+from kibubu_shared.admin.reconciliation.statement import Line
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
+from node.products.rails import books
 from node.service.payments.blocked_parties import name_marks
-from node.service.products.rails import books
 from node.service.supervision import Jobs
 from tests.service.one_node import OneNode, raw
 from tests.service.products.rails.finance import DAY_S, Finance

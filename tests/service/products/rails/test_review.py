@@ -8,9 +8,9 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger import ruleset
-from node.service.outputs.feed.events import FeedReader
-from node.service.outputs.feed.servicer import FeedServicer
-from node.service.products.rails import references
+from node.outputs.feed.events import FeedReader
+from node.outputs.feed.servicer import FeedServicer
+from node.products.rails import references
 from tests.service.one_node import raw
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 from tests.service.products.rails.hub import BILL, Hub

@@ -8,14 +8,14 @@ from itertools import permutations
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
-from kibubu_admin.partner_days import incoming_state
+from kibubu_shared.admin.partner_days import incoming_state
 from node.ledger.columns import AccountFlag, AccountKind
 from node.payments.plan import Leg, pack_chain
+from node.products.rails import take_backs
+from node.products.rails.incoming import COMMIT_WAIT_NS, IncomingPayments
+from node.products.rails.metrics import RailsMetrics
 from node.service.accounts import sub_accounts
 from node.service.accounts.freezes import LEGAL_FREEZE, LegalFreeze
-from node.service.products.rails import take_backs
-from node.service.products.rails.incoming import COMMIT_WAIT_NS, IncomingPayments
-from node.service.products.rails.metrics import RailsMetrics
 from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import AMOUNT_MINOR, Hub
 from tests.service.products.rails.test_incoming import CREDITED, IN_SUSPENSE, INVALID, OPEN, REFUSED, allocate

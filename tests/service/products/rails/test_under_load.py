@@ -9,13 +9,13 @@ from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger import ruleset
-from node.service.outputs.feed import transfer_events
-from node.service.outputs.feed.events import FeedReader
-from node.service.outputs.feed.single_events import SingleEvents
+from node.outputs.feed import transfer_events
+from node.outputs.feed.events import FeedReader
+from node.outputs.feed.single_events import SingleEvents
+from node.products.rails import routes
+from node.products.rails.metrics import RailsMetrics
 from node.service.payments import pipeline
 from node.service.payments.calls import unpacked
-from node.service.products.rails import routes
-from node.service.products.rails.metrics import RailsMetrics
 from tests.service.leader import SENT, Check
 from tests.service.one_node import PIN, OneNode, raw
 from tests.service.products.rails.exchange import ALPHA, BETA, PLAN, PRICE_MINOR, Exchange

@@ -9,10 +9,10 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
+from node.products.holdings.servicer import HoldingsServicer
+from node.products.rails.metrics import RailsMetrics
+from node.products.rails.public import cancel_in, waiting_payments
 from node.service.payments.stops import PaymentStops, number_of
-from node.service.products.holdings.servicer import HoldingsServicer
-from node.service.products.rails.metrics import RailsMetrics
-from node.service.products.rails.public import cancel_in, waiting_payments
 from node.service.records.transaction import Transaction
 from tests.service.one_node import START_NS, raw
 from tests.service.products.rails.exchange import FUNDS_MINOR

@@ -9,11 +9,11 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.review.v1 import review_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind
+from node.outputs.feed.events import FeedReader
+from node.products.reversals import disputes
+from node.products.reversals.orders import WINDOW_S
+from node.products.reversals.reversible_payments import PaymentReturns
 from node.service.limits import RECENT_WALK_MAX
-from node.service.outputs.feed.events import FeedReader
-from node.service.products.reversals import disputes
-from node.service.products.reversals.orders import WINDOW_S
-from node.service.products.reversals.reversible_payments import PaymentReturns
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import Leader
 from tests.service.products.reversals.test_orders import ACHIENG, OTIENO, REFUSE, WANJIKU, Office, office

@@ -11,7 +11,7 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import Client, id_bytes
-from node.service.products.reversals.orders import WINDOW_S
+from node.products.reversals.orders import WINDOW_S
 from tests.service.books import Books, open_books
 from tests.service.one_node import PIN
 

@@ -8,13 +8,13 @@ from kibubu.payments.v1.payments_pb2 import Outcome
 from kibubu.savings.v1 import savings_pb2 as pb
 
 from kibubu_client.country_clock import HOME
+from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
 from node.payments.kinds import KindTerms
-from node.service.business_wiring import BusinessApi
-from node.service.products.savings import terms
-from node.service.products.savings.choices import savings_of
-from node.service.products.savings.daily import daily_run
-from node.service.products.savings.servicer import SavingsServicer
+from node.products.savings import terms
+from node.products.savings.choices import savings_of
+from node.products.savings.daily import daily_run
+from node.products.savings.servicer import SavingsServicer
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from tests.service.one_node import PIN, OneNode, raw

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.service.products.savings import daily
+from node.products.savings import daily
 from tests.service.town import Town
 
 

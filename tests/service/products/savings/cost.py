@@ -14,8 +14,8 @@ from pathlib import Path
 import numpy as np
 
 from node.ledger.columns import AccountKind
+from node.products.savings.terms import BANK
 from node.service.accounts.sub_accounts import opening
-from node.service.products.savings.terms import BANK
 from tests.service.products.savings.bank import Bank
 from tests.service.town import Party, Town
 

@@ -9,11 +9,11 @@ from kibubu.savings.v1.savings_pb2 import GetSavingsTermsRequest
 from kibubu_client.country_clock import HOME, date_of_day
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.ruleset import NEWEST, SAFEGUARDS
+from node.products.savings import daily, terms
+from node.products.savings.orders import SAVE, WITHDRAW
+from node.products.savings.posting import last_posting_day
 from node.service.accounts.closings import closing_records, is_closed
 from node.service.accounts.sub_accounts import opening
-from node.service.products.savings import daily, terms
-from node.service.products.savings.orders import SAVE, WITHDRAW
-from node.service.products.savings.posting import last_posting_day
 from node.service.rpc.errors import InvalidRequestError
 from tests.service.one_node import OneNode
 from tests.service.products.savings.bank import Bank, document, put_terms

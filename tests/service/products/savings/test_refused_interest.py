@@ -5,8 +5,8 @@ import pytest
 from node.consensus.contract import ProposalOutcome, ProposalStatus
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.entry import decode_entry
-from node.service.products.savings import daily, terms
-from node.service.products.savings.orders import SAVE
+from node.products.savings import daily, terms
+from node.products.savings.orders import SAVE
 from tests.service.products.savings.bank import Bank
 from tests.service.products.savings.test_savings import DAY_MINOR, SAVED_MINOR
 

@@ -8,10 +8,10 @@ from prometheus_client import CollectorRegistry
 from fraud.ledger.replay import Replay
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.features import FEATURE_COLUMN_COUNT
+from node.products.savings import terms
+from node.products.savings.orders import LOCK, SAVE, WITHDRAW
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.products.savings import terms
-from node.service.products.savings.orders import LOCK, SAVE, WITHDRAW
 from node.service.rpc.metrics import NodeMetrics
 from node.service.settings.changes import DocumentChanges
 from tests.fraud.ledger.test_replay import entries, facts_of

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.service.products.savings import daily, day_end
+from node.products.savings import daily, day_end
 from tests.service.products.savings.year import Year
 
 

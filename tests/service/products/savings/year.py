@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 
 from kibubu_client.country_clock import HOME
 from node.ledger.columns import AccountKind
+from node.products.savings.orders import LOCK, SAVE, WITHDRAW
+from node.products.savings.terms import BANK, TAX
 from node.service.daily_run import DailyRun
-from node.service.products.savings.orders import LOCK, SAVE, WITHDRAW
-from node.service.products.savings.terms import BANK, TAX
 from tests.service.products.savings.bank import BANDS, LOCKS, TAX_BPS, WAIT_DAYS, Bank, document, put_terms
 from tests.service.products.savings.plain import Saver
 from tests.service.town import Party, Town

@@ -10,9 +10,9 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 from kibubu.standing_orders.v1.standing_orders_pb2_grpc import add_StandingOrdersServiceServicer_to_server
 
 from kibubu_client.country_clock import HOME, date_of_day
-from node.service.outputs.feed.events import FeedReader
+from node.outputs.feed.events import FeedReader
+from node.products.standing_orders.run import OrderRun
 from node.service.product import NodeParts
-from node.service.products.standing_orders.run import OrderRun
 from tests.service.one_node import PIN
 from tests.service.operations.shop import Context, Shop
 from tests.ussd_edge.sms.events import STYLE, WORDS_OF

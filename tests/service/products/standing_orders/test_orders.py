@@ -19,14 +19,14 @@ from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision
 from node.payments.pin import verifier
 from node.payments.tariffs import DatedTariffs, tariff_of
+from node.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
+from node.products.savings.choices import savings_of
+from node.products.savings.public import SAVE
+from node.products.standing_orders import api_orders, instalments, run
+from node.products.standing_orders.run import PAGE_ORDERS_MAX
+from node.products.standing_orders.store import ENDED_LISTED_MAX, RUN
 from node.service.accounts.sub_accounts import opening
 from node.service.limits import NAME_LOOKUPS_DAY_MAX
-from node.service.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
-from node.service.products.savings.choices import savings_of
-from node.service.products.savings.public import SAVE
-from node.service.products.standing_orders import api_orders, instalments, run
-from node.service.products.standing_orders.run import PAGE_ORDERS_MAX
-from node.service.products.standing_orders.store import ENDED_LISTED_MAX, RUN
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.operations.shop import AbortedError, Shop, SlowPayee, ending
 from tests.service.products.overdraft.lending import terms_for

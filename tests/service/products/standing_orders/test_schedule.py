@@ -9,7 +9,7 @@ import pytest
 from kibubu.standing_orders.v1.standing_orders_pb2 import Terms
 
 from kibubu_client.country_clock import date_of_day, day_of_date
-from node.service.products.standing_orders import schedule
+from node.products.standing_orders import schedule
 
 TODAY = day_of_date(date(2027, 12, 31))
 

@@ -10,8 +10,8 @@ import pytest
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import BATCH_TRANSFERS_MAX
+from node.products.treasury import interest
 from node.service.limits import INTEREST_ATTEMPTS_MAX
-from node.service.products.treasury import interest
 from tests.service.staff.desk import DAY_S, FINANCE, Desk
 from tests.service.street import AbortedError
 from tests.service.town import UGX
@@ -56,7 +56,7 @@ async def test_a_frozen_holder_is_tried_again_so_many_times(
     desk: Desk, above: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert INTEREST_ATTEMPTS_MAX >= 4
-    monkeypatch.setattr("node.service.servicers.staff.INTEREST_ATTEMPTS_MAX", 4)  # each call goes through all before it
+    monkeypatch.setattr("node.servicers.staff.INTEREST_ATTEMPTS_MAX", 4)  # each call goes through all before it
     page, refused = (
         [(desk.me.account, 70), (desk.friend.account, 20)],
         (70, {desk.friend.account: "credit_account_frozen"}),

@@ -9,8 +9,8 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from kibubu_client.bank_references import narrative_of, normalise
 from node.ledger.columns import AccountFlag
-from node.service.products.treasury import references
-from node.service.products.treasury.public import PENDING, USED, BankReferences
+from node.products.treasury import references
+from node.products.treasury.public import PENDING, USED, BankReferences
 from tests.service.staff.desk import DAY_S, SECOND, WAITS, Desk
 from tests.service.street import AbortedError
 

@@ -1,1 +1,0 @@
-"""Defines the columns of each kind of input table, and converts its lines. kibubu_tables reads the files."""

@@ -1,0 +1,122 @@
+"""Lists the optional dependencies (extras) of a host, and explains what to install when one is missing.
+
+The kibubu-host distribution is built from this table (deploy/packaging/host), with the versions in pyproject.toml. A
+dependency that belongs to no extra is always installed. The kibubu distribution always has what `kibubu up` needs, and
+its own extras in pyproject.toml have the same names as here.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from importlib import metadata
+from typing import Any
+
+MAIN_DISTRIBUTION, HOST_DISTRIBUTION = "kibubu", "kibubu-host"
+_KERNELS = ("numba", "llvmlite")
+_LEARNERS = ("catboost", "lightgbm", "scikit-learn")
+_SERVER = ("uvloop", "opentelemetry-sdk", "opentelemetry-exporter-otlp-proto-http")
+_HTTP_SERVER = (*_SERVER, "uvicorn", "httptools")
+_NODE = (*_KERNELS, *_SERVER, "grpcio-reflection", "pysyncobj", "lmdb", "blake3", "zlib-ng")
+_EDGE = (
+    *_HTTP_SERVER, "redis", "smpplib", "certifi", "falcon", "swagger-ui-bundle", "aiohttp", "aiohappyeyeballs", "segno",
+)  # fmt: skip
+_CONSOLE = (
+    *_HTTP_SERVER, "starlette", "jinja2", "itsdangerous", "python-multipart", "argon2-cffi", "pyotp", "segno",
+    "webauthn", "authlib", "httpx2", "mt-940", "sqlalchemy", "alembic", "psycopg", "rapidfuzz", "anyascii",
+    "xmlschema",
+)  # fmt: skip
+_FRAUD = (*_KERNELS, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
+LIBRARIES = {
+    "node": _NODE,
+    "archive": ("pyarrow",),
+    "edge": _EDGE,
+    "fraud": _FRAUD,
+    "console": _CONSOLE,
+    "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # matplotlib supplies the fonts.
+    "hsm": ("python-pkcs11",),
+    "brokers": ("nats-py", "confluent-kafka"),
+    "training": (*_KERNELS, *_LEARNERS, "scipy", "jinja2", "polars", "pyarrow", "matplotlib"),
+    "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "tigerbeetle"),  # Benchmarks start whole clusters.
+}
+# A host's node can receive an archive from another node at any time, so it always has these libraries.
+OF_HOSTS = LIBRARIES | {extra: (*LIBRARIES[extra], *LIBRARIES["archive"]) for extra in ("node", "bench")}
+OF_SERVICE = {
+    "node": "node", "backup": "node", "fraud": "fraud", "review": "console",
+    "edge": "edge", "sms": "edge", "smpp": "edge", "api": "edge", "connectors": "edge",
+}  # fmt: skip
+OF_LOCAL_CLUSTER = ("node", "edge", "fraud")
+# A library can belong to several extras. The module that tried to import it decides which extra is suggested.
+_OF_CODE = {
+    "cluster.bench": "bench", "cluster.chaos": "bench", "kibubu_shared.admin.reports.statement_pdf": "pdf",
+    "fraud": "training", "node": "node", "console": "console",
+}  # fmt: skip
+_LIBRARY_OF_MODULE = {
+    "fpdf": "fpdf2",
+    "nats": "nats-py",
+    "pkcs11": "python-pkcs11",
+    "mt940": "mt-940",
+    "sklearn": "scikit-learn",
+    "grpc_reflection": "grpcio-reflection",
+}
+
+
+def missing(extra: str) -> list[str]:
+    """Return the libraries of this extra that are not installed."""
+    return [name for name in LIBRARIES[extra] if not any(metadata.distributions(name=name))]
+
+
+def lacking(*extras: str) -> str | None:
+    """Return installation instructions if any of these extras is incomplete, and otherwise None."""
+    absent = [extra for extra in extras if missing(extra)]
+    return _how_to_install(",".join(absent)) if absent else None
+
+
+def advice(error: ModuleNotFoundError) -> str | None:
+    """Return instructions to install the extra that has the missing module, or None if no extra has it."""
+    module = error.name or ""
+    library = _LIBRARY_OF_MODULE.get(module, module.replace("_", "-"))
+    helping = [extra for extra in (*_extras_of_importers(error), *LIBRARIES) if library in LIBRARIES[extra]]
+    return _how_to_install(helping[0]) if helping else None
+
+
+def _extras_of_importers(error: ModuleNotFoundError) -> list[str]:
+    extras, step = [], error.__traceback__
+    while step is not None:
+        importer = f"{step.tb_frame.f_globals.get('__name__')}."
+        extras += [extra for code, extra in _OF_CODE.items() if importer.startswith(f"{code}.")]
+        step = step.tb_next
+    return extras
+
+
+def _how_to_install(extras: str) -> str:
+    """Return the command that adds these extras to the installed distribution.
+
+    It always names a source, since an index may have an unrelated package.
+    """
+    name = MAIN_DISTRIBUTION if any(metadata.distributions(name=MAIN_DISTRIBUTION)) else HOST_DISTRIBUTION
+    origin = _origin_of(name)
+    if origin.get("dir_info", {}).get("editable"):
+        return f"this needs the extra [{extras}]; install it in the checkout:\n  make setup"
+    source = _url_of(origin)
+    folder = "." if name == MAIN_DISTRIBUTION else "./deploy/packaging/host"
+    wanted = f"{name}[{extras}] @ {source}" if source else f"{folder}[{extras}]"
+    command = shlex.join([sys.executable, "-m", "pip", "install", wanted])
+    return f"this needs the extra [{extras}]; install it{'' if source else ' from the sources of Kibubu'}:\n  {command}"
+
+
+def _origin_of(distribution: str) -> dict[str, Any]:
+    """Return the record of where a distribution was installed from (PEP 610), which is empty if that is unknown."""
+    try:
+        origin: dict[str, Any] = json.loads(metadata.distribution(distribution).read_text("direct_url.json") or "{}")
+    except metadata.PackageNotFoundError:
+        return {}
+    return origin
+
+
+def _url_of(origin: dict[str, Any]) -> str:
+    url = str(origin.get("url", ""))
+    if repository := origin.get("vcs_info"):
+        url = f"{repository['vcs']}+{url}@{repository['commit_id']}"
+    return f"{url}#subdirectory={origin['subdirectory']}" if origin.get("subdirectory") else url

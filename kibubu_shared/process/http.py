@@ -1,0 +1,173 @@
+"""Serves an ASGI application with uvicorn (uvloop and httptools), without logging anything from a request."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import ssl
+from collections.abc import Callable
+from typing import Any
+
+import uvicorn
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+
+REQUEST_S = 10.0  # the time to receive a complete request, from the start of the connection or request
+HEAD_BYTES_MAX = 64 * 1_024  # for the request line and headers; uvicorn has no limit with this parser
+KEEP_ALIVE_S = 30.0  # the time allowed between a response and the next request, and for reading a response
+STOP_S = 3.0  # the grace period for requests in progress at SIGTERM
+CLIENT_CERTIFICATE = "client_certificate"  # key in a request's `state`: the verified certificate as DER
+
+
+def serve(
+    app: Any,
+    address: tuple[str, int],
+    *,
+    connections_max: int,
+    request_s: float = REQUEST_S,
+    keep_alive_s: float = KEEP_ALIVE_S,
+    stop_s: float = STOP_S,
+    tls: ssl.SSLContext | None = None,
+) -> None:
+    """Serve `app` until SIGTERM.
+
+    There is no access log, because requests contain PINs and tokens. The client address is that of the connection;
+    `kibubu_shared.process.addresses` interprets forwarding headers.
+    """
+    protocol: Any = functools.partial(TimedHttpProtocol, request_s=request_s, silent={})
+    uvicorn.run(
+        app, host=address[0], port=address[1], loop="uvloop", http=protocol, ws="none", lifespan="on",
+        access_log=False, log_config=None, server_header=False, proxy_headers=False, limit_concurrency=connections_max,
+        timeout_keep_alive=keep_alive_s, timeout_graceful_shutdown=stop_s,  # type: ignore[arg-type]
+        ssl_context_factory=None if tls is None else lambda config, default: tls,
+    )  # fmt: skip
+
+
+class TimedHttpProtocol(HttpToolsProtocol):
+    """uvicorn's HTTP protocol, with combined writes and time-outs for slow clients.
+
+    uvicorn sends a response's headers and body as two packets. This class sends them together.
+
+    uvicorn also waits indefinitely for an incomplete request, and for a client that does not read its response. This
+    class gives such a client a fixed time, which further bytes do not extend. At the connection limit, it closes the
+    connection that has been idle for longest to admit a new one.
+    """
+
+    def __init__(self, *args: Any, request_s: float, silent: dict[TimedHttpProtocol, None], **more: Any) -> None:
+        super().__init__(*args, **more)
+        self._request_s = request_s
+        self._silent = silent  # the connections that are waiting for their clients, longest idle first
+        self._ending: asyncio.TimerHandle | None = None
+        self._head_bytes = 0
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        gathering: Any = _Gathering(transport, self.loop, self._closing)
+        super().connection_made(gathering)
+        if (tls := transport.get_extra_info("ssl_object")) is not None:
+            self.app_state = {**self.app_state, CLIENT_CERTIFICATE: tls.getpeercert(binary_form=True) or b""}
+        self._silent[self] = None
+        self._end_after(self._request_s)
+        self._make_room()
+
+    def _make_room(self) -> None:
+        while self.limit_concurrency is not None and len(self.connections) >= self.limit_concurrency:
+            longest = next(iter(self._silent))
+            if longest is self:
+                break
+            del self._silent[longest]
+            self.connections.discard(longest)
+            longest.transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        self._silent.pop(self, None)
+        self._end_never()
+
+    def data_received(self, data: bytes) -> None:
+        super().data_received(data)
+        self._head_bytes = self._head_bytes + len(data) if self._is_head_open() else 0
+        if self._head_bytes > HEAD_BYTES_MAX:
+            self.transport.abort()
+        elif self._is_incomplete() or self.cycle.response_complete:
+            self._end_after(self._request_s)
+        else:
+            self._silent.pop(self, None)
+            if not self.flow.write_paused:
+                self._end_never()
+
+    def on_response_complete(self) -> None:
+        super().on_response_complete()
+        if self.cycle.response_complete and not self.transport.is_closing():
+            self._silent[self] = None
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        self._end_after(self.timeout_keep_alive)
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        self._end_never()
+        if self._is_incomplete():
+            self._end_after(self._request_s)
+
+    def _is_incomplete(self) -> bool:
+        """Return whether the current request is incomplete, or no request has begun yet."""
+        return self._is_head_open() or self.cycle.more_body
+
+    def _is_head_open(self) -> bool:
+        return self.cycle is None or self.cycle.scope is not self.scope
+
+    def _closing(self) -> None:
+        if self.transport.get_write_buffer_size():
+            self._end_after(self.timeout_keep_alive)
+
+    def _end_after(self, seconds: float) -> None:
+        """Start the time-out unless one is running, so that bytes which arrive meanwhile do not extend it."""
+        if self._ending is None:
+            self._ending = self.loop.call_later(seconds, self._end)
+
+    def _end_never(self) -> None:
+        if self._ending is not None:
+            self._ending.cancel()
+            self._ending = None
+
+    def _end(self) -> None:
+        self._ending = None
+        if self.flow.read_paused and not (self.flow.write_paused or self.transport.is_closing()):
+            self._end_after(self._request_s)  # reading is paused while the previous request is being answered
+        else:
+            self.transport.abort()
+
+
+class _Gathering:
+    """A transport wrapper that delays a write until the next write or event-loop iteration, to combine the two.
+
+    It holds at most one piece, so the transport's flow control still applies to a long body.
+    """
+
+    def __init__(
+        self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop, closing: Callable[[], None]
+    ) -> None:
+        self._transport, self._loop, self._closing = transport, loop, closing
+        self._waiting = b""
+        self.is_closing = transport.is_closing  # used for every response, and __getattr__ is slow
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+    def write(self, data: bytes) -> None:
+        if self._waiting:
+            self._waiting += data
+            self._send()
+        else:
+            self._waiting = data
+            self._loop.call_soon(self._send)
+
+    def close(self) -> None:
+        self._send()
+        self._transport.close()
+        self._closing()
+
+    def _send(self) -> None:
+        if self._waiting:
+            self._transport.write(self._waiting)
+            self._waiting = b""

@@ -1,0 +1,218 @@
+"""Dispatches callbacks during one leadership term: hands due deliveries to edges, and records the results."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from functools import cache, partial
+
+from kibubu.business.v1 import callbacks_pb2 as pb
+from kibubu.business.v1.operations_pb2 import Operation
+
+from kibubu_shared.process.tasks import run_together
+from node.outputs.callbacks import records
+from node.outputs.callbacks.causes import Cause, Causes
+from node.outputs.callbacks.draft import DeliveryDraft, is_skipped, is_success, waits_for
+from node.outputs.callbacks.limits import (
+    ATTEMPT_S,
+    CLAIM_BYTES_MAX,
+    CLAIM_PARCELS_MAX,
+    LOOK_BYTES_MAX,
+    LOOK_ENTRIES_MAX,
+    SLOW_MS,
+    UNMARKED_ENTRIES_MAX,
+)
+from node.outputs.callbacks.metrics import CallbackMetrics
+from node.outputs.callbacks.queues import Item
+from node.outputs.callbacks.records import MARK, MARK_KEY
+from node.outputs.callbacks.schedule import Schedule
+from node.outputs.callbacks.signing import signing_keys
+from node.outputs.callbacks.writer import DeliveryWriter
+from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
+from node.service.operations import stored as operations
+from node.service.operations.party_names import add_payer_name
+from node.service.payments.view import LedgerView
+from node.service.rpc.admission import Admission
+from node.service.rpc.applied import AppliedSignal
+from node.service.rpc.errors import NotAppliedError
+from node.service.supervision import Jobs
+from node.storage.archive.catalog import ArchiveError
+from node.storage.batch_codec import open_batch
+from node.storage.books.ledger_store import LedgerStore
+
+IDLE_S = 1.0  # the polling interval for retries and expired leases
+GATHER_S = 0.02  # the polling interval for a busy log
+
+
+@dataclass(frozen=True, slots=True)
+class CallbackContext:
+    """The dependencies of `Dispatcher` that outlive a leadership term."""
+
+    view: LedgerView
+    admission: Admission
+    applied: AppliedSignal
+    causes: Causes
+    show: Callable[[Operation], object]  # adds an operation's fields that are not stored
+    metrics: CallbackMetrics
+    has_news: asyncio.Event  # wakes the waiting ClaimParcels calls
+
+
+class Dispatcher:
+    """Hands due callbacks to edges and records their results, for one leadership term."""
+
+    def __init__(self, shared: CallbackContext, term: int) -> None:
+        self._shared, self._view, self._store = shared, shared.view, shared.view.store
+        self._term, self._job = term, shared.view.cached(Jobs)["callbacks"]
+        self.schedule = Schedule(self._store)
+        self.writer = DeliveryWriter(shared.view, shared.admission, term, self._on_written)
+        self._intake = Intake(self._store, shared.causes, self.schedule, self.writer)
+
+    def leads(self) -> bool:
+        return self._shared.admission.ready_term == self._term
+
+    async def run(self) -> None:
+        """Dispatch until the term ends, and then raise an ExceptionGroup of ServiceErrors."""
+        await run_together([self.writer.run(), self._load_outboxes(), self._follow()])
+
+    async def _load_outboxes(self) -> None:
+        for page in records.OUTBOX.pages(self._store):
+            for outbox in page:
+                if outbox.value.spans:
+                    self.schedule.outbox(outbox.key)
+            self._shared.has_news.set()
+            await asyncio.sleep(0)
+
+    async def _follow(self) -> None:
+        while self.leads():
+            self.look()
+            if not self._intake.position:
+                await asyncio.sleep(IDLE_S)
+                continue
+            is_catching_up = self._intake.position < self._store.applied_position and not self.writer.is_behind
+            await asyncio.sleep(0 if is_catching_up else GATHER_S)
+            if self._intake.position > self._store.applied_position:
+                await self._shared.applied.wait(self._intake.position, IDLE_S)
+        raise NotAppliedError("this node's term as leader has ended")
+
+    def look(self) -> None:
+        self._intake.look()
+        self.schedule.pass_time(self._view.time_ns())
+        self._announce()
+
+    def _on_written(self, draft: DeliveryDraft) -> None:
+        for queue in draft.pages:
+            queue.stored_end_page = queue.end_page
+            self.schedule.line_up(queue.receiver)
+        self._shared.metrics.count_ended(draft.ended)
+        self._announce()
+
+    def _announce(self) -> None:
+        if self.schedule.may_have_due and not self._job.is_paused():
+            self._shared.has_news.set()
+
+    def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
+        now_ns, size, parcels = self._view.time_ns(), 0, []
+        keys_of, is_off = cache(partial(signing_keys, self._view)), cache(partial(records.is_switched_off, self._store))
+        for item in self._due(now_ns, min(room, CLAIM_PARCELS_MAX), room_for_slow):
+            business = item.queue.receiver.outbox.business
+            delivery = records.DELIVERY.read_or_empty(self._store, records.delivery_key(business, item.number))
+            if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
+                self.writer.add(partial(DeliveryDraft.withhold, item=item))
+                continue
+            try:
+                parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, keys_of(business))
+            except ArchiveError as error:  # It is tried again when its lease ends.
+                self._job.set_aside(f"delivery {item.number} of {business}", error)
+                continue
+            parcels.append(parcel)
+            if (size := size + parcel.ByteSize()) >= CLAIM_BYTES_MAX:
+                break
+        return parcels
+
+    def _parcel(self, ticket: pb.Ticket, event: pb.Event, keys: Iterable[bytes]) -> pb.Parcel:
+        parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=ATTEMPT_S * 1_000)
+        parcel.ticket.CopyFrom(ticket)  # Passing these to the constructor would serialise and parse them.
+        parcel.event.CopyFrom(event)
+        add_payer_name(self._view, parcel.event)
+        if event.HasField("operation") and (operation := operations.read(self._store, event.operation.operation_id)):
+            self._shared.show(operation)
+            parcel.event.operation.CopyFrom(operation)
+        return parcel
+
+    def _due(self, now_ns: int, room: int, room_for_slow: int) -> Iterator[Item]:
+        """Yield the due deliveries, up to `room`.
+
+        Slow receivers go first, because heavy load would otherwise starve them. Their share and concurrency are small.
+        """
+        while room > 0 and not self.writer.is_behind and not self._job.is_paused():
+            item = self.schedule.take(now_ns, slow=True) if room_for_slow > 0 else None
+            item = item or self.schedule.take(now_ns, slow=False)
+            if item is None:
+                return
+            room, room_for_slow = room - 1, room_for_slow - 1
+            yield item
+
+    def report(self, report: pb.Report) -> None:
+        attempt = report.attempt
+        is_slow = attempt.duration_ms > SLOW_MS or not (is_success(attempt) or is_skipped(attempt))
+        item = self.schedule.release(report.ticket, is_slow=is_slow)
+        # Nothing depends on recording a success quickly.
+        self.writer.add(partial(self._note, report, item), is_urgent=is_slow)
+        if not is_slow:  # After a 410, send nothing more until the URL's deactivation is logged.
+            self._announce()
+
+    def _note(self, report: pb.Report, item: Item | None, draft: DeliveryDraft) -> None:
+        draft.note_attempt(self.schedule.outbox(report.ticket.business), report.ticket, report.attempt)
+        if item is not None:
+            draft.settle(item)
+
+    def resend(self, business: str, number: int, url: str) -> None:
+        self.writer.add(partial(DeliveryDraft.resend, outbox=self.schedule.outbox(business), number=number, url=url))
+
+    def keep(self, business: str, delivery: pb.Delivery) -> None:
+        self.writer.add(partial(DeliveryDraft.add, outbox=self.schedule.outbox(business), delivery=delivery))
+
+
+class Intake:
+    """Follows the log and queues a delivery for each event that causes a callback.
+
+    The processed position is written together with those deliveries, so each event gets exactly one, on any leader.
+    """
+
+    def __init__(self, store: LedgerStore, causes: Causes, schedule: Schedule, writer: DeliveryWriter) -> None:
+        self._store, self._causes, self._schedule, self._writer = store, causes, schedule, writer
+        mark = MARK.read_or_empty(store, MARK_KEY)
+        self.position, self._offset = mark.position, mark.offset  # where to read next; 0 until a business exists
+        self._unmarked = 0
+
+    def look(self) -> None:
+        self.position = self.position or self._first_position()
+        if not self.position:
+            return
+        last = min(self._store.applied_position, self._store.stored_from(self.position) + LOOK_ENTRIES_MAX - 1)
+        for batch in self._store.export(self.position, last, LOOK_BYTES_MAX):
+            if self._writer.is_behind:
+                break
+            self._unmarked += 1
+            for cause in self._causes.within(open_batch(batch)) if batch.entry else ():
+                if cause.offset >= self._offset:
+                    self._writer.add(partial(self._queue, batch.position, cause))
+                    self._unmarked = 0
+            self.position, self._offset = batch.position + 1, 0
+        if self._unmarked > UNMARKED_ENTRIES_MAX:
+            self._writer.add(partial(DeliveryDraft.mark, position=self.position))
+            self._unmarked = 0
+
+    def _queue(self, position: int, cause: Cause, draft: DeliveryDraft) -> None:
+        draft.add(self._schedule.outbox(cause.business), cause.delivery)
+        draft.mark(position, cause.offset + 1)
+
+    def _first_position(self) -> int:
+        """Return the position of the first API key or business account, or 0. No earlier entry can cause a callback."""
+        accounts = (one for page in BUSINESS_ACCOUNT.pages(self._store) for one in page)
+        firsts = (
+            *(API_KEY.at(self._store, one.key, 1).position for page in API_KEY.pages(self._store) for one in page),
+            *(BUSINESS_ACCOUNT.at(self._store, int(one.key), 1).position for one in accounts),
+        )
+        return min(firsts, default=0)

@@ -1,0 +1,238 @@
+"""Implements CallbacksService, which manages a business's callback deliveries, URLs and signing secrets."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any, NamedTuple
+
+from kibubu.business.v1 import callbacks_pb2 as pb
+from kibubu.business.v1 import callbacks_pb2_grpc
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key, Right
+from kibubu.raft.v1 import raft_pb2
+
+from node.outputs.callbacks import limits, records
+from node.outputs.callbacks.dispatch import CallbackContext, Dispatcher
+from node.outputs.callbacks.history import DeliveryHistory
+from node.outputs.callbacks.registrations import MERCHANTS, ONE_URL_FOR_BOTH, Registrations, has_one_url
+from node.outputs.callbacks.signing import next_salts, signing_secrets
+from node.service.api_keys.keys import Keys
+from node.service.api_keys.limits import BUSINESS_FORM
+from node.service.operations import parties
+from node.service.operations.party_names import add_payer_name
+from node.service.operations.refusals import RefusedError
+from node.service.records.long_reads import long_read
+from node.service.rpc.auth import person_of, role_of
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.roles import STAFF
+
+_MOVES_MONEY = (RIGHT_COLLECT, RIGHT_PAY_OUT)  # The secret can forge callbacks, so the right to read is not enough.
+
+
+class _Caller(NamedTuple):
+    business: str
+    author: str
+    key: Key | None = None  # None for an operator
+
+
+class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
+    def __init__(
+        self, shared: CallbackContext, keys: Keys, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
+        dispatch: Callable[[], Dispatcher],
+    ) -> None:  # fmt: skip
+        self._view, self._store, self._admission = shared.view, shared.view.store, shared.admission
+        self._keys, self._registrations = keys, registrations
+        self._barrier, self._guard, self._dispatch = barrier, guard, dispatch
+
+    async def ListDeliveries(self, request: pb.ListDeliveriesRequest, context: Any) -> pb.ListDeliveriesResponse:
+        async with self._answering(response := pb.ListDeliveriesResponse(), context):
+            history = self._history(self._caller(request, context))
+            _check_at_most("page_size", request.page_size, limits.LIST_MAX)
+            size = request.page_size or limits.LIST_DEFAULT
+            if request.newest_first:
+                deliveries, response.next_before_number = await long_read(
+                    self._store, history.newest, size, request.before_number
+                )
+            else:
+                deliveries, response.next_after_number = await long_read(self._store, history.page, request, size)
+            response.deliveries.extend(deliveries)
+            for delivery in response.deliveries:
+                self._show(delivery)
+        return response
+
+    async def GetDelivery(self, request: pb.GetDeliveryRequest, context: Any) -> pb.GetDeliveryResponse:
+        async with self._answering(response := pb.GetDeliveryResponse(), context):
+            history = self._history(self._caller(request, context))
+            response.delivery.CopyFrom(history.one(request.number))
+            self._show(response.delivery)
+            response.attempts.extend(await long_read(self._store, history.attempts, request.number))
+        return response
+
+    async def ResendDeliveries(self, request: pb.ResendDeliveriesRequest, context: Any) -> pb.ResendDeliveriesResponse:
+        async with self._answering(response := pb.ResendDeliveriesResponse(), context):
+            caller, dispatch = self._caller(request, context), self._dispatch()
+            if dispatch.writer.is_behind:
+                raise self._guard.queue_full("resends", "too many callbacks are being queued; nothing was applied")
+            if request.HasField("number"):
+                deliveries = [self._history(caller).one(request.number)]
+                if obstacle := self._obstacle(caller, deliveries[0]):
+                    raise RefusedError(common.REASON_WRONG_STATE, "number", obstacle)
+            else:
+                deliveries, response.next_after_number = await long_read(
+                    self._store, self._history(caller).page, request, limits.LIST_WALK_MAX
+                )
+            for delivery in deliveries:
+                if not self._obstacle(caller, delivery):
+                    dispatch.resend(caller.business, delivery.number, self._url_now(caller, delivery))
+                    response.count += 1
+                    if self._store.database.archived_position and not response.count % limits.ARCHIVED_RESENDS_MAX:
+                        await dispatch.writer.flush()
+            await dispatch.writer.flush()
+        return response
+
+    async def SwitchAddressOn(self, request: pb.SwitchAddressOnRequest, context: Any) -> pb.SwitchAddressOnResponse:
+        async with self._answering(response := pb.SwitchAddressOnResponse(), context):
+            caller = self._caller(request, context, *_MOVES_MONEY)
+            if not records.SWITCH.version(self._store, records.address_key(caller.business, request.url)):
+                raise RefusedError(common.REASON_NOT_FOUND, "url", "this URL has never been switched off")
+            if commands := self._switching_on(caller, request.url):
+                await self._admission.submit(commands=commands)
+        return response
+
+    async def RegisterAddresses(
+        self, request: pb.RegisterAddressesRequest, context: Any
+    ) -> pb.RegisterAddressesResponse:
+        async with self._answering(response := pb.RegisterAddressesResponse(), context):
+            caller, registration = self._caller(request, context, RIGHT_COLLECT), request.registration
+            self._caller(request, context, RIGHT_READ)  # Confirmations reveal every payment and the balance.
+            self._check_account(caller, request.account_number)
+            _check_registration(registration)
+            registration.DiscardUnknownFields()
+            has_validation = self._has_validation(request.account_number)
+            if has_validation and has_one_url(registration):
+                raise RefusedError(common.REASON_INVALID, "validation_url", ONE_URL_FOR_BOTH)
+            registration.business, registration.is_validation_off = caller.business, has_validation is False
+            commands = self._switching_on(caller, registration.confirmation_url)
+            if registration != self._registrations.of(request.account_number):  # Some clients register at every start.
+                account, request_id = request.account_number, _request_id(caller, request)
+                commands.append(
+                    records.REGISTRATION.put(account, registration, request_id=request_id, author=caller.author)
+                )
+            if commands:
+                await self._admission.submit(commands=commands)
+        return response
+
+    async def GetAddresses(self, request: pb.GetAddressesRequest, context: Any) -> pb.GetAddressesResponse:
+        async with self._answering(response := pb.GetAddressesResponse(), context):
+            self._check_account(self._caller(request, context, RIGHT_COLLECT, RIGHT_READ), request.account_number)
+            response.registration.CopyFrom(self._registrations.of(request.account_number) or pb.Registration())
+            response.registration.is_validation_off = self._has_validation(request.account_number) is False
+        return response
+
+    async def GetSigningSecrets(
+        self, request: pb.GetSigningSecretsRequest, context: Any
+    ) -> pb.GetSigningSecretsResponse:
+        async with self._answering(response := pb.GetSigningSecretsResponse(), context):
+            response.secrets.extend(signing_secrets(self._view, self._caller(request, context, *_MOVES_MONEY).business))
+        return response
+
+    async def ChangeSigningSecret(
+        self, request: pb.ChangeSigningSecretRequest, context: Any
+    ) -> pb.ChangeSigningSecretResponse:
+        async with self._answering(response := pb.ChangeSigningSecretResponse(), context):
+            caller = self._caller(request, context, *_MOVES_MONEY)
+            overlap_s = request.overlap_s if request.HasField("overlap_s") else limits.OVERLAP_S_DEFAULT
+            _check_at_most("overlap_s", overlap_s, limits.OVERLAP_S_MAX)
+            # The ledger applies an ID once, so a retry does not rotate the secret twice.
+            request_id = _request_id(caller, request)
+            salts = next_salts(self._view, caller.business, request_id, overlap_s)
+            command = records.SALTS.put(caller.business, salts, request_id=request_id, author=caller.author)
+            await self._admission.submit(commands=[command])
+            response.secrets.extend(signing_secrets(self._view, caller.business))
+        return response
+
+    @asynccontextmanager
+    async def _answering(self, response: Any, context: Any) -> AsyncIterator[None]:
+        async with self._guard.call(response.DESCRIPTOR.name.removesuffix("Response"), context, leader_only=True):
+            await self._barrier()
+            try:
+                yield
+            except RefusedError as error:
+                response.refusal.CopyFrom(error.refusal)
+
+    def _caller(self, request: Any, context: Any, *rights: Right.ValueType) -> _Caller:
+        """Identify the caller as staff acting for a business, or by an API key, which needs one of the `rights`."""
+        if request.business and role_of(context.auth_context()) in ("operator", *STAFF):
+            if not BUSINESS_FORM.fullmatch(request.business):
+                raise RefusedError(
+                    common.REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens"
+                )
+            return _Caller(request.business, person_of(context.auth_context()))
+        key = parties.key_of(self._keys, request.credential)
+        if rights:
+            parties.require(key, *rights)
+        return _Caller(key.business, key.key_id, key)
+
+    def _has_validation(self, account: int) -> bool | None:
+        owned = self._keys.business_account(account)
+        return owned.has_validation if owned is not None else False
+
+    def _show(self, delivery: pb.Delivery) -> None:
+        add_payer_name(self._view, delivery.event)
+        delivery.customer_accounts[:], delivery.registration_id = [], b""
+
+    def _history(self, caller: _Caller) -> DeliveryHistory:
+        return DeliveryHistory(self._store, caller.business, caller.key)
+
+    def _check_account(self, caller: _Caller, account: int) -> None:
+        is_bound = caller.key is None or parties.own_account(caller.key, account) is not None
+        if not is_bound or self._keys.business_of(account) != caller.business:
+            raise RefusedError(common.REASON_FORBIDDEN, "account", "must be one of the caller's own accounts")
+        if self._view.parties.kind_of(account) not in MERCHANTS:
+            raise RefusedError(common.REASON_INVALID, "account", "must be a till or paybill")
+
+    def _obstacle(self, caller: _Caller, delivery: pb.Delivery) -> str:
+        """Return why the delivery cannot be resent, or "" if it can."""
+        if delivery.event.HasField("validation"):
+            return "a validation request cannot be resent, because its payment has already been decided"
+        if records.is_switched_off(self._store, caller.business, self._url_now(caller, delivery)):
+            return "the delivery's URL was switched off after it responded with HTTP 410; switch it on first"
+        return ""
+
+    def _url_now(self, caller: _Caller, delivery: pb.Delivery) -> str:
+        """Return the URL to resend to. A confirmation goes to the URL that the business has registered now."""
+        event = delivery.event
+        now = self._registrations.of(delivery.account_number) if event.HasField("confirmation") else None
+        if now is None or (now.business, now.dialect) != (caller.business, event.dialect):
+            return event.url
+        return now.confirmation_url or event.url
+
+    def _switching_on(self, caller: _Caller, url: str) -> list[raft_pb2.Command]:
+        if not records.is_switched_off(self._store, caller.business, url):
+            return []
+        return [records.SWITCH.put(records.address_key(caller.business, url), pb.AddressSwitch(), author=caller.author)]
+
+
+def _request_id(caller: _Caller, request: pb.RegisterAddressesRequest | pb.ChangeSigningSecretRequest) -> bytes:
+    """Return a hash of the caller's request ID, so that a caller cannot use up an ID that the ledger needs."""
+    if not request.request_id:
+        raise InvalidRequestError("request_id: must not be empty")
+    name = f"{request.DESCRIPTOR.name}\0{caller.business}\0".encode() + request.request_id
+    return hashlib.blake2b(name, digest_size=16, person=b"callbacks").digest()
+
+
+def _check_registration(registration: pb.Registration) -> None:
+    """Check the sizes of a registration's fields. Each edge's own settings decide which URLs it may call."""
+    _check_at_most("dialect", len(registration.dialect.encode()), limits.DIALECT_BYTES_MAX, " bytes")
+    _check_at_most("context", len(registration.context), limits.CONTEXT_BYTES_MAX, " bytes")
+    for field in ("confirmation_url", "validation_url"):
+        _check_at_most(field, len(getattr(registration, field).encode()), limits.URL_BYTES_MAX, " bytes")
+
+
+def _check_at_most(field: str, value: int, maximum: int, unit: str = "") -> None:
+    if value > maximum:
+        raise RefusedError(common.REASON_INVALID, field, f"must be at most {maximum}{unit}")

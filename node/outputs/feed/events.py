@@ -1,0 +1,219 @@
+"""Turns applied log entries into pages of the change feed.
+
+An event's offset depends only on its log entry, so it is the same on every node. Payments come first, then transfers,
+then the reservations that ended in the entry, then notifications. A page first chooses its records from all of its
+entries, and then builds the ordinary events together. single_events.py builds the others.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+import numpy as np
+from kibubu.feed.v1 import feed_pb2
+
+from node.ledger import layout
+from node.ledger.history import Int64s
+from node.ledger.records import OFFSET_BITS, Records
+from node.outputs.feed import payment_events, transfer_events
+from node.outputs.feed.payment_events import PaymentColumns
+from node.outputs.feed.remaining_limit import add_remaining_limit
+from node.outputs.feed.screening import add_screening
+from node.outputs.feed.shards import WHOLE, Shard
+from node.outputs.feed.single_events import SingleEvents, ends_in, first_ending
+from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
+from node.service.payments.view import LedgerView
+from node.service.rpc.columns import Columns, serialised
+from node.storage.batch_codec import OpenBatch, open_batch
+from node.storage.books import selections
+from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.selections import OFFSET_MASK, Payments
+
+
+@dataclass(slots=True)
+class Page:
+    """The content of one feed message, and the position and offset at which the next page starts."""
+
+    position: int
+    offset: int
+    content: feed_pb2.FollowResponse = field(default_factory=feed_pb2.FollowResponse)
+
+    @property
+    def events(self) -> list[feed_pb2.Event]:
+        return self.content.events[:]
+
+    @property
+    def has_content(self) -> bool:
+        return bool(self.content.events or self.content.plain.position or self.content.screening.ListFields())
+
+
+class FeedReader:
+    """Reads pages of the change feed. It keeps no state between pages, so `read` may run in any thread."""
+
+    def __init__(self, store: LedgerStore, view: LedgerView) -> None:
+        self._store, self._view, self._single = store, view, SingleEvents(view)
+        self.payment_at = self._single.payment_at
+
+    def read(
+        self, position: int, offset: int, last: int, *, payments: bool, transfers: bool, notices: bool = False,
+        brief: bool = False, all_brief: bool = False, in_columns: bool = False, shard: Shard = WHOLE,
+        screening: bool = False,
+    ) -> Page:  # fmt: skip
+        """Return one page of events, from event `offset` of `position` up to position `last` at most."""
+        page = Page(position, offset)
+        builder = _PageBuilder(self._view, self._single, page, shard, brief, all_brief, in_columns)
+        for batch in self._store.export(position, last, EXPORT_PAGE_BYTES_MAX):
+            if batch.entry:
+                opened = open_batch(batch)
+                if screening and not page.offset:
+                    add_screening(page.content.screening, self._store, opened)
+                builder.choose(opened, payments=payments, transfers=transfers, notices=notices)
+            if not builder.room:
+                break  # This entry may have more events, so the next page starts within it.
+            page.position, page.offset = batch.position + 1, 0
+        builder.build()
+        return page
+
+
+class _PageBuilder:
+    def __init__(
+        self, view: LedgerView, single: SingleEvents, page: Page, shard: Shard, brief: bool, all_brief: bool,
+        in_columns: bool,
+    ) -> None:  # fmt: skip
+        self._view, self._store, self._single, self._page, self._shard = view, view.store, single, page, shard
+        self._brief, self._all_brief, self._in_columns = brief, all_brief, in_columns
+        self._has_limits = not (all_brief or in_columns)
+        self.room = FEED_EVENTS_IN_PAGE_MAX
+        self._opened: dict[int, OpenBatch] = {}  # by position
+        self._payments, self._transfers, self._ends = (list[tuple[OpenBatch, Int64s]]() for _ in range(3))
+        self._transfer_offsets, self._end_offsets = list[Int64s](), list[Int64s]()  # of their events
+        self._events: list[tuple[int, int, bytes]] = []  # position, offset, and a FollowResponse with that event
+
+    def choose(self, opened: OpenBatch, *, payments: bool, transfers: bool, notices: bool) -> None:
+        """Add as many of the entry's events as fit, and move the page's offset past them."""
+        entry, batch, page = opened.entry, opened.batch, self._page
+        self._opened[batch.position] = opened
+        if payments and len(entry.payments):
+            offsets = self._shard.payments_in(entry.payments, page.offset)[: self.room]
+            if len(offsets):
+                self._payments.append((opened, offsets))
+                page.offset, self.room = offsets.item(-1) + 1, self.room - len(offsets)
+        if transfers and (taken := self._take(len(entry.payments), len(entry.transfers))):
+            self._choose_transfers(opened, np.arange(taken.start, taken.stop))
+        if not (payments or notices):
+            return
+        ends, base = ends_in(opened), first_ending(opened)
+        if payments and (taken := self._take(base, len(ends))):
+            self._ends.append((opened, ends[taken.start : taken.stop]))
+            self._end_offsets.append(np.arange(base + taken.start, base + taken.stop))
+        base += len(ends)
+        for number in self._take(base, len(batch.expired)) if payments else ():
+            self._add(self._single.ending(opened, base + number, batch.expired[number], None, self._shard))
+        if notices and self.room:
+            for event in self._single.notices(
+                opened, base + len(batch.expired), page.offset, all_brief=self._all_brief
+            ):
+                self._events.append(_item(event))
+                page.offset, self.room = event.offset + 1, self.room - 1
+                if not self.room:
+                    break
+
+    def _take(self, base: int, count: int) -> range:
+        """Return which of the `count` events from the offset `base` on belong to this page."""
+        if taken := range(max(self._page.offset - base, 0), count)[: self.room]:
+            self._page.offset, self.room = base + taken.stop, self.room - len(taken)
+        return taken
+
+    def _choose_transfers(self, opened: OpenBatch, offsets: Int64s) -> None:
+        is_ordinary = transfer_events.are_ordinary(opened.batch.outcomes[offsets])
+        if not is_ordinary.all():
+            self._events += map(_item, self._single.transfers(opened, offsets[~is_ordinary]))
+            offsets = offsets[is_ordinary]
+        self._transfers.append((opened, offsets))
+        self._transfer_offsets.append(offsets + len(opened.entry.payments))
+
+    def build(self) -> None:
+        if self._payments:
+            self._build_payments(selections.payments_in(self._payments))
+        if self._transfers:
+            transfers = selections.transfers_in(self._transfers)
+            columns = transfer_events.event_columns(self._store, transfers)
+            self._add_all(transfers.references, np.concatenate(self._transfer_offsets), transfers.times_ns, columns)
+        if self._ends:
+            self._build_endings(selections.transfers_in(self._ends), np.concatenate(self._end_offsets))
+        self._events.sort()
+        self._page.content.MergeFromString(b"".join([event for _, _, event in self._events]))
+
+    def _build_payments(self, payments: Payments) -> None:
+        is_left = payment_events.are_ordinary(self._store, payments)
+        for reference in payments.references[~is_left].tolist():
+            self._add(self._single.payment(self._opened[reference >> OFFSET_BITS], reference & OFFSET_MASK))
+        if self._in_columns or (self._brief and not self._all_brief):
+            is_plain = is_left & payment_events.are_plain(payments.records)
+            is_left &= ~is_plain
+            if not self._in_columns:
+                self._add_payments(payments, is_plain, brief=True)
+            elif is_plain.any():
+                self._page.content.plain.CopyFrom(PaymentColumns(self._view, payments.only(is_plain)).plain())
+        self._add_payments(payments, is_left, brief=self._all_brief)
+
+    def _add_payments(self, payments: Payments, is_wanted: Records, *, brief: bool) -> None:
+        if is_wanted.any():
+            payments = payments.only(is_wanted)
+            columns, references = PaymentColumns(self._view, payments), payments.references
+            content = {"payment": columns.brief() if brief else columns.full(payments.outcomes)}
+            self._add_all(references, references & OFFSET_MASK, payments.times_ns, content, is_full=not brief)
+
+    def _build_endings(self, ends: selections.Transfers, offsets: Int64s) -> None:
+        """Add an event for each post or void of a payment's first leg."""
+        originals = ends.outcomes[:, layout.O_ORIGINAL]
+        order = originals.argsort()
+        payments = selections.payments_starting_at(self._store, originals[order])
+        payments = payments.only(self._shard.may_concern(payments.records))
+        if not len(payments.records):
+            return
+        firsts = order[originals[order].searchsorted(payments.first_legs)]
+        # An ordinary ending is one chain that ends all legs of its payment, in their order.
+        counts = payments.records["legs"].astype(np.int64)
+        chains = np.minimum(selections.ranges(firsts, counts), len(originals) - 1)
+        differs = originals[chains] != selections.ranges(payments.first_legs, counts)
+        differs |= ends.references[chains] != selections.ranges(ends.references[firsts], counts)
+        differs |= (ends.records["flags"][chains] ^ payments.legs["flags"]) & layout.LINKED != 0
+        is_ordinary = payment_events.are_ordinary(self._store, payments) & (payments.sums(differs) == 0)
+        for at in firsts[~is_ordinary].tolist():
+            position, end = divmod(ends.references.item(at), 1 << OFFSET_BITS)
+            self._add(self._single.ending(self._opened[position], offsets.item(at), originals.item(at), end))
+        if len(firsts := firsts[is_ordinary]):
+            columns = PaymentColumns(self._view, payments.only(is_ordinary))
+            event = (
+                columns.brief()
+                if self._all_brief
+                else columns.full(ends.outcomes[chains[is_ordinary[payments.owners]]])
+            )
+            is_posted = ends.records["flags"][firsts] & layout.POST
+            event["state"] = np.where(is_posted, feed_pb2.PAYMENT_STATE_RELEASED, feed_pb2.PAYMENT_STATE_CANCELLED)
+            self._add_all(
+                ends.references[firsts], offsets[firsts], ends.times_ns[firsts], {"payment": event}, is_full=True
+            )
+
+    def _add_all(
+        self, references: Int64s, offsets: Int64s, times_ns: Int64s, content: Columns, *, is_full: bool = False
+    ) -> None:
+        positions = references >> OFFSET_BITS
+        columns = {"position": positions, "offset": offsets, "timestamp_ns": times_ns, **content}
+        events = serialised(feed_pb2.Event.DESCRIPTOR, len(offsets), columns, depth=1)
+        if is_full and self._has_limits:
+            for event in feed_pb2.FollowResponse.FromString(b"".join(events)).events:
+                self._add(event)
+        else:
+            self._events += zip(positions.tolist(), offsets.tolist(), events, strict=True)
+
+    def _add(self, event: feed_pb2.Event | None) -> None:
+        if event is not None:
+            if self._has_limits:
+                add_remaining_limit(self._store, event)
+            self._events.append(_item(event))
+
+
+def _item(event: feed_pb2.Event) -> tuple[int, int, bytes]:
+    return event.position, event.offset, feed_pb2.FollowResponse(events=[event]).SerializeToString()

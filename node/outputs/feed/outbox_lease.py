@@ -1,0 +1,216 @@
+"""Implements OutboxService, which leases each shard of the SMS traffic to one outbox and stores its progress.
+
+The lease holder is recorded in the log. The time of its last call is kept only in the leader's memory, so a renewal
+writes nothing. A new leader treats every lease as renewed when it took over, which is later than any real renewal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
+from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress
+
+from node.ledger.documents import AUTHOR_BYTES_MAX
+from node.outputs.feed.outbox_progress import SMS_OUTBOX, StoredProgress
+from node.outputs.feed.shards import Shard, shard_of
+from node.service import sources
+from node.service.limits import OUTBOX_HEARD_S, OUTBOX_LEASE_S, OUTBOX_SHARDS_MAX, OUTBOX_WAITING_MAX
+from node.service.records.record_type import RecordVersion
+from node.service.records.transaction import Transaction
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import person_of
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.storage.books.ledger_store import LedgerStore
+
+KEY = "holder"  # The record's body is the holder's ID in hex, or empty if the lease was released.
+_LEASES_MAX = sum(range(OUTBOX_SHARDS_MAX + 1))  # all shards of every possible shard count
+_TEXT_ID = re.compile(r"[0-9]{1,15}\.[0-9]{1,7}\.[a-z_]{1,12}")
+Holders = Mapping[Shard, bytes]  # the holder of each shard that was ever held; empty if released
+
+
+class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
+    def __init__(
+        self, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard,
+        monotonic: Callable[[], float] = sources.monotonic,
+    ) -> None:  # fmt: skip
+        self._store, self._admission, self._barrier, self._guard = store, admission, barrier, guard
+        self._monotonic = monotonic
+        self._progress: dict[Shard, StoredProgress] = {}
+        self._turn = asyncio.Lock()
+        self._writing: asyncio.Task[Any] | None = None
+        self._term, self._shares = 0, ShardBalancer(monotonic())
+        self._sequences: dict[Shard, int] = {}
+
+    async def HoldLease(self, request: HoldLeaseRequest, context: Any) -> HoldLeaseResponse:
+        async with self._guard.call("HoldLease", context, leader_only=True), self._turn:
+            _check(request)
+            shard = shard_of(request.shard)
+            if self._writing is not None:
+                # A write whose caller has disconnected may still change the holder.
+                await asyncio.wait([self._writing])
+            term = self._admission.ready_term
+            await self._barrier()
+            if term != self._barrier.term:
+                raise NotAppliedError("the leader has changed; nothing was applied")
+            if term != self._term:
+                self._term, self._shares, self._sequences = term, ShardBalancer(self._monotonic()), {}
+            name = person_of(context.auth_context()).encode()[:AUTHOR_BYTES_MAX].decode(errors="ignore")
+            return await self._answer(request, shard, name)
+
+    async def GetProgress(self, request: feed_pb2.GetProgressRequest, context: Any) -> feed_pb2.GetProgressResponse:
+        async with self._guard.call("GetProgress", context, leader_only=True):
+            shard = shard_of(request.shard)
+            await self._barrier()
+            return feed_pb2.GetProgressResponse(progress=StoredProgress(self._store, shard).read())
+
+    async def _answer(self, request: HoldLeaseRequest, shard: Shard, name: str) -> HoldLeaseResponse:
+        leases, caller, now_s = self._leases(), request.holder_id.hex().encode(), self._monotonic()
+        holders = {one: lease.body for one, lease in leases.items()}
+        transaction = Transaction(self._store, self._store.last_timestamp_ns, name)
+        self._shares.hear(caller, shard.count, now_s)
+        if holders.get(shard) == caller:
+            if request.sequence < self._sequences.get(shard, 0):
+                raise NotAppliedError("a later HoldLease call has superseded this one; nothing was applied")
+            self._add_news(transaction, request, shard)
+        elif request.takes and self._shares.may_take(caller, shard, holders, now_s, has_begun=request.has_begun):
+            transaction.overwrite(SMS_OUTBOX, shard.key(KEY), caller)
+        else:
+            return HoldLeaseResponse(holder_name=leases[shard].author if holders.get(shard) else "")
+        if request.takes:
+            # End the leases of other shard counts. Their holders must not renew, because their files are now out of
+            # date.
+            for other in (one for one, holder in holders.items() if holder and one.count != shard.count):
+                transaction.overwrite(SMS_OUTBOX, other.key(KEY), b"")
+        self._shares.renew(shard, now_s)
+        self._sequences[shard] = 0 if request.takes else request.sequence
+        await self._write(transaction)
+        if request.gives_up:
+            self._shares.forget(caller)
+            return HoldLeaseResponse()
+        response = HoldLeaseResponse(lease_ms=int(OUTBOX_LEASE_S * 1_000), holder_name=name)
+        if not request.takes:
+            response.is_wanted_by_another = self._shares.is_one_too_many(caller, shard, holders, now_s)
+            return response
+        if (progress := self._progress_of(shard).read()) is not None:
+            response.progress.CopyFrom(progress)
+        response.of_other_counts.extend(self._further([one for one in leases if one.count != shard.count], progress))
+        return response
+
+    def _leases(self) -> dict[Shard, RecordVersion[bytes]]:
+        """Return the lease record of every shard that was ever held. Lease keys sort before progress keys."""
+        records = SMS_OUTBOX.page(self._store, limit=_LEASES_MAX)
+        return {Shard.of_key(one.key): one for one in records if one.key.startswith(KEY)}
+
+    def _progress_of(self, shard: Shard) -> StoredProgress:
+        return self._progress.setdefault(shard, StoredProgress(self._store, shard))
+
+    def _further(self, others: list[Shard], own: OutboxProgress | None) -> list[feed_pb2.Shard]:
+        """Return those of the other shards whose progress has reached the oldest message that this shard must send."""
+        positions = [own.next_position, *(int(one.partition(".")[0]) for one in own.waiting_ids)] if own else [0]
+        first = min(positions)
+        return [
+            shard.message()
+            for shard in others
+            if (progress := StoredProgress(self._store, shard).read()) is not None and progress.next_position >= first
+        ]
+
+    def _add_news(self, transaction: Transaction, request: HoldLeaseRequest, shard: Shard) -> None:
+        if request.HasField("progress"):
+            stored = self._progress_of(shard)
+            for body in stored.versions_for(request.progress):
+                transaction.append(SMS_OUTBOX, stored.key, body)
+        if request.gives_up:
+            transaction.overwrite(SMS_OUTBOX, shard.key(KEY), b"")
+
+    async def _write(self, transaction: Transaction) -> None:
+        if not (commands := transaction.commands()):
+            return
+        submitting = self._admission.submit(
+            commands=commands, groups=[(len(commands), 0)], wait_s=None, term=self._term
+        )
+        self._writing = asyncio.create_task(submitting)
+        applied = await asyncio.shield(self._writing)
+        if any(outcome.status for outcome in applied.commands):
+            raise UnknownOutcomeError(
+                "the ledger refused one of the outbox's records, and others may have been stored; retry the call"
+            )
+
+
+def _check(request: HoldLeaseRequest) -> None:
+    id_from_bytes(request.holder_id, "holder_id")
+    ids = request.progress.waiting_ids
+    if request.takes and (request.gives_up or request.HasField("progress")):
+        raise InvalidRequestError("takes: cannot be combined with progress or gives_up")
+    if len(ids) > OUTBOX_WAITING_MAX:
+        raise InvalidRequestError(f"progress.waiting_ids: must have at most {OUTBOX_WAITING_MAX} IDs, not {len(ids)}")
+    if not all(map(_TEXT_ID.fullmatch, ids)):
+        raise InvalidRequestError("progress.waiting_ids: each ID must have the form position.offset.party")
+
+
+@dataclass(slots=True)
+class _LiveOutbox:
+    count: int  # the outbox's configured number of shards
+    first_s: float
+    last_s: float
+
+
+class ShardBalancer:
+    """Tracks, in the leader's memory, when the SMS outbox leases expire and which outboxes are alive.
+
+    The leader uses this to spread the shards evenly over the outboxes. It reads no clock; time is an argument.
+    """
+
+    def __init__(self, began_s: float) -> None:
+        self._first_ends_s = began_s + OUTBOX_LEASE_S  # the expiry of leases that this leader has not renewed
+        self._ends_s: dict[Shard, float] = {}
+        self._heard: dict[bytes, _LiveOutbox] = {}
+
+    def hear(self, caller: bytes, count: int, now_s: float) -> None:
+        known = self._heard.get(caller)
+        self._heard = {one: heard for one, heard in self._heard.items() if now_s - heard.last_s <= OUTBOX_HEARD_S}
+        self._heard[caller] = _LiveOutbox(count, known.first_s if known else now_s, now_s)
+
+    def forget(self, caller: bytes) -> None:
+        """Stop counting an outbox that may be shutting down, so that the others' share of shards grows at once."""
+        del self._heard[caller]
+
+    def renew(self, shard: Shard, now_s: float) -> None:
+        self._ends_s[shard] = now_s + OUTBOX_LEASE_S
+
+    def may_take(self, caller: bytes, shard: Shard, holders: Holders, now_s: float, *, has_begun: bool) -> bool:
+        """Return whether the caller may take the shard's lease.
+
+        For one lease period, a cluster's first lease is reserved for an outbox that has sent messages before.
+        """
+        if not holders:
+            return has_begun or now_s >= self._first_ends_s
+        held = self._held(holders, now_s)
+        if shard in held or any(one.count != shard.count for one in held):
+            return False
+        own = list(held.values()).count(caller)
+        # Outboxes that start together get one shard each. Otherwise the fastest would take all and then hand them over.
+        is_known = now_s - self._heard[caller].first_s >= OUTBOX_HEARD_S
+        return not own or (is_known and own < self._share(shard.count))
+
+    def is_one_too_many(self, caller: bytes, shard: Shard, holders: Holders, now_s: float) -> bool:
+        own = sorted(one for one, holder in self._held(holders, now_s).items() if holder == caller)
+        return shard in own[self._share(shard.count) :]
+
+    def _held(self, holders: Holders, now_s: float) -> Holders:
+        return {
+            shard: holder
+            for shard, holder in holders.items()
+            if holder and now_s < self._ends_s.get(shard, self._first_ends_s)
+        }
+
+    def _share(self, count: int) -> int:
+        """Return an outbox's fair share of the shards, rounded up. The caller always counts as a live outbox."""
+        return -(-count // sum(heard.count == count for heard in self._heard.values()))

@@ -1,0 +1,39 @@
+"""Declares the bills product."""
+
+from __future__ import annotations
+
+from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
+from kibubu.raft.v1 import raft_pb2
+
+from kibubu_client.currencies import CURRENCIES
+from node.payments import billers
+from node.payments.tariff_changes import Changes
+from node.products.bills.keys import BILL, BILLS, BillNotes
+from node.products.bills.presenting import PresentBillKind
+from node.products.bills.reading import Bills
+from node.service.operations.paging import EVER, appended
+from node.service.payments.holdings import Holdings
+from node.service.payments.view import LedgerView
+from node.service.product import Product, Setting
+from node.service.settings.changes import DocumentChanges
+
+
+def _describe_biller(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    changes, (letters, handle, number) = present.of_table(put), put.key.split("/", 2)
+    currency = CURRENCIES.get(letters)
+    if currency is None or not present.store.account_by_handle(currency.number, handle, number):
+        changes.add(f"there is no {handle} {number} in {letters} yet, so this document has no effect")
+    return changes
+
+
+def _export(view: LedgerView, account: PersonalAccount) -> None:
+    for listed in appended(view.store, BILLS, str(account.account_number), EVER):
+        account.bills.append(Bills(view).with_paid(BILL.read_or_empty(view.store, listed.value).bill))
+
+
+PRODUCT = Product(
+    holdings=Holdings(export=_export),
+    settings=[Setting(billers.KIND, billers.check_document, _describe_biller)],
+    api_orders=lambda parts: {"present_bill": PresentBillKind(parts.view)},
+    merchant_notes=[BillNotes],
+)

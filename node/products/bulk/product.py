@@ -1,0 +1,39 @@
+"""Declares the bulk product."""
+
+from __future__ import annotations
+
+from kibubu.bulk.v1 import bulk_pb2_grpc
+
+from node.products.bulk.api_orders import DecideBatchKind, SubmitBatchKind
+from node.products.bulk.batches import Batches
+from node.products.bulk.engine import TERMS, Engine
+from node.products.bulk.servicer import BULK, BulkServicer
+from node.service.payments.holdings import Holdings
+from node.service.product import NodeParts, PaymentType, Product, Service
+from node.service.rpc.roles import ALL_METHODS, APPROVERS
+
+
+def _servicer(parts: NodeParts) -> BulkServicer:
+    view = parts.view
+    batches = Batches(view.store, view)
+    return BulkServicer(batches, view, parts.pipeline, parts.admission, parts.barrier, parts.guard, view.time_ns)
+
+
+PRODUCT = Product(
+    holdings=Holdings(none_because="a batch belongs to a business, and reserves nothing"),
+    payment_types=[PaymentType(TERMS, ("Bulk payment sent", "Business payment received"))],
+    services=[Service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, _servicer)],
+    approval_policies=[BULK],
+    permissions={
+        "kibubu.bulk.v1.BulkService": {
+            ALL_METHODS: {"operator"},
+            "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches": APPROVERS,
+        }
+    },
+    api_orders=lambda parts: {
+        "submit_batch": SubmitBatchKind(
+            parts.view, Engine(parts.view.store, parts.pipeline, parts.admission), parts.operations, parts.keys
+        ),
+        "decide_batch": DecideBatchKind(parts.operations),
+    },
+)

@@ -1,0 +1,190 @@
+"""Implements BulkService: a maker submits a batch, a checker decides it, and each row is paid at most once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Any
+
+from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+
+from kibubu_client.currencies import CURRENCIES
+from node.ledger.statuses import CommandStatus
+from node.products.bulk.batches import Batches, BatchHeader, find_batch, list_batches
+from node.products.bulk.documents import decision_command
+from node.products.bulk.engine import Engine
+from node.products.bulk.paying import BatchPayer
+from node.products.bulk.problems import of_approval_limit
+from node.products.bulk.repeats import repeats_of
+from node.products.bulk.row_reports import RowReports
+from node.products.bulk.submitting import Submissions
+from node.service import sources
+from node.service.approvals.allowances import BULK as BULK_ALLOWANCE
+from node.service.approvals.allowances import Use
+from node.service.approvals.maker_checker import ApprovalRequest, Decision, MakerChecker, Objection, Policy, State
+from node.service.approvals.summaries import money_text
+from node.service.limits import (
+    BULK_LIST_DEFAULT,
+    BULK_LIST_MAX,
+    BULK_PAY_ROWS_MAX,
+    BULK_PROBLEMS_MAX,
+    BULK_SHOW_ROWS_MAX,
+)
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import person_of
+from node.service.rpc.codec import page_size
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.roles import APPROVERS
+from node.storage.books.ledger_store import LedgerStore
+
+_OK = bulk_pb2.BULK_STATUS_OK
+_NOT_FOUND = bulk_pb2.BULK_STATUS_BATCH_NOT_FOUND
+_APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
+_STATES = {bulk_pb2.BATCH_STATE_APPROVED: State.APPROVED, bulk_pb2.BATCH_STATE_REJECTED: State.REJECTED}
+
+
+class BulkPolicy(Policy):
+    """The maker-checker policy of CLI and console batches, which never expire. API batches use the payout policy."""
+
+    name, roles = "bulk", APPROVERS
+
+    def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
+        stored = find_batch(store, request_id)
+        return _request_of(stored) if stored is not None else None
+
+    def pending(self, store: LedgerStore, now_ns: int) -> Iterator[ApprovalRequest]:
+        return map(_request_of, list_batches(store))
+
+
+BULK = BulkPolicy()
+
+
+def _request_of(stored: BatchHeader) -> ApprovalRequest:
+    batch, ledger = stored.batch, CURRENCIES[stored.batch.currency].number
+    return ApprovalRequest(
+        request_id=batch.batch_id, maker=batch.maker, create_time_ns=batch.submit_time_ns, digest=batch.digest,
+        summary=f"Pay {money_text(ledger, batch.total_minor)} from {batch.payer} in a batch of {batch.rows} rows",
+        state=_STATES.get(batch.state, State.PENDING), checker=batch.checker, decision=stored.decision,
+        allowance_use=Use(BULK_ALLOWANCE, ledger, batch.total_minor, batch.batch_id.encode()),
+    )  # fmt: skip
+
+
+class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
+    def __init__(
+        self, bulk: Batches, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
+        guard: Guard, time_ns: Callable[[], int] = sources.time_ns,
+    ) -> None:  # fmt: skip
+        self._bulk = bulk
+        self._admission = admission
+        self._barrier = barrier
+        self._guard = guard
+        engine = Engine(view.store, pipeline, admission)
+        self._view, self._turns = view, engine.turns
+        self._submissions = Submissions(view, bulk, self._put, self._turns)
+        self._paying = BatchPayer(bulk, view, engine, admission, time_ns)
+        self._showing = RowReports(bulk, view, engine, time_ns)
+        self._rules = MakerChecker(view.store, admission, time_ns)
+        self._deciding = asyncio.Lock()  # if two identical batches are approved at once, the second must see the first
+
+    async def SubmitBatch(self, request: bulk_pb2.SubmitBatchRequest, context: Any) -> bulk_pb2.SubmitBatchResponse:
+        async with self._guard.call("SubmitBatch", context, leader_only=True):
+            await self._barrier()
+            page = bulk_pb2.SubmitBatchPageRequest(page=request, is_last=True)
+            answer = await self._submissions.take(page, person_of(context.auth_context()))
+            batch, problems = answer.batch if answer.HasField("batch") else None, answer.problems[:BULK_PROBLEMS_MAX]
+            return bulk_pb2.SubmitBatchResponse(status=answer.status, batch=batch, problems=problems)
+
+    async def SubmitBatchPage(
+        self, request: bulk_pb2.SubmitBatchPageRequest, context: Any
+    ) -> bulk_pb2.SubmitBatchPageResponse:
+        async with self._guard.call("SubmitBatchPage", context, leader_only=True):
+            await self._barrier()  # Earlier pages may have gone to another leader.
+            return await self._submissions.take(request, person_of(context.auth_context()))
+
+    async def _put(self, command: raft_pb2.Command) -> bool:
+        (outcome,) = (await self._admission.submit(commands=[command])).commands
+        return outcome.status in _APPLIED
+
+    async def DecideBatch(self, request: bulk_pb2.DecideBatchRequest, context: Any) -> bulk_pb2.DecideBatchResponse:
+        async with self._guard.call("DecideBatch", context, leader_only=True):
+            decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
+            async with self._deciding:
+                await self._barrier()
+                stored = self._bulk.find(request.batch_id)  # The lock's previous holder may have decided the batch.
+                if stored is None:
+                    return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)
+                batch = stored.batch  # The business may have set its limit after the batch was submitted.
+                is_open = batch.state == bulk_pb2.BATCH_STATE_SUBMITTED
+                if request.approve and is_open and of_approval_limit(self._bulk, batch, batch.total_minor):
+                    return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_BUSINESS_MUST_APPROVE, batch=batch)
+                repeats = await self._repeats(stored) if request.approve and request.refuse_repeats else []
+                found = await self._rules.check(BULK, _request_of(stored), decision, dry_run=bool(repeats))
+                if Objection.CHANGED in found:
+                    return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_DIGEST_DIFFERS, batch=stored.batch)
+                if Objection.OWN_REQUEST in found:
+                    return bulk_pb2.DecideBatchResponse(
+                        status=bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER, batch=stored.batch
+                    )
+                if repeats:
+                    status = bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
+                    return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch, repeats=repeats)
+                command = decision_command(request.batch_id, request.digest, decision.person, approve=request.approve)
+                status = _OK if await self._put(command) else bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED
+            stored = self._bulk.find(request.batch_id)
+            return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
+
+    async def _repeats(self, stored: BatchHeader) -> list[bulk_pb2.Repeat]:
+        if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
+            return []
+        found = await asyncio.to_thread(repeats_of, self._view, self._bulk, stored)
+        return [
+            bulk_pb2.Repeat(row=self._bulk.message(stored, one.row), batch_id=one.batch_id, its_row=one.its_row)
+            for one in found
+        ]
+
+    async def PayRows(self, request: bulk_pb2.PayRowsRequest, context: Any) -> bulk_pb2.PayRowsResponse:
+        async with self._guard.call("PayRows", context, leader_only=True):
+            await self._barrier()
+            stored = self._bulk.find(request.batch_id)
+            if stored is None:
+                return bulk_pb2.PayRowsResponse(status=_NOT_FOUND)
+            if stored.batch.state != bulk_pb2.BATCH_STATE_APPROVED:
+                return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_BATCH_IS_NOT_APPROVED)
+            numbers = _numbers(request.first_row, request.count, stored, BULK_PAY_ROWS_MAX)
+            if not numbers:
+                raise InvalidRequestError(f"first_row: must be 1 to {stored.batch.rows}, not {request.first_row}")
+            await self._bulk.read_rows(stored, self._turns)
+            return await self._paying.pay(stored, numbers)
+
+    async def GetBatch(self, request: bulk_pb2.GetBatchRequest, context: Any) -> bulk_pb2.GetBatchResponse:
+        async with self._guard.call("GetBatch", context):
+            await self._barrier()
+            stored = self._bulk.find(request.batch_id)
+            if stored is None:
+                return bulk_pb2.GetBatchResponse(status=_NOT_FOUND)
+            numbers = _numbers(request.first_row, request.count, stored, BULK_SHOW_ROWS_MAX)
+            if numbers or request.with_repeats:
+                await self._bulk.read_rows(stored, self._turns)
+            rows = await self._showing.rows(stored, numbers, with_prospects=request.with_prospects)
+            repeats = await self._repeats(stored) if request.with_repeats else []
+            return bulk_pb2.GetBatchResponse(status=_OK, batch=stored.batch, rows=rows, repeats=repeats)
+
+    async def ListBatches(self, request: bulk_pb2.ListBatchesRequest, context: Any) -> bulk_pb2.ListBatchesResponse:
+        async with self._guard.call("ListBatches", context):
+            size = page_size(request.page_size, BULK_LIST_DEFAULT, BULK_LIST_MAX)
+            await self._barrier()
+            page = list(islice(list_batches(self._bulk.store, request.page_token), size))
+            token = page[-1].batch.batch_id if len(page) == size else ""
+            return bulk_pb2.ListBatchesResponse(batches=[one.batch for one in page], next_page_token=token)
+
+
+def _numbers(first: int, count: int, stored: BatchHeader, maximum: int) -> range:
+    if count > maximum:
+        raise InvalidRequestError(f"count: must be at most {maximum}, not {count}")
+    return range(first, min(first + count, stored.batch.rows + 1)) if first else range(0)

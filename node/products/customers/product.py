@@ -1,0 +1,61 @@
+"""Declares the customers product."""
+
+from __future__ import annotations
+
+from kibubu.customers.v1 import customers_pb2_grpc, personal_data_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.payments.tariff_changes import Changes
+from node.products.customers.api_orders import ChangeAccountKind, RegisterCustomerKind
+from node.products.customers.decisions import DecisionLog
+from node.products.customers.erasing import ERASURE
+from node.products.customers.legal_holds import RELEASE
+from node.products.customers.personal_data_servicer import PersonalDataServicer
+from node.products.customers.persons import other_open_wallets
+from node.products.customers.registration_state import CustomerStates
+from node.products.customers.servicer import CustomersServicer
+from node.service.accounts import customer_settings
+from node.service.operations.kinds import OrderKind
+from node.service.payments.holdings import Holdings
+from node.service.product import NodeParts, Product, Service, Setting
+from node.service.rpc.roles import ALL_METHODS, CARE
+from node.service.settings.changes import DocumentChanges
+
+
+def _servicer(parts: NodeParts) -> CustomersServicer:
+    return CustomersServicer(parts.view, parts.pipeline, parts.barrier, parts.guard, parts.admission)
+
+
+def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
+    states, decisions = CustomerStates(parts.view), DecisionLog(parts.view, parts.admission, parts.guard)
+    return {
+        "register_customer": RegisterCustomerKind(states, decisions),
+        "change_account": ChangeAccountKind(states, decisions),
+    }
+
+
+def _describe_settings(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    present.check_readable(put, "default_tier", ATOMIC_GROUPS)
+    customer_settings.check_tiers(customer_settings.settings_from(put.body), present.store.tiers)
+    return present.of_table(put)
+
+
+PRODUCT = Product(
+    holdings=Holdings(wallets=other_open_wallets),
+    settings=[Setting(customer_settings.KIND, customer_settings.check_document, _describe_settings)],
+    services=[
+        Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer),
+        Service(personal_data_pb2_grpc.add_PersonalDataServiceServicer_to_server, PersonalDataServicer),
+    ],
+    approval_policies=[RELEASE, ERASURE],
+    permissions={
+        "kibubu.customers.v1.CustomersService": {
+            ALL_METHODS: {"operator"},
+            "GetStanding Register CheckPin CheckIdNumber SetPin Cancel": {"edge"},
+            "GetRegistration LookupIdNumber RecordId": {CARE},
+        },
+        "kibubu.customers.v1.PersonalDataService": {ALL_METHODS: {"operator"}},
+    },
+    api_orders=_api_orders,
+)

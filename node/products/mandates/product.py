@@ -1,0 +1,66 @@
+"""Declares the mandates product."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kibubu.business.v1.accounts_pb2 import StoredConsent
+from kibubu.consents.v1 import consents_pb2_grpc
+from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
+from kibubu.feed.v1 import feed_pb2
+from kibubu.feed.v1.feed_pb2 import ConsentEvent
+from kibubu.holdings.v1.holdings_pb2 import Holding
+from kibubu.raft.v1 import raft_pb2
+
+from node.products.mandates.orders import AskConsentKind, ChangeConsentKind
+from node.products.mandates.reading import account_of_consent, link_allows_reading
+from node.products.mandates.servicer import ConsentsServicer
+from node.products.mandates.store import CONSENT, ConsentStore
+from node.service.operations.account_lookup import Delegation
+from node.service.payments.holdings import Holdings, scheduled
+from node.service.payments.view import LedgerView
+from node.service.product import NodeParts, Notification, Product, Service
+from node.service.rpc.roles import ALL_METHODS
+
+
+def _servicer(parts: NodeParts) -> ConsentsServicer:
+    return ConsentsServicer(parts.view, parts.pipeline, parts.operations, parts.barrier, parts.guard)
+
+
+def _event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
+    notice = consent_notice(CONSENT.decode(put.body), view)
+    return feed_pb2.Event(consent=notice) if notice is not None else None
+
+
+def _export(view: LedgerView, account: PersonalAccount) -> None:
+    account.consents.extend(ConsentStore(view).ever_of(account.account_number))
+
+
+def _scheduled(view: LedgerView, account: int) -> Iterator[Holding]:
+    book = ConsentStore(view)
+    for one in map(book.for_phone, book.open_of(account)):
+        yield scheduled("consent", one.terms.amount_max_minor, one.number or "", one.business_name)
+
+
+PRODUCT = Product(
+    holdings=Holdings(items=_scheduled, export=_export),
+    notifications=[Notification(CONSENT.name, _event, rank=2)],
+    services=[Service(consents_pb2_grpc.add_ConsentsServiceServicer_to_server, _servicer)],
+    permissions={"kibubu.consents.v1.ConsentsService": {ALL_METHODS: {"operator", "edge"}}},
+    api_orders=lambda parts: {
+        "ask_consent": AskConsentKind(parts.view, parts.operations.wake),
+        "change_consent": ChangeConsentKind(parts.view, parts.operations.wake),
+    },
+    delegations=[Delegation(account_of_consent, link_allows_reading)],
+)
+
+
+def consent_notice(stored: StoredConsent, view: LedgerView) -> ConsentEvent | None:
+    """Build the feed event that notifies a customer about a consent."""
+    if not stored.HasField("notice"):
+        return None
+    account, parties = stored.consent.account.account_number, view.parties
+    # Use the current number, because an earlier one may now belong to somebody else.
+    msisdn = parties.handle_of(account, "msisdn")
+    language = parties.language_of(account)
+    return ConsentEvent(consent=stored.notice, msisdn=msisdn, language=language, account_number=account)

@@ -1,0 +1,106 @@
+"""Implements ConsentsService, through which customers list, approve and end mandates, links and one-time codes."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from kibubu.consents.v1 import consents_pb2 as pb
+from kibubu.consents.v1 import consents_pb2_grpc
+from kibubu.consents.v1.consents_pb2 import PhoneConsentResponse
+
+from node.ledger.statuses import PaymentStatus
+from node.payments import pin as pin_rules
+from node.payments.kinds import PIN_ALONE
+from node.products.mandates.store import IN_FORCE, ConsentStore
+from node.service.accounts.blocks import is_locked
+from node.service.operations.draft import Draft
+from node.service.operations.operations import Operations
+from node.service.payments.order import OK, Order
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.settings.key_ring import keyed_hash
+
+
+class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
+    def __init__(
+        self, view: LedgerView, pipeline: PaymentPipeline, operations: Operations, barrier: ReadBarrier, guard: Guard
+    ) -> None:
+        self._view, self._pipeline, self._operations = view, pipeline, operations
+        self._barrier, self._guard = barrier, guard
+
+    async def ListPhoneConsents(
+        self, request: pb.ListPhoneConsentsRequest, context: Any
+    ) -> pb.ListPhoneConsentsResponse:
+        async with self._guard.call("ListPhoneConsents", context):
+            await self._barrier()
+            book = ConsentStore(self._view)
+            found = book.open_of(self._view.parties.customer(request.currency, request.msisdn))
+            listed = [book.for_phone(one, is_request=True) for one in found if book.waits(one)]
+            listed += (book.for_phone(one) for one in found if one.number)
+            return pb.ListPhoneConsentsResponse(consents=sorted(listed, key=lambda one: -one.number))
+
+    async def ApproveConsent(self, request: pb.ApproveConsentRequest, context: Any) -> PhoneConsentResponse:
+        async with self._guard.call("ApproveConsent", context, leader_only=True):
+            id_from_bytes(request.request_id, "request_id")
+            await self._barrier()
+            account = self._view.parties.customer(request.currency, request.msisdn)
+            if ConsentStore(self._view).by_number(account, request.number) is None:
+                return _response(PaymentStatus.REQUEST_NOT_FOUND)
+            outcome = await self._pipeline.decide(self._pin_try(account, request), request.pin)
+            if outcome.status:
+                return _response(PaymentStatus(outcome.status), tries_left=outcome.pin_tries_left)
+            return await self._operations.write(partial(self._approve, account, request.number))
+
+    def _pin_try(self, account: int, request: pb.ApproveConsentRequest) -> Order:
+        """Return the order that checks the PIN. A retry with the same PIN is the same attempt; another PIN is a new
+        one.
+        """
+        parts = (b"consent %d" % request.number, request.request_id)
+        try_id = self._view.key_ring.try_id(
+            lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, account, request.pin)), "big")
+        )
+        return Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(request.currency), 0, account, account)
+
+    def _approve(self, account: int, number: int, draft: Draft) -> PhoneConsentResponse:
+        # Guesses are not counted while locked, so a retry must not confirm one.
+        if is_locked(self._view.store, account):
+            return _response(PaymentStatus.PIN_LOCKED)
+        book = ConsentStore(self._view, draft)
+        stored = book.by_number(account, number)
+        if stored is not None and stored.request.number == number and book.waits(stored):
+            self._operations.wake(stored.request.operation_id)
+            book.approve(stored)
+        if stored is None or stored.number != number or stored.consent.state not in IN_FORCE:
+            return _response(PaymentStatus.REQUEST_EXPIRED)
+        return _response(OK, code=book.code_of(stored))
+
+    async def EndConsent(self, request: pb.EndConsentRequest, context: Any) -> PhoneConsentResponse:
+        async with self._guard.call("EndConsent", context, leader_only=True):
+            return await self._operations.write(partial(self._end, request))
+
+    def _end(self, request: pb.EndConsentRequest, draft: Draft) -> PhoneConsentResponse:
+        """Decline pending terms, or cancel the consent, depending on the number that the customer chose.
+
+        Declining new terms leaves the old ones in force. The number of any terms that were ever in force cancels the
+        whole consent.
+        """
+        book = ConsentStore(self._view, draft)
+        stored = book.by_number(self._view.parties.customer(request.currency, request.msisdn), request.number)
+        if stored is None:
+            return _response(PaymentStatus.REQUEST_NOT_FOUND)
+        if stored.HasField("request"):
+            self._operations.wake(stored.request.operation_id)
+        if request.number > stored.number and book.waits(stored):
+            stored.declined_operation_id = stored.request.operation_id
+            book.drop_request(stored, pb.CONSENT_STATE_DECLINED)
+        elif request.number <= stored.number and stored.consent.state in IN_FORCE:
+            book.cancel(stored)
+        return _response(OK)
+
+
+def _response(status: PaymentStatus, *, tries_left: int = 0, code: str = "") -> PhoneConsentResponse:
+    return PhoneConsentResponse(status=status, status_name=status.name.lower(), pin_tries_left=tries_left, code=code)

@@ -1,0 +1,295 @@
+"""Implements OverdraftService: customers opt in and out, the lender sets limits, and staff write debts off."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, Credential
+from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, RIGHT_READ, Key, Right
+from kibubu.overdraft.v1 import overdraft_pb2 as pb
+from kibubu.overdraft.v1 import overdraft_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
+
+from kibubu_client.currencies import CURRENCIES
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.records import AMOUNT_MINOR_MAX
+from node.ledger.statuses import CommandStatus, PaymentStatus
+from node.payments import pin as pin_rules
+from node.payments.kinds import PIN_ALONE
+from node.payments.plan import derived_id
+from node.products.overdraft import write_offs
+from node.products.overdraft.customers import CONSENT, LIMIT, Consent, CustomerOverdraft, Limit, overdraft_of
+from node.products.overdraft.debts import owed_minor
+from node.products.overdraft.drawing import SHUT
+from node.products.overdraft.loan_book import LoanBookPage
+from node.products.overdraft.terms import CONTROL, TermsVersions, lender_of, terms_now
+from node.service.accounts.blocks import is_locked
+from node.service.accounts.sub_accounts import SubAccounts, opening
+from node.service.approvals.maker_checker_rules import MakerCheckerRules
+from node.service.approvals.proposals import Proposals
+from node.service.operations import parties
+from node.service.operations.refusals import RefusedError
+from node.service.payments.order import OK, Order
+from node.service.product import NodeParts
+from node.service.records.transaction import Transaction
+from node.service.rpc.auth import person_of, role_of
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
+from node.service.rpc.roles import FINANCE
+from node.service.settings.key_ring import keyed_hash
+
+LIMITS_IN_CALL_MAX = 1_000
+ACCOUNTS_IN_PAGE_MAX = 500
+_WRITTEN = (CommandStatus.OK, CommandStatus.EXISTS)
+
+
+class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
+    def __init__(self, parts: NodeParts) -> None:
+        self._view, self._store, self._guard, self._barrier = parts.view, parts.view.store, parts.guard, parts.barrier
+        self._pipeline, self._admission, self._keys = parts.pipeline, parts.admission, parts.keys
+        self._maker_checker = MakerCheckerRules(self._store)
+        self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
+
+    def _overdraft(self, wallet: int) -> CustomerOverdraft:
+        return overdraft_of(self._view, wallet, self._view.time_ns())
+
+    def _shown(self, own: CustomerOverdraft) -> pb.Overdraft:
+        """A frozen wallet cannot borrow. Exports and lenders must not learn of a freeze, so they do not use this."""
+        shown = own.described(self._view.parties)
+        if self._store.columns.item(own.wallet, Column.FLAGS) & AccountFlag.FROZEN:
+            shown.available_minor = 0
+        return shown
+
+    def _is_customer(self, account: int) -> bool:
+        return 0 < account <= self._store.accounts_total and self._view.parties.kind_of(account) == AccountKind.CUSTOMER
+
+    async def ManageOverdraft(self, request: pb.ManageOverdraftRequest, context: Any) -> pb.ManageOverdraftResponse:
+        async with self._guard.call("ManageOverdraft", context, leader_only=True):
+            request_id = id_from_bytes(request.request_id, "request_id")
+            if request.action not in pb.Action.values():
+                raise InvalidRequestError("action: must be opt in, opt out or unspecified")
+            await self._barrier()
+            wallet = self._view.parties.customer(request.currency, request.msisdn)
+            if not wallet:
+                return _response(PaymentStatus.PAYER_NOT_FOUND)
+            outcome = await self._pipeline.decide(self._pin_try(wallet, request), request.pin)
+            if outcome.status:
+                return _response(PaymentStatus(outcome.status), outcome.pin_tries_left)
+            if is_locked(self._store, wallet):  # Guesses are not counted then, so a retry must not confirm one.
+                return _response(PaymentStatus.PIN_LOCKED)
+            response = _response(await self._choose(wallet, request_id, request.action))
+            if not response.status:
+                response.overdraft.CopyFrom(self._shown(self._overdraft(wallet)))
+            return response
+
+    def _pin_try(self, wallet: int, request: pb.ManageOverdraftRequest) -> Order:
+        """Return the order that checks the PIN. A retry with the same PIN is the same attempt."""
+        parts = b"overdraft %d" % request.action, request.request_id
+        try_id = self._view.key_ring.try_id(
+            lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, wallet, request.pin)), "big")
+        )
+        return Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(request.currency), 0, wallet, wallet)
+
+    async def _choose(self, wallet: int, request_id: int, action: int) -> PaymentStatus:
+        own, opts_in = self._overdraft(wallet), action == pb.ACTION_OPT_IN
+        if not self._is_customer(wallet) or own.terms is None or (opts_in and not own.lender):
+            return PaymentStatus.TARIFF_MISSING
+        if not action or opts_in == own.has_opted_in:
+            return OK
+        if opts_in and not own.terms.limit_max_minor:
+            return PaymentStatus.TARIFF_MISSING
+        if opts_in and self._store.columns.item(wallet, Column.FLAGS) & SHUT:
+            return PaymentStatus.PAYER_FROZEN
+        if opts_in and not own.debt_account:
+            commands = [_control_account(own.currency), opening(self._store, wallet, AccountKind.DEBT, "Overdraft")]
+            if any(one.status not in _WRITTEN for one in (await self._admission.submit(commands=commands)).commands):
+                return PaymentStatus.REFUSED_BY_LEDGER
+        consent = Consent(lender=own.lender, has_opted_in=opts_in)
+        command = CONSENT.put(wallet, consent, request_id=derived_id(request_id, f"overdraft {action}", wallet))
+        (written,) = (await self._admission.submit(commands=[command])).commands
+        return OK if written.status in _WRITTEN else PaymentStatus.REFUSED_BY_LEDGER
+
+    async def GetOverdraft(self, request: pb.GetOverdraftRequest, context: Any) -> pb.GetOverdraftResponse:
+        async with self._guard.call("GetOverdraft", context):
+            await self._barrier()
+            own = self._overdraft(request.account_number) if self._is_customer(request.account_number) else None
+            is_known = own is not None and (own.debt_account or own.limit_minor)
+            return pb.GetOverdraftResponse(overdraft=self._shown(own) if own and is_known else None)
+
+    async def GetOverdraftTerms(
+        self, request: pb.GetOverdraftTermsRequest, context: Any
+    ) -> pb.GetOverdraftTermsResponse:
+        async with self._guard.call("GetOverdraftTerms", context):
+            await self._barrier()
+            terms = terms_now(self._view, request.currency)
+            if terms is None or not (lender := lender_of(self._store, terms)):
+                return pb.GetOverdraftTermsResponse()
+            return pb.GetOverdraftTermsResponse(
+                lender_name=self._view.parties.name_of(lender), due_days=terms.due_days, cost_max_bps=terms.cost_max_bps
+            )
+
+    async def ProposeWriteOff(self, request: pb.ProposeWriteOffRequest, context: Any) -> pb.ProposeWriteOffResponse:
+        async with self._guard.call("ProposeWriteOff", context, leader_only=True):
+            request_id, maker = id_from_bytes(request.request_id, "request_id"), person_of(context.auth_context())
+            await self._barrier()
+            if not self._is_customer(request.account_number):
+                raise InvalidRequestError("account_number: must be a customer's wallet")
+            own = self._overdraft(request.account_number)
+            commands = write_offs.proposed_commands(self._store, own, request_id, request.cause, maker)
+            proposal = await self._proposals.propose(write_offs.POLICY, maker, commands)
+            return pb.ProposeWriteOffResponse(proposal_id=proposal.request_id)
+
+    async def GetLoanBook(self, request: pb.GetLoanBookRequest, context: Any) -> pb.GetLoanBookResponse:
+        async with self._guard.call("GetLoanBook", context):
+            if request.currency not in CURRENCIES:
+                raise InvalidRequestError("currency: must be a known currency code")
+            if not 0 <= request.from_time_ns < request.to_time_ns:
+                raise InvalidRequestError("to_time_ns: must be later than from_time_ns, which must not be negative")
+            await self._barrier()
+            try:
+                lenders = set() if _is_staff(request, context) else self._own_lenders(request)
+            except RefusedError as error:
+                return pb.GetLoanBookResponse(refusal=error.refusal)
+            return await LoanBookPage(self._view, request, lenders).read()
+
+    def _own_lenders(self, request: pb.GetLoanBookRequest) -> set[int]:
+        """Return the API key's accounts that any terms have named as the lender. Raises RefusedError if none."""
+        key = parties.key_of(self._keys, request.credential)
+        parties.require(key, RIGHT_READ)
+        lenders = self._view.cached(TermsVersions).lenders(request.currency)
+        if not (own := {one for one in lenders if parties.own_account(key, one) is not None}):
+            raise RefusedError(REASON_FORBIDDEN, parties.CREDENTIAL, "this API key does not have a lender's account")
+        return own
+
+    def _lenders_key(self, credential: Credential, lender: int, right: Right.ValueType) -> Key:
+        """Raises RefusedError."""
+        key = parties.key_of(self._keys, credential)
+        parties.require(key, right)
+        if parties.own_account(key, lender) is None:
+            raise RefusedError(REASON_FORBIDDEN, parties.CREDENTIAL, "this API key does not have the lender's account")
+        return key
+
+    async def SetOverdraftLimits(
+        self, request: pb.SetOverdraftLimitsRequest, context: Any
+    ) -> pb.SetOverdraftLimitsResponse:
+        async with self._guard.call("SetOverdraftLimits", context, leader_only=True):
+            if len(request.limits) > LIMITS_IN_CALL_MAX:
+                raise InvalidRequestError(f"limits: must have at most {LIMITS_IN_CALL_MAX} rows")
+            await self._barrier()
+            terms = terms_now(self._view, request.currency)
+            lender = lender_of(self._store, terms)
+            try:
+                author, most_minor = self._authority(request, lender, context)
+            except RefusedError as error:
+                return pb.SetOverdraftLimitsResponse(refusal=error.refusal)
+            if terms is None or not lender:
+                raise InvalidRequestError("currency: no overdraft is offered in this currency")
+            limits, problems = self._checked(request, lender, min(terms.limit_max_minor, most_minor))
+            if problems:
+                return pb.SetOverdraftLimitsResponse(problems=problems)
+            transaction = Transaction(self._store, self._view.time_ns(), author)
+            for wallet, limit_minor in limits.items():
+                transaction.put_if_changed(LIMIT, wallet, Limit(lender=lender, limit_minor=limit_minor))
+            if not request.validate_only and not await transaction.commit(self._admission):
+                raise UnknownOutcomeError("another call changed some of these limits at the same time; retry")
+            return pb.SetOverdraftLimitsResponse(changed=transaction.savepoint())
+
+    def _authority(self, request: pb.SetOverdraftLimitsRequest, lender: int, context: Any) -> tuple[str, int]:
+        """Return who sets the limits, and the highest that they may set. Raises RefusedError.
+
+        A limit lets money leave the lender's account, so it must not get around the restrictions on pay-outs.
+        """
+        if not request.HasField("credential") and role_of(context.auth_context()) == "operator":
+            if self._maker_checker.of_api_key():
+                raise RefusedError(
+                    REASON_FORBIDDEN, parties.CREDENTIAL, "the lender's API key is needed while maker-checker is on"
+                )
+            return person_of(context.auth_context()), AMOUNT_MINOR_MAX
+        key = self._lenders_key(request.credential, lender, RIGHT_PAY_OUT)
+        if request.currency in key.daily_max_minor:
+            raise RefusedError(
+                REASON_FORBIDDEN, parties.CREDENTIAL, "this API key has a daily limit, which draws would get around"
+            )
+        own = next(one for one in key.accounts if one.account_number == lender)
+        return key.key_id, own.approval_above_minor if own.HasField("approval_above_minor") else AMOUNT_MINOR_MAX
+
+    def _checked(
+        self, request: pb.SetOverdraftLimitsRequest, lender: int, limit_max_minor: int
+    ) -> tuple[dict[int, int], list[pb.LimitProblem]]:
+        limits, problems, ledger = dict[int, int](), [], CURRENCIES[request.currency].number
+        for index, row in enumerate(request.limits):
+            by_phone = self._view.parties.customer(request.currency, row.msisdn) if row.msisdn else 0
+            wallet, field = (row.account_number, "account_number") if row.account_number else (by_phone, "msisdn")
+            if not self._is_customer(wallet) or self._store.columns.item(wallet, Column.LEDGER) != ledger:
+                rule = f"must be a customer's {'ID' if row.account_number else 'phone number'}"
+                problems.append(pb.LimitProblem(index=index, field=field, rule=rule))
+            elif row.msisdn and by_phone != wallet:
+                rule = "must be the present number of the customer with this ID, or be left out"
+                problems.append(pb.LimitProblem(index=index, field="msisdn", rule=rule))
+            elif wallet in limits:
+                problems.append(pb.LimitProblem(index=index, field=field, rule="must not be listed twice"))
+            elif not 0 <= row.limit_minor <= limit_max_minor:
+                rule = f"must be from 0 to {CURRENCIES[request.currency].text(limit_max_minor)}"
+                problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
+            elif row.limit_minor and write_offs.awaits_lender(self._store, wallet, lender):
+                rule = "must be 0, because this customer's debt was written off; after that it can be raised again"
+                problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
+            limits[wallet] = row.limit_minor
+        return limits, problems
+
+    async def ListOverdrafts(self, request: pb.ListOverdraftsRequest, context: Any) -> pb.ListOverdraftsResponse:
+        async with self._guard.call("ListOverdrafts", context):
+            if request.currency not in CURRENCIES:
+                raise InvalidRequestError("currency: must be a known currency code")
+            await self._barrier()
+            terms = terms_now(self._view, request.currency)
+            lender = lender_of(self._store, terms)
+            is_staff = _is_staff(request, context)
+            try:
+                if not is_staff:
+                    self._lenders_key(request.credential, lender, RIGHT_READ)
+            except RefusedError as error:
+                return pb.ListOverdraftsResponse(refusal=error.refusal)
+            response = await self._page(request, 0 if is_staff else lender)
+            if terms is not None and lender:
+                response.limit_max_minor, response.lender_name = (
+                    terms.limit_max_minor,
+                    self._view.parties.name_of(lender),
+                )
+                response.lender_available_minor = self._view.past.available_minor(lender)
+            return response
+
+    async def _page(self, request: pb.ListOverdraftsRequest, only_lender: int) -> pb.ListOverdraftsResponse:
+        index, ledger = self._view.cached(SubAccounts), CURRENCIES[request.currency].number
+        accounts, after = index.page(AccountKind.DEBT, ledger, request.after_account_number, ACCOUNTS_IN_PAGE_MAX)
+        response = pb.ListOverdraftsResponse(next_after_account_number=after)
+        for wallet, account in zip(index.owners_of(accounts).tolist(), accounts.tolist(), strict=True):
+            if request.only_debts and not owed_minor(self._store, account):
+                continue
+            own = self._overdraft(wallet)
+            if own.write_off and only_lender not in (0, own.write_off.value.lender):
+                own = replace(own, write_off=None)
+            if (own.debt.entries or own.has_opted_in or own.write_off) and only_lender in (
+                0,
+                own.debt.lender or own.lender,
+            ):
+                response.overdrafts.append(own.described(self._view.parties))
+            await asyncio.sleep(0)  # Payments must not wait for a page of histories.
+        return response
+
+
+def _is_staff(request: pb.ListOverdraftsRequest | pb.GetLoanBookRequest, context: Any) -> bool:
+    return not request.HasField("credential") and role_of(context.auth_context()) in ("operator", FINANCE)
+
+
+def _control_account(currency: str) -> raft_pb2.Command:
+    """Return the command that opens the other side of all debts. It may be overdrawn. A repeat changes nothing."""
+    ledger, handle = CURRENCIES[currency].number, raft_pb2.AccountHandle(key="system", value=f"{currency}/{CONTROL}")
+    new = raft_pb2.CreateAccount(ledger=ledger, kind=AccountKind.DEBT, name="Overdrafts owed", handles=[handle])
+    return raft_pb2.Command(request_id=derived_id(ledger, "overdraft control").to_bytes(16, "big"), create_account=new)
+
+
+def _response(status: PaymentStatus, tries_left: int = 0) -> pb.ManageOverdraftResponse:
+    return pb.ManageOverdraftResponse(status=status, status_name=status.name.lower(), pin_tries_left=tries_left)

@@ -1,0 +1,206 @@
+"""Implements PayRequestsService, through which merchants request payments and customers list or decline them."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
+
+from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
+from node.payments.gsma import gsma_error
+from node.products.pay_requests.orders import pin_of_merchant
+from node.products.pay_requests.requests import (
+    EXPIRE_S_MAX,
+    EXPIRE_S_MIN,
+    OPEN_REQUESTS_MAX,
+    PayRequests,
+    list_claim,
+    problem_of,
+)
+from node.products.reversals.public import RESERVED_S
+from node.service.operations.operation_limits import REQUESTS_OF_BUSINESS_MAX
+from node.service.payments.history import id_of, original_of
+from node.service.payments.holdings import fund_accounts
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import role_of
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.storage.books.ledger_store import LedgerStore
+
+_Response = payments_pb2.RequestPaymentResponse
+_APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
+REVERSALS_SHOWN_MAX = 10
+
+
+class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
+    def __init__(
+        self, store: LedgerStore, view: LedgerView, pipeline: PaymentPipeline, admission: Admission,
+        barrier: ReadBarrier, guard: Guard,
+    ) -> None:  # fmt: skip
+        self._pipeline = pipeline
+        self._store = store
+        self._view = view
+        self._requests = PayRequests(view)
+        self._admission = admission
+        self._barrier = barrier
+        self._guard = guard
+
+    async def RequestPayment(
+        self, request: payments_pb2.RequestPaymentRequest, context: Any
+    ) -> payments_pb2.RequestPaymentResponse:
+        async with self._guard.call("RequestPayment", context, leader_only=True):
+            id_from_bytes(request.pay_request_id, "pay_request_id")
+            if request.expire_s and not EXPIRE_S_MIN <= request.expire_s <= EXPIRE_S_MAX:
+                raise InvalidRequestError(f"expire_s: must be {EXPIRE_S_MIN} to {EXPIRE_S_MAX}, not {request.expire_s}")
+            await self._barrier()
+            return await self._ask(request, needs_pin=role_of(context.auth_context()) != "operator")
+
+    async def _ask(self, request: payments_pb2.RequestPaymentRequest, *, needs_pin: bool) -> _Response:
+        new = self._requests.checked(request)
+        if isinstance(new, PaymentStatus):
+            return _response(new)
+        refused = await self._refused_by_pin(new, request.pin) if needs_pin or request.pin else None
+        return refused or await self._put(request, new)
+
+    async def _refused_by_pin(self, new: payments_pb2.PayRequest, pin: str) -> _Response | None:
+        """Check the merchant's PIN, and return the refusal or None.
+
+        Customers trust the name on a request, so holding a business's phone must not be enough to send one.
+        """
+        order = pin_of_merchant(self._view, new)
+        if isinstance(order, PaymentStatus):
+            return _response(order)
+        outcome = await self._pipeline.decide(order, pin)
+        if outcome.status == PaymentStatus.OK:
+            return None
+        response = _response(PaymentStatus(outcome.status))
+        response.pin_tries_left = outcome.pin_tries_left
+        return response
+
+    async def _put(self, request: payments_pb2.RequestPaymentRequest, new: payments_pb2.PayRequest) -> _Response:
+        before = self._requests.find(request.pay_request_id)
+        account = self._requests.account_of(new)
+        if before is not None:
+            new.ask_time_ns, new.expire_time_ns, new.number = before.ask_time_ns, before.expire_time_ns, before.number
+            if before != new:
+                return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+            state, is_open = self._requests.state(before), payments_pb2.PAY_REQUEST_STATE_OPEN
+            if state != is_open or before in self._requests.open_of(account):
+                return _response(PaymentStatus.OK, before, state=state, duplicate=True)
+        if list_claim(account) in self._pipeline.claims:
+            raise self._guard.queue_full(
+                "pay_requests", "another request to this customer is being stored; nothing was applied, so try again"
+            )
+        merchants = [self._requests.merchant_account(one) for one in self._requests.open_of(account)]
+        if merchants.count(self._requests.merchant_account(new)) >= REQUESTS_OF_BUSINESS_MAX:
+            raise self._guard.queue_full(
+                "pay_requests",
+                f"merchant: has {REQUESTS_OF_BUSINESS_MAX} open requests to this customer; nothing was applied",
+            )
+        if len(merchants) >= OPEN_REQUESTS_MAX:
+            raise self._guard.queue_full(
+                "pay_requests", f"payer_msisdn: has {OPEN_REQUESTS_MAX} open requests; nothing was applied"
+            )
+        self._pipeline.claims.add(list_claim(account))
+        try:
+            stored, listed = (await self._admission.submit(commands=self._requests.commands(new, account))).commands
+        finally:
+            self._pipeline.claims.discard(list_claim(account))
+        if stored.status not in _APPLIED or listed.status not in _APPLIED:
+            # Another leader's request intervened. A retry finds whatever was stored of this one, and lists it.
+            raise NotAppliedError(
+                "another request to this customer was stored at the same time; retry with the same ID"
+            )
+        return _response(PaymentStatus.OK, new, position=stored.position)
+
+    async def DeclinePayRequest(
+        self, request: payments_pb2.DeclinePayRequestRequest, context: Any
+    ) -> payments_pb2.RequestPaymentResponse:
+        async with self._guard.call("DeclinePayRequest", context, leader_only=True):
+            if not request.number:
+                id_from_bytes(request.pay_request_id, "pay_request_id")
+            await self._barrier()
+            found = self._declined(request)
+            account = self._view.parties.customer(found.currency, request.payer_msisdn) if found is not None else 0
+            if found is None or account != self._requests.account_of(found):
+                return _response(PaymentStatus.REQUEST_NOT_FOUND)
+            state = self._requests.state(found)
+            problem = problem_of(state)
+            if problem is not None and problem is not PaymentStatus.REQUEST_WAS_DECLINED:
+                return _response(problem, found, state=state)
+            (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)])).commands
+            self._pipeline.claims.on_decided(int.from_bytes(found.pay_request_id, "big"))
+            state = payments_pb2.PAY_REQUEST_STATE_DECLINED
+            return _response(PaymentStatus.OK, found, state=state, position=outcome.position)
+
+    def _declined(self, request: payments_pb2.DeclinePayRequestRequest) -> payments_pb2.PayRequest | None:
+        if not request.number:
+            return self._requests.find(request.pay_request_id)
+        account = self._view.parties.customer(request.currency, request.payer_msisdn)
+        return self._requests.find(self._requests.numbered(account, request.number))
+
+    async def GetPayRequest(
+        self, request: payments_pb2.GetPayRequestRequest, context: Any
+    ) -> payments_pb2.RequestPaymentResponse:
+        async with self._guard.call("GetPayRequest", context):
+            id_from_bytes(request.pay_request_id, "pay_request_id")
+            await self._barrier()
+            found = self._requests.find(request.pay_request_id)
+            if found is None:
+                return _response(PaymentStatus.REQUEST_NOT_FOUND)
+            return _response(PaymentStatus.OK, found, state=self._requests.state(found))
+
+    async def ListWaiting(
+        self, request: payments_pb2.ListWaitingRequest, context: Any
+    ) -> payments_pb2.ListWaitingResponse:
+        """List the payment requests and reversals that await the customer. It needs no PIN, as an SMS reports each."""
+        async with self._guard.call("ListWaiting", context):
+            await self._barrier()
+            account = self._view.parties.customer(request.currency, request.msisdn)
+            if not account:
+                return payments_pb2.ListWaitingResponse()
+            requests = self._requests.open_of(account)
+            for one in requests:
+                one.merchant_name = self._requests.merchant_name(one)
+            return payments_pb2.ListWaitingResponse(requests=requests, reversals=self._reversals(account))
+
+    def _reversals(self, account: int) -> list[payments_pb2.WaitingReversal]:
+        """Return the pending reversals that have reserved this customer's money, oldest first."""
+        found: list[payments_pb2.WaitingReversal] = []
+        reserved = partial(self._store.waiting_references, (TransferCode.REVERSAL,))
+        references = [one for own in fund_accounts(self._view.store, account) for one in reserved(debit_account=own)]
+        for leg in map(self._store.transfer_at, sorted(references)):
+            stored = self._view.past.payment_of(leg)
+            if stored is None or leg.offset != int(stored.record["first_transfer"]):
+                continue
+            reversal = payments_pb2.WaitingReversal(
+                payment_id=id_of(stored).to_bytes(16, "big"),
+                original_payment_id=original_of(self._store, stored.record["reference"]),
+                amount_minor=int(stored.record["amount_minor"]),
+                payer_name=self._view.parties.name_of(int(stored.record["payee_account"])),
+                expire_time_ns=stored.timestamp_ns + RESERVED_S * 1_000_000_000,
+            )
+            found.append(reversal)
+            if len(found) == REVERSALS_SHOWN_MAX:
+                break
+        return found
+
+
+def _response(
+    status: PaymentStatus, request: payments_pb2.PayRequest | None = None, *, position: int = 0,
+    state: payments_pb2.PayRequestState.ValueType = payments_pb2.PAY_REQUEST_STATE_OPEN, duplicate: bool = False,
+) -> _Response:  # fmt: skip
+    error = gsma_error(status)
+    response = _Response(
+        status=status, status_name=status.name.lower(), gsma_category=error.category, gsma_code=error.code,
+        position=position, duplicate=duplicate,
+    )  # fmt: skip
+    if request is not None:
+        response.request.CopyFrom(request)
+        response.state = state
+    return response

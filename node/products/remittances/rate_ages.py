@@ -1,0 +1,36 @@
+"""Exports the age of each exchange rate as a metric, so that operators notice when the updates stop."""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Callable, Iterable
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from node.payments.rates import parse_rate
+from node.products.remittances.orders import RATES
+from node.storage.books.ledger_store import LedgerStore
+
+
+class RateAges:
+    """A Prometheus collector that reads the exchange rates at each scrape."""
+
+    def __init__(self, store: LedgerStore, time_ns: Callable[[], int]) -> None:
+        self._store, self._time_ns = store, time_ns
+
+    def collect(self) -> Iterable[Metric]:
+        age = GaugeMetricFamily("kibubu_rate_age_seconds", "Age of the newest exchange rate", labels=["pair"])
+        most = GaugeMetricFamily(
+            "kibubu_rate_age_max_seconds",
+            "Age at which the exchange rate expires, if it has a limit",
+            labels=["pair"],
+        )
+        key = ""
+        while page := self._store.documents(RATES, key):
+            for one in page:
+                age.add_metric([one.key], max(self._time_ns() - one.timestamp_ns, 0) / 1e9)
+                age_s_max = parse_rate(tomllib.loads(one.body.decode())).age_s_max
+                if age_s_max:
+                    most.add_metric([one.key], age_s_max)
+            key = page[-1].key
+        yield from (age, most)

@@ -1,0 +1,245 @@
+"""Implements StandingOrdersService. Creating and resuming an order need the PIN; pausing and cancelling do not."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from typing import Any
+
+from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
+from kibubu.standing_orders.v1 import standing_orders_pb2_grpc
+from kibubu.standing_orders.v1.standing_orders_pb2 import StandingOrderResponse as Response
+
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.phones import normalised
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.payments import pin as pin_rules
+from node.payments.kinds import PIN_ALONE
+from node.payments.plan import derived_id
+from node.products.standing_orders import instalments, schedule
+from node.products.standing_orders.store import RUN, OrderStore, digest_of
+from node.service.accounts.blocks import is_locked
+from node.service.operations.draft import Draft
+from node.service.payments.order import OK, Order
+from node.service.payments.stored import StoredPayments
+from node.service.product import NodeParts
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.errors import InvalidRequestError
+from node.service.settings.key_ring import keyed_hash
+
+RUNS_LISTED_MAX, INSTALMENTS_LISTED_MAX = 62, 12
+
+
+class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServicer):
+    def __init__(self, parts: NodeParts) -> None:
+        self._view, self._pipeline, self._operations = parts.view, parts.pipeline, parts.operations
+        self._admission, self._barrier, self._guard = parts.admission, parts.barrier, parts.guard
+
+    async def QuoteStandingOrder(self, request: pb.QuoteStandingOrderRequest, context: Any) -> Response:
+        async with self._guard.call("QuoteStandingOrder", context, leader_only=True):
+            await self._barrier()
+            view, book = self._view, OrderStore(self._view)
+            new = _drafted(book, view.parties.customer(request.terms.currency, request.msisdn), request.terms)
+            if isinstance(new, Response):
+                return new
+            new.hides_name = await self._hides_name(new.account_number, request.terms)
+            return _response(OK, book.shown(new))
+
+    async def _hides_name(self, account: int, terms: pb.Terms) -> bool:
+        """Count the look-up of a person's name as a quote does, because an order can be cancelled without paying."""
+        number = normalised(terms.payee, terms.currency) if terms.kind == PaymentKind.SEND_MONEY else ""
+        return bool(number) and not await self._view.name_lookups.may_show(account, number, self._admission)
+
+    async def CreateStandingOrder(self, request: pb.CreateStandingOrderRequest, context: Any) -> Response:
+        async with self._guard.call("CreateStandingOrder", context, leader_only=True):
+            request_id = id_from_bytes(request.request_id, "request_id")
+            await self._barrier()
+            earlier = OrderStore(self._view).created_by(_id_by_phone(request))
+            account = (
+                earlier.account_number
+                if earlier
+                else self._view.parties.customer(request.terms.currency, request.msisdn)
+            )
+            if not account:
+                return _response(PaymentStatus.PAYER_NOT_FOUND)
+            credentials = instalments.credentials_of(self._view, account)
+            if refusal := await self._check_pin(account, request.terms.currency, request, credentials):
+                return refusal
+            hides_name = await self._hides_name(account, request.terms)
+            own_id = derived_id(request_id, "standing order", account).to_bytes(16, "big")
+            return await self._operations.write(
+                partial(self._create, account, own_id, request, credentials, hides_name)
+            )
+
+    async def _check_pin(
+        self, account: int, currency: str, request: pb.CreateStandingOrderRequest | pb.ChangeStandingOrderRequest,
+        credentials: tuple[int, int],
+    ) -> Response | None:  # fmt: skip
+        """Return the refusal of a PIN, or None. A retry is the same attempt only while the PIN and SIM are the same."""
+        parts = (b"standing order %d %d" % credentials, request.request_id)
+        try_id = self._view.key_ring.try_id(
+            lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, account, request.pin)), "big")
+        )
+        order = Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(currency), 0, account, account)
+        outcome = await self._pipeline.decide(order, request.pin)
+        if outcome.status:
+            return Response(
+                status=outcome.status, status_name=outcome.status_name, pin_tries_left=outcome.pin_tries_left
+            )
+        # Guesses are not counted while the PIN is locked, so a retry must not confirm one.
+        return _response(PaymentStatus.PIN_LOCKED) if is_locked(self._view.store, account) else None
+
+    def _create(
+        self, account: int, request_id: bytes, request: pb.CreateStandingOrderRequest, credentials: tuple[int, int],
+        hides_name: bool, draft: Draft,
+    ) -> Response:  # fmt: skip
+        book = OrderStore(self._view, draft)
+        if (earlier := book.created_by(request_id)) is not None:
+            if not _is_same(earlier, request):
+                return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+            return _response(OK, book.shown(earlier))
+        new = _drafted(book, account, request.terms)
+        if isinstance(new, Response):
+            return new
+        if digest_of(new, new.fee_max_minor) != request.quote_digest:
+            return _response(PaymentStatus.PRICE_HAS_CHANGED)
+        new.hides_name = hides_name
+        book.approve(new, new.fee_max_minor, credentials)
+        book.add(new, request_id)
+        book.remember(new, _id_by_phone(request))
+        return _response(OK, book.shown(new))
+
+    async def ChangeStandingOrder(self, request: pb.ChangeStandingOrderRequest, context: Any) -> Response:
+        async with self._guard.call("ChangeStandingOrder", context, leader_only=True):
+            if request.state not in (pb.ORDER_STATE_ACTIVE, pb.ORDER_STATE_PAUSED, pb.ORDER_STATE_CANCELLED):
+                raise InvalidRequestError("state: must be active, paused or cancelled")
+            await self._barrier()
+            account = self._view.parties.customer(request.currency, request.msisdn)
+            if OrderStore(self._view).by_number(account, request.number) is None:
+                return _response(PaymentStatus.REQUEST_NOT_FOUND)
+            credentials = instalments.credentials_of(self._view, account)
+            if request.state == pb.ORDER_STATE_ACTIVE:
+                id_from_bytes(request.request_id, "request_id")
+                if refusal := await self._check_pin(account, request.currency, request, credentials):
+                    return refusal
+            return await self._write_change(account, request, credentials)
+
+    async def StopStandingOrder(self, request: pb.StopStandingOrderRequest, context: Any) -> Response:
+        async with self._guard.call("StopStandingOrder", context, leader_only=True):
+            await self._barrier()
+            change = pb.ChangeStandingOrderRequest(number=request.number, state=pb.ORDER_STATE_CANCELLED)
+            return await self._write_change(request.account_number, change, (0, 0))
+
+    async def _write_change(
+        self, account: int, request: pb.ChangeStandingOrderRequest, credentials: tuple[int, int]
+    ) -> Response:
+        response = await self._operations.write(partial(self._change, account, request, credentials))
+        if response is None:
+            busy = "an instalment of this order is being paid; nothing was applied, so try again"
+            raise self._guard.queue_full("same_payment", busy)
+        return response
+
+    def _change(
+        self, account: int, request: pb.ChangeStandingOrderRequest, credentials: tuple[int, int], draft: Draft
+    ) -> Response | None:
+        book = OrderStore(self._view, draft)
+        stored = book.by_number(account, request.number)
+        if stored is None:
+            return _response(PaymentStatus.REQUEST_NOT_FOUND)
+        if book.is_over(stored):
+            is_done = request.state == pb.ORDER_STATE_CANCELLED
+            return _response(OK if is_done else PaymentStatus.REQUEST_EXPIRED, book.shown(stored))
+        if not draft.claim(instalments.claim_of(stored)):
+            return None
+        is_request = stored.state == pb.ORDER_STATE_REQUESTED
+        if request.state == pb.ORDER_STATE_ACTIVE:
+            own_id = instalments.id_of(stored, f"approval {request.request_id.hex()}").to_bytes(16, "big")
+            if book.created_by(own_id) is not None:  # A late retry must not undo a pause.
+                return _response(OK, book.shown(stored))
+            status, _, fee = book.quote(stored)
+            if status or book.shown_digest(stored, fee.fee_minor) != request.quote_digest:
+                return _response(status or PaymentStatus.PRICE_HAS_CHANGED)
+            if is_request and book.is_full(account, request.currency):
+                return _too_many()
+            book.approve(stored, fee.fee_minor, credentials)
+            book.remember(stored, own_id)
+        elif is_request and request.state == pb.ORDER_STATE_PAUSED:
+            return _response(PaymentStatus.REQUEST_NOT_FOUND)
+        else:
+            stored.state = request.state
+        book.save(stored)
+        if is_request:
+            self._operations.wake(stored.operation_id)
+        return _response(OK, book.shown(stored))
+
+    async def ListStandingOrders(
+        self, request: pb.ListStandingOrdersRequest, context: Any
+    ) -> pb.ListStandingOrdersResponse:
+        async with self._guard.call("ListStandingOrders", context):
+            await self._barrier()
+            book, account = OrderStore(self._view), self._view.parties.customer(request.currency, request.msisdn)
+            return pb.ListStandingOrdersResponse(orders=map(book.shown, book.open_of(account)))
+
+    async def GetAccountOrders(
+        self, request: pb.GetAccountOrdersRequest, context: Any
+    ) -> pb.ListStandingOrdersResponse:
+        async with self._guard.call("GetAccountOrders", context):
+            await self._barrier()
+            book, response = OrderStore(self._view), pb.ListStandingOrdersResponse()
+            for stored in book.of_account(request.account_number):
+                shown = book.shown(stored)
+                attempts = self._instalments(stored, book.today(stored.terms.currency))
+                shown.instalments.extend(islice(attempts, INSTALMENTS_LISTED_MAX))
+                response.orders.append(shown)
+            return response
+
+    def _instalments(self, stored: pb.StoredOrder, today: int) -> Iterator[pb.Instalment]:
+        terms, payments = stored.terms, StoredPayments(self._view)
+        last = min(today, terms.last_day or today) if terms.every_days or terms.every_months else terms.first_day
+        first = max(terms.first_day, last - INSTALMENTS_LISTED_MAX * schedule.interval_days_max(terms))
+        for day in (day for day in range(last, first - 1, -1) if schedule.is_due(terms, day)):
+            number = instalments.payment_id(stored, day)
+            if (payment := self._view.past.payment(number)) is not None:
+                outcome = payments.outcome_in(payment)
+                yield pb.Instalment(
+                    due_day=day, payment_id=number.to_bytes(16, "big"), status_name=outcome.status_name,
+                    receipt=outcome.receipt,
+                )  # fmt: skip
+
+    async def ListRuns(self, request: pb.ListRunsRequest, context: Any) -> pb.ListRunsResponse:
+        async with self._guard.call("ListRuns", context):
+            if request.currency not in CURRENCIES:
+                raise InvalidRequestError("currency: must be a known currency code")
+            await self._barrier()
+            versions = RUN.versions(self._view.store, request.currency, limit=RUNS_LISTED_MAX)
+            return pb.ListRunsResponse(runs=[one.value for one in versions])
+
+
+def _drafted(book: OrderStore, account: int, terms: pb.Terms) -> pb.StoredOrder | Response:
+    if problem := schedule.problem(terms, book.today(terms.currency)):
+        raise InvalidRequestError(f"terms.{problem}")
+    new = book.drafted(account, terms)
+    if isinstance(new, PaymentStatus):
+        return _response(new)
+    return _too_many() if book.is_full(account, terms.currency) else new
+
+
+def _id_by_phone(request: pb.CreateStandingOrderRequest) -> bytes:
+    """Return the ID under which a retry finds its order after the customer's number has changed."""
+    phone = f"{request.terms.currency} {normalised(request.msisdn, request.terms.currency)}"
+    return derived_id(int.from_bytes(request.request_id), f"standing order of {phone}").to_bytes(16)
+
+
+def _is_same(earlier: pb.StoredOrder, request: pb.CreateStandingOrderRequest) -> bool:
+    names = ("kind", "reference", "amount_minor", "every_days", "every_months", "last_day")
+    has_same_terms = all(getattr(earlier.terms, name) == getattr(request.terms, name) for name in names)
+    return has_same_terms and digest_of(earlier, earlier.fee_max_minor) == request.quote_digest
+
+
+def _response(status: PaymentStatus, order: pb.StandingOrder | None = None) -> Response:
+    return Response(status=status, status_name=status.name.lower(), order=order)
+
+
+def _too_many() -> Response:
+    return Response(status=PaymentStatus.TARIFF_MISSING, status_name="too_many_orders")

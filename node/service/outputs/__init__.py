@@ -1,3 +1,0 @@
-"""What the node reports to others: the change feed, callbacks and the audit log."""
-
-import node.service.installed  # noqa: F401 (modules here read the tables of all products when they are imported)

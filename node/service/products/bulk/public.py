@@ -1,5 +1,0 @@
-"""What other products may use of bulk payments."""
-
-from node.service.products.bulk.time_slices import TimeSlicer
-
-__all__ = ["TimeSlicer"]

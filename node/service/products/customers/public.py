@@ -1,5 +1,0 @@
-"""The only names of the customers product that other products may import."""
-
-from node.service.products.customers.registration_state import CustomerStates
-
-__all__ = ["CustomerStates"]

@@ -1,5 +1,0 @@
-"""The only names of the QR payments product that other products may import."""
-
-from node.service.products.qr.paying import QR_CODE, fill_from_code
-
-__all__ = ["QR_CODE", "fill_from_code"]

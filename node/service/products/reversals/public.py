@@ -1,7 +1,0 @@
-"""The only names of the reversals product that other products and the feed may import."""
-
-from node.service.products.reversals import disputes
-from node.service.products.reversals.orders import RESERVED_S, decide_by_ns
-from node.service.products.reversals.sent_back import sent_back
-
-__all__ = ["RESERVED_S", "decide_by_ns", "disputes", "sent_back"]

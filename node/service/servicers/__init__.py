@@ -1,3 +1,0 @@
-"""The gRPC services that span several layers or products."""
-
-import node.service.installed  # noqa: F401 (modules here read the tables of all products when they are imported)
