@@ -5,15 +5,14 @@ from __future__ import annotations
 import sys
 from functools import partial
 
+from api_edge.app import build_app
 from api_edge.config import load_config
 from api_edge.limits import CONNECTIONS_MAX, LEDGER_DEADLINE_S, STOP_S
-from api_edge.wiring import build_app
 from kibubu_client import Client
 from kibubu_client.tls_source import source_of
 from kibubu_shared.process import http
-from kibubu_shared.process.open_files import allow_files
-from kibubu_shared.process.small_calls import freeze_startup_objects
 from kibubu_shared.process.start import begin, refuse
+from kibubu_shared.process.tuning import allow_files, freeze_startup_objects
 
 
 def main() -> int:

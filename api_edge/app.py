@@ -13,14 +13,14 @@ import falcon.asgi
 from kibubu.business.v1.common_pb2 import Credential
 from prometheus_client import CollectorRegistry
 
+from api_edge.callbacks.courier import Attempts
 from api_edge.callers import Callers
 from api_edge.dialect_interface import Dialect, Response
-from api_edge.metrics import EdgeMetrics
+from api_edge.dialects import discover
+from api_edge.own import own_dialect
 from api_edge.pages import add_pages
-from api_edge.pipeline import RequestPipeline
-from api_edge.request import Edge
-from api_edge.routing import add_routes, write
-from api_edge.settings import EdgeSettings
+from api_edge.pipeline import EdgeMetrics, RequestPipeline, add_routes, write_response
+from api_edge.request import Edge, EdgeSettings
 from kibubu_client import Client
 from kibubu_client.errors import InvalidRequestError, KibubuError, OlderReleaseError
 from kibubu_shared.process.readiness import NO_LEADER, Readiness
@@ -65,10 +65,10 @@ class ApiApp:
         await self.pipeline.edge.client.close()
 
     async def on_get_live(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
-        write(_health(self._fault), response)
+        write_response(_health(self._fault), response)
 
     async def on_get_ready(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
-        write(_health(self._fault or await self.pipeline.edge.readiness.reason()), response)
+        write_response(_health(self._fault or await self.pipeline.edge.readiness.reason()), response)
 
     async def _work(self, worker: Worker) -> None:
         """Run a background worker. If it fails, the health checks fail too, so that a broken edge is restarted."""
@@ -93,3 +93,17 @@ async def _probe(client: Client) -> str:
     except KibubuError:
         return NO_LEADER
     return ""
+
+
+def build_app(
+    make_client: Callable[[], Client],
+    settings: EdgeSettings,
+    registry: CollectorRegistry,
+    more_workers: Sequence[Worker] = (),
+) -> ApiApp:
+    """Build the application with all dialects and workers. Raises ValueError if two routes have the same path."""
+    dialects = [own_dialect(), *discover().values()]
+    workers: list[Worker] = [Attempts(dialects, registry).run, *more_workers]
+    if settings.sandbox is not None:
+        workers.append(settings.sandbox.run)
+    return ApiApp(make_client, dialects, settings, registry, workers)

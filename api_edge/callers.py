@@ -1,4 +1,6 @@
-"""Authenticates callers, and limits each key's request rate and each address's wrong credentials.
+"""Extracts a request's credential, authenticates the caller, and limits request rates and wrong credentials.
+
+The nodes decide whether a credential is valid. The rate is limited by key, and wrong credentials by address.
 
 The nodes' verdict on a credential is cached for a few seconds. The nodes check the credential again on every call, so a
 stale cache entry cannot move money.
@@ -7,16 +9,19 @@ stale cache entry cannot move money.
 from __future__ import annotations
 
 import asyncio
+import base64
 import ipaddress
 import time
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import TypeVar
+from functools import lru_cache
+from typing import Protocol, TypeVar
 
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key
 
 from api_edge import limits
+from api_edge.limits import AUTHORIZATIONS_REMEMBERED_MAX, CREDENTIAL_CHARACTERS_MAX
 from api_edge.refusals import rate_limited, unauthenticated
 from kibubu_client import Client, NotAppliedError, UnknownOutcomeError
 from kibubu_shared.process.rates import RateLimit
@@ -141,3 +146,45 @@ def _network_of(address: str) -> str:
     except ValueError:
         return address
     return str(found.ipv4_mapped or found.packed[:8].hex())
+
+
+class Headers(Protocol):
+    def header(self, name: str) -> str: ...
+
+
+def standard_credential(request: Headers) -> Credential | None:
+    """Return the request's credential, or None.
+
+    It is a Bearer token, Basic authentication with the key's ID and secret, or, without an Authorization header, the
+    secret alone in X-API-Key.
+    """
+    authorization = request.header("authorization")
+    if not authorization:
+        return secret_credential(request.header("x-api-key"))
+    return _of_authorization(authorization) if len(authorization) <= CREDENTIAL_CHARACTERS_MAX else None
+
+
+@lru_cache(AUTHORIZATIONS_REMEMBERED_MAX)
+def _of_authorization(authorization: str) -> Credential | None:
+    """Parse an Authorization header.
+
+    The result is cached and shared between requests, so callers must not modify it.
+    """
+    scheme, _, value = authorization.partition(" ")
+    scheme, value = scheme.lower(), value.strip()
+    if scheme == "bearer" and value:
+        return Credential(token=value)
+    return _basic(value) if scheme == "basic" else None
+
+
+def secret_credential(secret: str, key_id: str = "") -> Credential | None:
+    is_possible = secret and len(secret) + len(key_id) <= CREDENTIAL_CHARACTERS_MAX
+    return Credential(key_id=key_id, secret=secret) if is_possible else None
+
+
+def _basic(value: str) -> Credential | None:
+    try:
+        key_id, _, secret = base64.b64decode(value + "==").decode().partition(":")
+    except ValueError:
+        return None
+    return secret_credential(secret, key_id)

@@ -12,16 +12,25 @@ from msgspec import Meta, field
 
 from api_edge.callback_addresses import AddressRules
 from api_edge.dialects import discover
-from api_edge.sandbox.phones import Behaviour
-from api_edge.sandbox.sandbox import Sandbox
-from api_edge.settings import PUSH_EXPIRE_S_DEFAULT, EdgeSettings
+from api_edge.request import PUSH_EXPIRE_S_DEFAULT, EdgeSettings
+from api_edge.sandbox import Behaviour, Sandbox
 from kibubu_client import Client, TlsFiles
 from kibubu_client.phones import currency_of_phone
 from kibubu_shared.process.addresses import is_loopback
+from kibubu_shared.process.certificates import Https, ServerContext, server_context
 from kibubu_shared.process.config import ConfigError, Table, reading
-from kibubu_shared.process.https import Https, ServerContext, server_context
-from kibubu_shared.process.operator_table import OperatorTable
-from kibubu_shared.process.settings import Address, Listen, Log, Networks, Nodes, Text, TlsPaths, Traces, host_and_port
+from kibubu_shared.process.settings import (
+    Address,
+    Listen,
+    Log,
+    Networks,
+    Nodes,
+    OperatorTable,
+    Text,
+    TlsPaths,
+    Traces,
+    host_and_port,
+)
 
 _Prefix = Annotated[str, Meta(pattern=r"\A(/[0-9A-Za-z_.-]+)+\Z", title="a path such as /v1.2/mm")]
 

@@ -15,7 +15,7 @@ import msgspec
 from kibubu.business.v1 import callbacks_pb2
 from kibubu.business.v1.common_pb2 import Credential, Refusal
 
-from api_edge.credentials import standard_credential
+from api_edge.callers import standard_credential
 from api_edge.limits import BODY_BYTES_MAX, JSON_VALUES_MAX
 from api_edge.request import Request
 

@@ -1,17 +1,21 @@
-"""Reads and validates the members of a JSON object, form or query string.
+"""Parses JSON bodies within size limits, and validates the members of a JSON object, form or query string.
+
+Numbers with a point or an exponent become Decimals, never floats.
 
 An error names the member by its full path, such as `payer.partyId` or `rows[3].amount`.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from decimal import Decimal
+from typing import Any, NoReturn
 
 from api_edge.amounts import amount_minor
-from api_edge.limits import LIST_ITEMS_MAX, TEXT_CHARACTERS_MAX
+from api_edge.limits import JSON_DEPTH_MAX, JSON_VALUES_MAX, LIST_ITEMS_MAX, TEXT_CHARACTERS_MAX
 from api_edge.refusals import RefusedError, invalid, missing
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import CURRENCY_RULE
@@ -138,3 +142,60 @@ def time_text(time_ns: int) -> str:
     """Format a time as ISO 8601 in UTC, to the millisecond."""
     moment = _EPOCH + timedelta(microseconds=time_ns // 1_000)
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+_TOO_DEEP = f"must be nested at most {JSON_DEPTH_MAX} deep"
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build an object, refusing duplicate members. With two amounts, the caller might mean one and log the other."""
+    members = dict(pairs)
+    if len(members) < len(pairs):
+        for name, _ in pairs:
+            if name not in members:
+                raise invalid(name[:64].encode(errors="replace").decode() or "body", "must be given only once")
+            del members[name]
+    return members
+
+
+def _no_constant(name: str) -> NoReturn:
+    raise invalid("body", f"must be JSON, which has no {name}")
+
+
+_decode = json.JSONDecoder(parse_float=Decimal, parse_constant=_no_constant, object_pairs_hook=_object).decode
+
+
+def read_json(body: bytes, values_max: int = JSON_VALUES_MAX) -> Any:
+    """Parse a request body as JSON. Raises RefusedError if it is missing, malformed or over a limit."""
+    if not body:
+        raise missing("body")
+    try:
+        value = _decode(body.decode().removeprefix("\ufeff"))
+        # Most bodies have too few brackets and commas to exceed a limit, and need not be traversed.
+        brackets = body.count(b"{") + body.count(b"[")
+        if brackets > JSON_DEPTH_MAX or brackets + body.count(b",") >= values_max:
+            _check_size(value, values_max)
+        if b"\\u" in body:  # an escape may be a lone surrogate, which later steps could not encode
+            json.dumps(value, ensure_ascii=False, default=str).encode()
+    except json.JSONDecodeError as error:
+        raise invalid("body", f"must be JSON (line {error.lineno}, column {error.colno}: {error.msg})") from None
+    except UnicodeError:
+        raise invalid("body", "must be text in UTF-8") from None
+    except RecursionError:
+        raise invalid("body", _TOO_DEEP) from None
+    except (ValueError, ArithmeticError):
+        raise invalid("body", "must not contain a number that is too long or too large") from None
+    return value
+
+
+def _check_size(value: Any, values_max: int) -> None:
+    level, count = [value], 0
+    for _ in range(JSON_DEPTH_MAX + 1):
+        count += len(level)
+        if count > values_max:
+            raise invalid("body", f"must have at most {values_max} values")
+        containers = [one.values() if type(one) is dict else one for one in level if type(one) in (dict, list)]
+        if not containers:
+            return
+        level = [item for container in containers for item in container]
+    raise invalid("body", _TOO_DEEP)

@@ -1,4 +1,6 @@
-"""Runs the steps that every request passes in any dialect: limits, authentication, the handler and metrics.
+"""Routes each request, and runs the steps of every dialect: limits, authentication, the handler and metrics.
+
+Metric labels never come from a request, so they cannot contain personal data.
 
 Errors become responses in the dialect's format that say whether the request had any effect.
 """
@@ -8,15 +10,17 @@ from __future__ import annotations
 import logging
 import time
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
+import falcon
 import falcon.asgi
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Refusal
+from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from api_edge import limits
 from api_edge.dialect_interface import Dialect, Response, Route
-from api_edge.metrics import EdgeMetrics
 from api_edge.refusals import (
     RefusedError,
     invalid,
@@ -29,6 +33,33 @@ from api_edge.refusals import (
 )
 from api_edge.request import Edge, Request
 from kibubu_client.errors import InvalidRequestError, NotAppliedError, OlderReleaseError, UnknownOutcomeError
+
+_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
+_IN_ALERTS = ("unavailable", "unknown_outcome", "fault", "unauthenticated")
+
+
+class EdgeMetrics:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._requests = Counter(
+            "kibubu_api_requests", "API requests, by outcome: ok or the reason for the refusal",
+            ["dialect", "operation", "outcome"], registry=registry,
+        )  # fmt: skip
+        self._seconds = Histogram(
+            "kibubu_api_request_seconds", "Time to answer an API request", ["dialect", "operation"], buckets=_SECONDS,
+            registry=registry,
+        )  # fmt: skip
+        self._series: dict[tuple[str, str, str], tuple[Counter, Histogram]] = {}  # `labels()` costs more than counting
+
+    def count(self, dialect: str, operation: str, outcome: str, seconds: float) -> None:
+        labels = (dialect, operation, outcome)
+        series = self._series.get(labels)
+        if series is None:
+            series = self._series[labels] = self._requests.labels(*labels), self._seconds.labels(dialect, operation)
+            for one in _IN_ALERTS:  # start at 0, or Prometheus would miss the first increase
+                self._requests.labels(dialect, operation, one)
+        series[0].inc()
+        series[1].observe(seconds)
+
 
 APPLIED_HEADER = "Kibubu-Applied"  # set on refusals: "no" (nothing changed) or "unknown"
 NO_OPERATION = "none"
@@ -136,3 +167,83 @@ def _refuse(dialect: Dialect, refusal: Refusal, request: Request, headers: dict[
     if response.status == 401:
         headers["WWW-Authenticate"] = 'Bearer realm="kibubu"'
     return Response(response.status, response.body, {**headers, **(response.headers or {})}, response.content_type)
+
+
+_RESPONDERS = [f"on_{method.lower()}" for method in falcon.COMBINED_METHODS]
+
+
+def prefixes_of(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> list[str]:
+    return list(dict.fromkeys((*configured.get(dialect.name, ()), *dialect.prefixes)))
+
+
+def write_response(response: Response, http: falcon.asgi.Response) -> None:
+    http.status, http.data, http.content_type = response.status, response.body, response.content_type
+    http.set_header("cache-control", "no-store")  # responses contain tokens, names and balances
+    if response.headers:
+        http.set_headers(response.headers)
+
+
+class _Path:
+    """A Falcon resource that accepts every HTTP method, so that a wrong method is refused in the dialect's format."""
+
+    def __init__(self, pipeline: RequestPipeline, dialect: Dialect) -> None:
+        self._pipeline, self.dialect = pipeline, dialect
+        self.routes: dict[str, tuple[Route, dict[str, str]]] = {}  # by method, with the names of its parameters
+        vars(self).update(dict.fromkeys(_RESPONDERS, self._respond))
+
+    async def _respond(self, request: falcon.asgi.Request, response: falcon.asgi.Response, **values: str) -> None:
+        if request.method not in self.routes:
+            write_response(self._pipeline.without_route(request, self.dialect, sorted(self.routes)), response)
+            return
+        route, names = self.routes[request.method]
+        params = {names[place]: value for place, value in values.items()}
+        write_response(await self._pipeline.answer(request, self.dialect, route, params), response)
+
+
+def add_routes(
+    app: falcon.asgi.App[Any, Any],
+    pipeline: RequestPipeline,
+    dialects: Sequence[Dialect],
+    configured: Mapping[str, Sequence[str]],
+) -> None:
+    """Register every dialect's routes under each of its prefixes.
+
+    The first dialect handles unknown paths that are under no dialect's prefix. Raises ValueError if two routes have the
+    same path.
+    """
+    paths: dict[str, _Path] = {}
+    owners: dict[str, Dialect] = {}  # keyed by path prefix
+    for dialect in dialects:
+        for prefix, route in _mounted(dialect, configured):
+            template, names = _by_place(prefix + route.path)
+            path = paths.setdefault(template, _Path(pipeline, dialect))
+            if path.dialect is not dialect or route.method in path.routes:
+                raise ValueError(f"{prefix}{route.path} of {dialect.name} is a route of {path.dialect.name} already")
+            path.routes[route.method] = route, names
+            owners.setdefault(f"{prefix}/" if prefix else f"/{route.path.split('/')[1]}/", dialect)
+    for number, (template, path) in enumerate(paths.items(), 1):
+        app.add_route(template, path, compile=number == len(paths))
+
+    async def without_route(req: falcon.asgi.Request, resp: Any, **_: object) -> None:
+        beginning = max(filter(f"{req.path}/".startswith, owners), key=len, default="")
+        write_response(pipeline.without_route(req, owners.get(beginning, dialects[0])), resp)
+
+    app.add_sink(without_route)
+
+
+def _mounted(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> Iterator[tuple[str, Route]]:
+    for route in dialect.routes:
+        for prefix in [""] if route.is_at_root else prefixes_of(dialect, configured):
+            yield prefix, route
+
+
+def _by_place(path: str) -> tuple[str, dict[str, str]]:
+    """Rename a path's parameters after their positions, and return the new template and the original names.
+
+    Falcon requires one name for all parameters at the same position, but the providers' APIs use several.
+    """
+    segments, names = path.rstrip("/").split("/"), {}
+    for place, segment in enumerate(segments):
+        if segment.startswith("{"):
+            names[f"p{place}"], segments[place] = segment[1:-1], f"{{p{place}}}"
+    return "/".join(segments) or "/", names

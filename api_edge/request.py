@@ -1,11 +1,11 @@
-"""Defines the request object that handlers receive, with methods to read its input and to call the nodes."""
+"""Defines the request object that handlers receive, with the edge's settings and methods to call the nodes."""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 from urllib.parse import parse_qsl
@@ -13,22 +13,59 @@ from urllib.parse import parse_qsl
 import falcon.asgi
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key, Right
-from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, PersonalContext, Submission
+from kibubu.business.v1.operations_pb2 import Answer, BatchSlice, Lookup, Operation, Order, PersonalContext, Submission
 
-from api_edge.batch_slices import take_slices
 from api_edge.callback_addresses import URL_CHARACTERS_MAX, AddressRules
-from api_edge.callers import Callers
-from api_edge.credentials import standard_credential
-from api_edge.fields import Fields
-from api_edge.json_body import read_json
+from api_edge.callers import Callers, standard_credential
+from api_edge.fields import Fields, read_json
 from api_edge.limits import JSON_VALUES_MAX, URLS_REMEMBERED_MAX
 from api_edge.refusals import RefusedError, invalid, not_found, unauthenticated
-from api_edge.sandbox.sandbox import Sandbox
-from api_edge.settings import EdgeSettings
+from api_edge.sandbox import Sandbox
 from kibubu_client import Client
-from kibubu_shared.process.addresses import caller_address
+from kibubu_shared.process.addresses import Network, caller_address
 from kibubu_shared.process.payment_tracing import TRACER, submission_span_id
 from kibubu_shared.process.readiness import Readiness
+
+ORDER_BYTES_MAX = 1_024 * 1_024  # a batch travels to the nodes in one message
+_STEP_ROWS, _OVERLAP_ROWS = 200, 100  # 300 of the largest rows fit, each with six of the longest names
+_NAME_BYTES_MAX = 160  # the nodes keep no more
+
+
+def take_slices(whole: Submission) -> list[Submission]:
+    """Move the names of a large batch into the submissions that must precede it, and return those."""
+    rows, named = whole.order.submit_batch.rows, whole.personal_context.named
+    if not named or whole.order.ByteSize() + whole.personal_context.ByteSize() <= ORDER_BYTES_MAX:
+        return []
+    slices = []
+    for first in range(0, len(rows), _STEP_ROWS):
+        end = first + _STEP_ROWS + _OVERLAP_ROWS
+        slices.append(Submission(
+            credential=whole.credential, dialect=whole.dialect, idempotency_key=whole.idempotency_key,
+            content=whole.content, is_content_whole=True,
+            batch_slice=BatchSlice(rows=rows[first:end], first_row=first, is_last=end >= len(rows)),
+        ))  # fmt: skip
+    for one in named:
+        name = "".join(filter(str.isprintable, " ".join(one.name.split())))
+        one.name = name.encode()[:_NAME_BYTES_MAX].decode(errors="ignore")
+        for at in {one.row // _STEP_ROWS, max(one.row - _OVERLAP_ROWS, 0) // _STEP_ROWS}:
+            slices[at].personal_context.named.append(one)
+    whole.ClearField("personal_context")
+    whole.order.submit_batch.was_sliced = True
+    return [one for one in slices if one.ByteSize() <= ORDER_BYTES_MAX]  # A larger one has a row that is refused.
+
+
+PUSH_EXPIRE_S_DEFAULT = 60
+
+
+@dataclass(frozen=True, slots=True)
+class EdgeSettings:
+    callbacks: AddressRules = field(default_factory=AddressRules)
+    is_sandbox: bool = False
+    sandbox: Sandbox | None = None
+    trusted_proxies: tuple[Network, ...] = ()
+    prefixes: Mapping[str, Sequence[str]] = field(default_factory=dict)  # additional path prefixes, by dialect
+    push_expire_s: int = PUSH_EXPIRE_S_DEFAULT
+
 
 _NO_CREDENTIAL, _NO_KEY = Credential(), Key()
 _url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always use the same URL

@@ -1,4 +1,4 @@
-"""Defines the `kibubu` command and lists its subcommands.
+"""Defines the `kibubu` command, lists its subcommands and prints its tab completion script.
 
 Help and tab completion import every module of cluster/commands. To keep them fast, those modules import their heavy
 dependencies inside the command functions.
@@ -14,12 +14,12 @@ from kibubu_shared.process import release
 
 COMMANDS = {
     "account": ".account:account",
-    "customer": ".customer:customer",
+    "customer": ".compliance:customer",
     "api": ".api:api",
     "approvals": ".approvals:approvals",
     "archive": ".archive:archive",
-    "audit": ".audit:audit",
-    "backup": ".backup:backup",
+    "audit": ".books:audit",
+    "backup": ".backups:backup",
     "backups": ".backups:backups",
     "balance": ".books:balance",
     "bench": "cluster.bench.command:bench",
@@ -27,34 +27,34 @@ COMMANDS = {
     "certificate": ".certificate:certificate",
     "certificates": ".certificate:certificates",
     "chaos": "cluster.chaos.command:chaos",
-    "completion": ".completion:completion",
-    "connector": ".connector:connector",
+    "completion": "cluster.cli:completion",
+    "connector": ".rails:connector",
     "console": ".console:console",
-    "doctor": ".doctor:doctor",
+    "doctor": ".status:doctor",
     "document": ".documents:document",
     "down": ".local:down",
     "feed": ".feed:feed",
     "fraud": ".fraud:fraud",
     "host": ".host:host",
-    "hsm": ".hsm:hsm",
+    "hsm": ".keys:hsm",
     "init": ".profile:init",
     "job": ".job:job",
     "kill": ".local:kill",
-    "logs": ".logs:logs",
-    "overdraft": ".overdraft:overdraft",
+    "logs": ".status:logs",
+    "overdraft": ".wallet_services:overdraft",
     "pause": ".local:pause",
     "pay": ".pay:pay",
     "profile": ".profile:profile",
-    "proposal": ".proposal:proposal",
+    "proposal": ".approvals:proposal",
     "rails": ".rails:rails",
-    "sanctions": ".sanctions:sanctions",
-    "savings": ".savings:savings",
+    "sanctions": ".compliance:sanctions",
+    "savings": ".wallet_services:savings",
     "receipt": ".books:receipt",
     "check-id": ".pay:check_id",
     "own-limit": ".pay:own_limit",
     "repeat-rule": ".pay:repeat_rule",
     "restart": ".local:restart",
-    "restore": ".backup:restore",
+    "restore": ".backups:restore",
     "resume": ".local:resume",
     "reversal": ".pay:reversal",
     "simulate": "cluster.chaos.simulate_command:simulate",
@@ -63,7 +63,7 @@ COMMANDS = {
     "status": ".status:status",
     "stop-payment": ".pay:stop_payment",
     "tariff": ".documents:tariff",
-    "transfer": ".transfer:transfer",
+    "transfer": ".pay:transfer",
     "trial-balance": ".books:trial_balance",
     "up": ".local:up",
     "verify": ".status:verify",
@@ -105,6 +105,17 @@ def _print_version(ctx: click.Context, _param: click.Parameter, is_wanted: bool)
 @click.option("--version", is_flag=True, expose_value=False, callback=_print_version, help="Show the version and exit.")
 def main() -> None:
     """Run and manage Kibubu, a mobile-money platform on a replicated ledger."""
+
+
+@click.command()
+@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+def completion(shell: str) -> None:
+    """Print the script for tab completion. In ~/.bashrc: eval "$(kibubu completion bash)"."""
+    from click.shell_completion import BashComplete, FishComplete, ZshComplete
+
+    completer = {"bash": BashComplete, "zsh": ZshComplete, "fish": FishComplete}[shell]
+    script = completer(click.get_current_context().find_root().command, {}, "kibubu", "_KIBUBU_COMPLETE").source()
+    output.result(script, shell=shell, script=script)
 
 
 if __name__ == "__main__":

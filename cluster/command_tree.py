@@ -1,4 +1,4 @@
-"""Provides the root command group, which imports each subcommand on first use.
+"""Provides the root command group, which imports each subcommand on first use, and draws its progress bar.
 
 The root gives every subcommand the common options, a progress bar and uniform error handling.
 """
@@ -11,9 +11,11 @@ import importlib
 import itertools
 import os
 import sys
+import threading
+import time
 from collections import UserDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TextIO
 
 import click
 
@@ -98,9 +100,8 @@ def _equip(command: click.Command) -> None:
 def _with_bar(callback: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(callback)
     def run(**parameters: Any) -> None:
-        from cluster.progress_line import drawn
 
-        with drawn(), progress.bar(click.get_current_context().command_path):
+        with progress_drawn(), progress.bar(click.get_current_context().command_path):
             callback(**parameters)
 
     return run
@@ -177,3 +178,85 @@ def _variables_restored() -> Iterator[None]:
                 os.environ.pop(name, None)
             else:
                 os.environ[name] = value
+
+
+# Draws the innermost progress bar on the terminal's last line, and erases it before anything else is printed.
+#
+# Rich's live display is not used: it would redirect standard output to the bar's stream, and would have to be imported
+# even by commands that finish before a bar is shown.
+
+BAR_DELAY_S = 1.0  # a command that ends sooner shows no bar
+_REDRAW_S = 0.1
+_CELLS, _PULSE_CELLS = 24, 4
+_ERASE = "\r\x1b[K"
+
+
+@contextlib.contextmanager
+def progress_drawn() -> Iterator[None]:
+    if not sys.stderr.isatty() or os.environ.get("TERM") == "dumb":
+        yield
+        return
+    line, ended, streams = _ProgressLine(sys.stderr), threading.Event(), (sys.stdout, sys.stderr)
+    thread = threading.Thread(target=line.draw_until, args=(ended,), daemon=True)
+    sys.stdout, sys.stderr = (_Erasing(stream, line) for stream in streams)
+    progress.erasers.append(line.erase)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+        progress.erasers.remove(line.erase)
+        sys.stdout, sys.stderr = streams
+
+
+def bar_text(bar: progress.Bar, elapsed_s: float) -> str:
+    if bar.total:
+        cells, count = "#" * (_CELLS * min(bar.done, bar.total) // bar.total), f"{bar.done:,}/{bar.total:,}  "
+    else:
+        cells = "-" * (int(elapsed_s / _REDRAW_S) % (_CELLS - _PULSE_CELLS + 1)) + "#" * _PULSE_CELLS
+        count = f"{bar.done:,}  " if bar.done else ""
+    minutes, seconds = divmod(int(elapsed_s), 60)
+    return f"[{cells:-<{_CELLS}}]  {count}{minutes}:{seconds:02}  {bar.label}"
+
+
+class _ProgressLine:
+    def __init__(self, terminal: TextIO) -> None:
+        self._terminal = terminal
+        self._is_drawn = False
+
+    def draw_until(self, ended: threading.Event) -> None:
+        ended.wait(BAR_DELAY_S)
+        with contextlib.suppress(OSError):  # The work continues if the terminal is gone.
+            while not ended.wait(_REDRAW_S):
+                with progress.drawing:
+                    self._draw()
+            self.erase()
+
+    def _draw(self) -> None:
+        bars = list(progress.open_bars)
+        if bars and all(bar.label for bar in bars):
+            columns = os.get_terminal_size(self._terminal.fileno()).columns or 80
+            self._write(bar_text(bars[-1], time.monotonic() - bars[-1].start_s)[: columns - 1])
+
+    def erase(self) -> None:
+        if self._is_drawn:
+            self._write("")
+
+    def _write(self, text: str) -> None:
+        self._is_drawn = bool(text)
+        self._terminal.write(_ERASE + text)
+        self._terminal.flush()
+
+
+class _Erasing:
+    def __init__(self, stream: TextIO, line: _ProgressLine) -> None:
+        self._stream, self._line = stream, line
+
+    def write(self, text: str) -> int:
+        with progress.drawing:
+            self._line.erase()
+            return self._stream.write(text)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)

@@ -41,7 +41,7 @@ def _apply_operator(node_file: Path) -> None:
     if not os.access(node_file, os.R_OK) or b"[operator]" not in node_file.read_bytes():
         return  # without the time that the imports below take
     from kibubu_shared.process.config import ConfigError
-    from kibubu_shared.process.operator_table import apply_operator_in
+    from kibubu_shared.process.settings import apply_operator_in
 
     try:
         apply_operator_in(node_file)

@@ -12,13 +12,11 @@ from typing import Any
 import uvloop
 from kibubu.rails.v1.rails_pb2_grpc import ConnectorServiceStub
 
-from connectors.callbacks import callback_app
 from connectors.config import ConnectorConfig, load_config
 from connectors.connector import Connector
-from connectors.inbound import inbound_app
+from connectors.listeners import callback_app, inbound_app, serving
 from connectors.metrics import Metrics
 from connectors.partner import Partner
-from connectors.serving import serving
 from kibubu_client.leader import LeaderCaller
 from kibubu_client.tls_source import source_of
 from kibubu_shared.process.start import begin, refuse, until_stopped

@@ -18,8 +18,7 @@ from connectors.adapters.reloadly import ReloadlyTable
 from connectors.adapters.vtpass import VtpassTable
 from kibubu_client import TlsFiles
 from kibubu_shared.process.config import ConfigError, Table, reading
-from kibubu_shared.process.operator_table import OperatorTable
-from kibubu_shared.process.settings import Address, Listen, Log, Nodes, TlsPaths, Traces, host_and_port
+from kibubu_shared.process.settings import Address, Listen, Log, Nodes, OperatorTable, TlsPaths, Traces, host_and_port
 
 PARTNERS_MAX = 32
 _NAME = re.compile(r"[a-z][a-z0-9-]{0,19}")

@@ -18,48 +18,28 @@ from starlette.middleware.sessions import SessionMiddleware
 from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from console.access.audit_anchors import keep_anchoring
-from console.approvals import proposals, reversals
-from console.audit import log_pages
-from console.business import batches as business_batches
-from console.business import callbacks, payouts, poster, settlement, today
-from console.business import search as business_search
+from console import approvals, audit, overdrafts, payments, rails
+from console.access.audit_log import keep_anchoring
+from console.business import callbacks, payouts
 from console.business import statements as business_statements
-from console.care import accounts, court_holds, payment_pages, search, statements
-from console.care import protection as care_protection
-from console.care import savings as care_savings
+from console.care import accounts, payment_pages, search, statements
 from console.compliance.cases import case_pages
 from console.compliance.cases.alerts import SANCTIONS
-from console.compliance.cases.kinds import VIEWS
+from console.compliance.cases.evidence import VIEWS
 from console.compliance.goaml import report_pages as goaml_pages
-from console.compliance.goaml import settings_pages
 from console.compliance.monitoring import threshold_pages
 from console.compliance.returns import incidents, return_pages
-from console.compliance.sanctions import alert_view, list_pages
+from console.compliance.sanctions import officer_pages
 from console.compliance_supervisor import keep_worker_running
 from console.erasure import Erasures
 from console.errors import not_found
-from console.finance import (
-    books,
-    floats,
-    interest_pages,
-    match_pages,
-    prices,
-    protection,
-    report_pages,
-    statement_import,
-    trust,
-)
-from console.finance import savings as finance_savings
-from console.fraud import findings, held, reports, waiting
+from console.finance import books, floats, interest_pages, reconciliation_pages, setting_pages, statement_import, trust
+from console.fraud import findings, held
 from console.index.follower import Follower
 from console.limits import LOGIN_S
-from console.login import login_pages, profile_pages, sso
+from console.login import login_pages, sso
 from console.navigation import BY_TOKEN, EVERYBODY, MENUS
-from console.operations import batches, keys, nodes, outlets, overview, uploads, users
-from console.overdrafts import overdraft_pages
-from console.payments import listing, standing_orders
-from console.rails import bank_accounts, incoming, outgoing, partners, reconciliation, suspense
+from console.operations import batches, keys, outlets, status_pages, uploads, users
 from console.state import AppState
 from console.web import guards
 from console.web.context import RequestContext
@@ -67,17 +47,13 @@ from console.web.routes import ANYBODY, PageRoute, Pages
 from console.web.templates import STATIC
 from kibubu_client.leader import LeaderCaller
 
-_MODULES = (
-    login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
-    match_pages, report_pages, return_pages, incidents,
-    interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks, incoming, outgoing,
-    business_batches, business_search, business_statements, settlement, poster,
-    suspense, partners, reconciliation, bank_accounts, overdraft_pages,
-    statements, findings, listing, overview, users, log_pages,
-    statement_import, standing_orders, case_pages, goaml_pages, settings_pages, threshold_pages,
-    care_savings, court_holds, finance_savings, list_pages, reports, care_protection, protection, waiting,
+_MODULES = (  # A route of `uploads` overlaps one of `batches`, and must come first.
+    login_pages, search, payment_pages, accounts, held, approvals, books, trust, floats, reconciliation_pages,
+    return_pages, incidents, interest_pages, setting_pages, status_pages, uploads, batches, keys, outlets, payouts,
+    callbacks, business_statements, rails, overdrafts, statements, findings, payments, users, audit, statement_import,
+    case_pages, goaml_pages, threshold_pages, officer_pages,
 )  # fmt: skip
-VIEWS[SANCTIONS] = alert_view.VIEW
+VIEWS[SANCTIONS] = officer_pages.VIEW
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
 pages = Pages()
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import sqlalchemy as sa
 from sqlalchemy.exc import SQLAlchemyError
 
-from console.database.tables.monitoring import compliance_cursor
+from console.database.tables.compliance import compliance_cursor
 from console.records import Records
 
 RESTART_S = 5.0

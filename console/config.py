@@ -14,7 +14,6 @@ from kibubu_client import TlsFiles
 from kibubu_shared.admin.access.certificates import INDEX_KEY, INDEX_KEY_BYTES
 from kibubu_shared.process.addresses import is_loopback
 from kibubu_shared.process.config import ConfigError, Table, reading
-from kibubu_shared.process.operator_table import OperatorTable
 from kibubu_shared.process.settings import (
     IS_CURRENCY,
     Address,
@@ -22,6 +21,7 @@ from kibubu_shared.process.settings import (
     Listen,
     Log,
     Nodes,
+    OperatorTable,
     OptionalPath,
     TlsPaths,
     Traces,

@@ -1,4 +1,4 @@
-"""This module applies the ledger's erasures to the console's records and search index.
+"""This module applies the ledger's erasures to the console's records, compliance cases and search index.
 
 The index learns of each erasure from the change feed. The records note which erasures they have applied, so a console
 that was down, or whose records were restored from a backup, catches up.
@@ -11,22 +11,43 @@ from collections.abc import Callable
 import sqlalchemy as sa
 
 from console.access.audit_log import AuditLog
-from console.compliance import erasing
+from console.compliance.cases.alerts import LOCK
+from console.compliance.goaml.document import without_holder
 from console.database.columns import upsert
+from console.database.engine import take_lock
 from console.database.tables.access import pending_uploads, trail_details
 from console.database.tables.care import account_notes, erased_accounts
+from console.database.tables.compliance import case_accounts, case_events, goaml_reports
 from console.index import tables
 from console.index.search_index import SearchIndex
 from console.records import Records
+
+CASE_TABLES = (case_events, goaml_reports)
+
+
+def erase_from_cases(db: sa.Connection, account: int) -> None:
+    """Empty the notes, reasons and drafts of the cases about an account, and take its holder out of every report.
+
+    The alerts, the decisions and the regulator's references stay. They hold only numbers.
+    """
+    take_lock(db, LOCK)
+    for link in db.execute(case_accounts.select().where(case_accounts.c.account == account)).all():
+        own = goaml_reports.c.case_number == link.case_number
+        if (content := db.scalar(sa.select(goaml_reports.c.content).where(own))) is not None:
+            kept = without_holder(content, account, with_free_text=link.is_subject)
+            db.execute(goaml_reports.update().where(own).values(content=kept))
+        if link.is_subject:
+            db.execute(goaml_reports.update().where(own).values(entered={}))
+            db.execute(case_events.update().where(case_events.c.case_number == link.case_number).values(text=""))
 
 
 def _delete_notes(db: sa.Connection, account: int) -> None:
     db.execute(account_notes.delete().where(account_notes.c.account == account))
 
 
-ERASERS: list[Callable[[sa.Connection, int], None]] = [_delete_notes, erasing.erase_account]
+ERASERS: list[Callable[[sa.Connection, int], None]] = [_delete_notes, erase_from_cases]
 """Each removes what some tables hold about one account. Those tables also belong in SCRUBBED."""
-SCRUBBED = [account_notes, trail_details, pending_uploads, *erasing.TABLES]
+SCRUBBED = [account_notes, trail_details, pending_uploads, *CASE_TABLES]
 
 
 class Erasures:

@@ -12,20 +12,20 @@ import os
 import sys
 import tempfile
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import sqlalchemy as sa
 from sqlalchemy import select
 from sqlalchemy.exc import SQLAlchemyError
 
-from console.access import disabled_users
-from console.access.audit_anchors import anchors_in_ledger, verify
-from console.access.audit_log import AuditLog
+from console.access import roster
+from console.access.audit_log import AuditLog, anchors_in_ledger, verify
 from console.access.roster import Roster
-from console.care.export import export
 from console.compliance.sanctions import lists
 from console.compliance.sanctions.files import read_list
 from console.config import ConsoleConfig, load_config
@@ -33,9 +33,11 @@ from console.database.columns import upsert
 from console.database.engine import Database, Postgres
 from console.database.schema import require_newest
 from console.database.tables import access, care
+from console.database.tables.care import account_notes
 from console.database.transfer import export_file, import_file, lock_users
-from console.index import search_index
+from console.index import search_index, tables
 from console.limits import LEDGER_DEADLINE_S
+from console.monitoring import fetch_all
 from console.records import FILE_NAME, Records
 from kibubu_client import KibubuError
 from kibubu_shared.admin.access.certificates import TlsPaths
@@ -45,6 +47,58 @@ from kibubu_shared.process import restic
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.tables.problems import TableError
 from kibubu_shared.tables.table import ReadOptions
+from ussd_edge.sms.limits import TEXT_LOG_KEPT_S, TEXT_LOG_PLACES_MAX
+
+# This module collects what the console and the SMS outboxes hold about accounts, for a customer's data export.
+#
+# It reads only notes and SMS outcomes, and never the audit log, fraud cases or compliance tables.
+
+
+def export_records(
+    records: Database, index: Database, outboxes: Sequence[str], accounts: Sequence[int], now_ns: int
+) -> dict[str, Any]:
+    """Return the notes and SMS records of each account, and a list of what could not be read."""
+    found, missing = {}, set() if outboxes else {"SMS records, because the console watches no outbox"}
+    for account in accounts:
+        with index.reading() as db:
+            receipts = _receipts(db, account, now_ns - TEXT_LOG_KEPT_S * 10**9)
+        messages = {}
+        for answer in _answers(outboxes, sorted({place for place, _ in receipts})):
+            if answer is None:
+                missing.add("the SMS records of an outbox that did not respond")
+            for text_id, outcome, time_ns in json.loads(answer or b"[]"):
+                position, offset, party = text_id.split(".")
+                receipt = receipts.get((tables.place_of(int(position), int(offset)), party))
+                if receipt is not None and (text_id not in messages or outcome == "sent"):
+                    messages[text_id] = {"time_ns": time_ns, "receipt": receipt, "outcome": outcome}
+        found[account] = {"notes": _exported_notes(records, account), "sms_messages": list(messages.values())[::-1]}
+    return {"accounts": found, "missing": sorted(missing)}
+
+
+def _exported_notes(records: Database, account: int) -> list[dict[str, Any]]:
+    """Return the account's notes and complaints, newest first and without the names of their authors."""
+    c = account_notes.c
+    query = sa.select(c.time_ns, c.status, c.text, c.resolution, c.resolved_ns.label("resolve_time_ns"))
+    with records.reading() as db:
+        return [dict(row) for row in db.execute(query.where(c.account == account).order_by(c.number.desc())).mappings()]
+
+
+def _receipts(db: sa.Connection, account: int, since_ns: int) -> dict[tuple[int, str], str]:
+    """Return the receipts of the account's recent payments, by the place and the party of each possible SMS."""
+    c, receipts = tables.payments.c, dict[tuple[int, str], str]()
+    for party in ("payer", "payee"):
+        is_recent = (c.time_ns >= since_ns) | (c.end_ns >= since_ns)
+        for row in db.execute(sa.select(c.place, c.end_place, c.receipt).where(c[party] == account, is_recent)):
+            receipts |= {(place, party): row.receipt for place in (row.place, row.end_place) if place}
+    return receipts
+
+
+def _answers(outboxes: Sequence[str], places: Sequence[int]) -> Iterator[bytes | None]:
+    for first in range(0, len(places), TEXT_LOG_PLACES_MAX):
+        events = map(tables.position_and_offset, places[first : first + TEXT_LOG_PLACES_MAX])
+        answers = fetch_all(outboxes, "/texts?" + "&".join(f"event={position}.{offset}" for position, offset in events))
+        yield from (answer if answer and answer.startswith(b"[") else None for answer in answers)
+
 
 _TAG = "kibubu-console"
 _ON_HOST = "(host)"  # the person in the audit log; no user can have this name
@@ -133,7 +187,7 @@ def take_in(config: ConsoleConfig, path: Path) -> dict[str, Any]:
         place.mkdir(parents=True, exist_ok=True, mode=0o700)
     with closing(Records(place)) as records:
         counts = import_file(path, records, is_current=_is_current(config, path))
-        is_locked = disabled_users.are_unconfirmed(records)
+        is_locked = roster.are_users_unconfirmed(records)
     return {"was_imported_before": counts is None, "rows": counts or {}, "is_locked": is_locked}
 
 
@@ -159,9 +213,9 @@ def confirm_users(config: ConsoleConfig, disable: list[str], *, dry_run: bool) -
         before = {(row.name, row.invitation_hash) for row in db.execute(care.disabled_users.select())}
         if not dry_run:
             audit_log = AuditLog(records, time.time_ns)
-            disabled_users.confirm(records)
+            roster.confirm_users(records)
             for name in disable:
-                disabled_users.disable(records, members[name])
+                roster.disable_user(records, members[name])
                 audit_log.add(_ON_HOST, OPERATIONS, "disabled_user", "/users", name)
             audit_log.add(_ON_HOST, OPERATIONS, "confirmed_users", "/users")
     return {"users": {
@@ -184,7 +238,7 @@ def export_accounts(config: ConsoleConfig, accounts: list[int]) -> dict[str, Any
     if isinstance(place, Path) and not (place := place / search_index.FILE_NAME).exists():
         raise MaintenanceError(f"{place} does not exist")
     with closing(_existing(config)) as records, closing(Database(place, schema=search_index.SCHEMA)) as index:
-        return export(records, index, config.file.watch.outboxes, accounts, time.time_ns())
+        return export_records(records, index, config.file.watch.outboxes, accounts, time.time_ns())
 
 
 def import_sanctions(

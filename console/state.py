@@ -14,16 +14,14 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from console.access.audit_log import AuditLog
 from console.access.factors import Factors
-from console.access.login_throttle import LoginThrottle
-from console.access.logins import Logins
+from console.access.logins import Logins, LoginThrottle
 from console.access.roster import Roster
 from console.compliance_supervisor import checked_until_ns
 from console.config import ConsoleConfig
-from console.database.tables import access, sanctions
+from console.database.tables import access, compliance
 from console.index.search_index import SearchIndex
 from console.jobs import Jobs
-from console.monitoring.calibration import CalibrationWatch
-from console.monitoring.meters import Meters
+from console.monitoring import CalibrationWatch, Meters
 from console.pending_uploads import PendingUploads
 from console.records import Records
 from kibubu_shared.admin.access.console_users import ConsoleUserError
@@ -52,7 +50,7 @@ class AppState:
         self.audit_log, self.jobs = AuditLog(self.records, time_ns), Jobs(self.records)
         self.uploads = PendingUploads(self.records, time_ns)
         self.meters = Meters((*config.file.watch.metrics, *config.file.watch.outboxes))
-        self.menu_counts: dict[str, tuple[float, dict[str, int]]] = {}  # a cache; see web/menu_counts.py
+        self.menu_counts: dict[str, tuple[float, dict[str, int]]] = {}  # a cache; see web/routes.py
         self.calibration = CalibrationWatch()
         registry.register(self.calibration)
         self.answers = Counter("kibubu_review_answers", "HTTP responses of the console", ["status"], registry=registry)
@@ -79,7 +77,7 @@ class AppState:
             "kibubu_review_sanctions_timestamp_seconds",
             "Time of the last import of a sanctions list",
             registry=registry,
-        ).set_function(lambda: self._highest(sanctions.sanctions_imports.c.time_ns) / 1e9)
+        ).set_function(lambda: self._highest(compliance.sanctions_imports.c.time_ns) / 1e9)
         Gauge("kibubu_review_users_info", "1 if the console has a user", registry=registry).set_function(self._has_user)
 
     def _has_user(self) -> bool:

@@ -9,14 +9,13 @@ from typing import Any
 
 from jinja2 import Environment, PackageLoader, StrictUndefined, select_autoescape
 
-from fraud import friction, trial_tables
+from fraud import friction, trial
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE
 from fraud.simulate.check import ASSUMED
 from fraud.simulate.incident import MULE_RAILS_SHARE, RETRIES_MAX
 from fraud.simulate.incident_plans import SCAM_RAILS, THEFT_RAILS
 from fraud.stakes import Stakes, stakes_in
-from fraud.trial import TARGETS
-from fraud.trial_tables import Table, in_words
+from fraud.trial import TARGETS, Table, in_words
 from node.ledger.fraud_costs import Costs, challenge_probability, hold_probability
 
 Card = dict[str, Any]
@@ -46,7 +45,7 @@ def _trial_tables(card: Card) -> list[Table]:
     if "trial" not in card:
         return []
     models = {"this model": card["trial"]} | card.get("earlier_trials", {})
-    return [trial_tables.targets(models), trial_tables.routes(models), *trial_tables.details(card["trial"])]
+    return [trial.target_table(models), trial.route_table(models), *trial.detail_tables(card["trial"])]
 
 
 def later_tables(report: Card) -> list[Table]:

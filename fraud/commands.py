@@ -8,17 +8,16 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Protocol
 
-from fraud import bands, report, shipped, train, trial_tables
+from fraud import comparison, holdout, shipped, train
 from fraud.comparison import compare
 from fraud.fitting import Budget
-from fraud.ledger.labelling import split_with_enough_frauds
 from fraud.ledger.replay import AccountFacts, LogEntry
-from fraud.ledger.store import HistoryFolder
+from fraud.ledger.store import HistoryFolder, split_with_enough_frauds
 from fraud.model import load_model
 from fraud.paysim import train as paysim
 from fraud.simulate import simulate
 from fraud.simulate.files import read_history, write_simulated
-from fraud.trial import Figures, Trial
+from fraud.trial import Figures, Table, Trial, detail_tables, route_table, target_table
 from node.ledger.fraud_costs import Costs, costs_from
 
 Echo = Callable[[str], None]
@@ -132,14 +131,14 @@ def evaluate(
     history = simulate(customers, days, seed) if data is None else read_history(data)
     source = f"{customers:,} simulated customers, {days} days, seed {seed}" if data is None else str(data.name)
     compared = compare(history, seed, EVALUATION_BUDGET, echo, leave_one_out=leave_one_out)
-    for path in report.write(compared, source, output):
+    for path in comparison.write_report(compared, source, output):
         echo(f"wrote {path}")
-    return report.rows_of(compared)
+    return comparison.rows_of(compared)
 
 
 def decide(
     data: Path | None, customers: int, days: int, seed: int, model_dir: Path
-) -> tuple[list[list[str]], list[bands.Band]]:
+) -> tuple[list[list[str]], list[holdout.Band]]:
     """Evaluate a model under different step-up challenge settings, and return a table and its figures.
 
     Raises DataError or ModelError.
@@ -148,16 +147,16 @@ def decide(
     history = simulate(customers, days, seed) if data is None else read_history(data)
     later = train.Split(history).later
     costs = costs_from({**asdict(Costs()), **model.card["costs"]})
-    tried = bands.bands(
+    tried = holdout.bands(
         model.probabilities(history.features[later]), history.amounts_minor[later], history.fraud[later],
         history.cases[later], costs, model.stakes.of(history.features[later]),
     )  # fmt: skip
-    return bands.rows_of(tried), tried
+    return holdout.rows_of_bands(tried), tried
 
 
 def try_models(
     folders: list[Path], customers: int, seed: int, *, with_curve: bool
-) -> tuple[list[trial_tables.Table], list[Figures]]:
+) -> tuple[list[Table], list[Figures]]:
     """Run each model against simulated fraudsters who react to its decisions, and return tables and raw figures.
 
     The tables compare all models with the targets, and give details for the first. Raises ModelError.
@@ -167,7 +166,7 @@ def try_models(
     figures = trial.whole(first, with_curve=with_curve)
     beside = {f"beside it, {model.sha256[:8]}": trial.run(model) for model in others}
     models = {first.sha256[:8]: figures} | beside
-    tables = [trial_tables.targets(models), trial_tables.routes(models), *trial_tables.details(figures)]
+    tables = [target_table(models), route_table(models), *detail_tables(figures)]
     return tables, [figures, *beside.values()]
 
 

@@ -1,4 +1,7 @@
-"""Compares the CatBoost model with baseline models on the same held-out days, for `kibubu fraud evaluate`.
+"""Implements `kibubu fraud evaluate`: compares the CatBoost model with baseline models on the same held-out days.
+
+The baselines are fixed rules, logistic regression and LightGBM. The report is one self-contained HTML file with
+tables and plots, and a JSON file.
 
 Simulated data contains far more fraud than real data. Measures that depend on prevalence are therefore also given for
 one fraud in 1,000, 10,000 and 100,000 payments. For these, frauds get a lower weight, and the probabilities are shifted
@@ -7,20 +10,85 @@ to the new prior as an operator would shift them.
 
 from __future__ import annotations
 
+import base64
+import io
+import json
 from collections.abc import Callable
 from dataclasses import asdict, dataclass
+from pathlib import Path
 from typing import Any
 
+import matplotlib as mpl
+import matplotlib.figure
 import numpy as np
 import numpy.typing as npt
+from jinja2 import Environment, PackageLoader, StrictUndefined
+from lightgbm import LGBMClassifier
+from sklearn.linear_model import LogisticRegression
+from sklearn.preprocessing import StandardScaler
 
-from fraud.baselines import BASELINES
+from fraud.card import later_tables
 from fraud.evaluate import at_alert_rate, average_precision, calibration_error, fit_platt, logit, platt, victims_saved
 from fraud.fitting import Budget, probabilities
 from fraud.holdout import ALERT_RATES, PREVALENCES, report
 from fraud.simulate import SimulatedHistory, Typology
 from fraud.train import HONEST_ROWS_MAX, Split, learn
+from node.ledger.features import FEATURE_NAMES
 from node.ledger.fraud_costs import Costs
+
+Rows = npt.NDArray[np.float32]
+Labels = npt.NDArray[np.int8]
+Scorer = Callable[[Rows], npt.NDArray[np.float64]]
+_AT = {name: number for number, name in enumerate(FEATURE_NAMES)}
+
+
+def fixed_rules(_rows: Rows, _labels: Labels, _seed: int) -> Scorer:
+    """Return a scorer of typical analyst rules. Each matching rule adds a point, and the drained share breaks ties."""
+
+    def score(rows: Rows) -> npt.NDArray[np.float64]:
+        def f(name: str) -> Rows:
+            return rows[:, _AT[name]]
+
+        points = (
+            ((f("payee_is_new") > 0) & (f("drained_share_1h") > 0.8)).astype(np.float64)
+            + ((f("pin_age_h") >= 0) & (f("pin_age_h") < 24) & (f("payee_is_new") > 0))
+            + ((f("s_since_in") < 3_600) & (f("amount_to_last_in") > 0.6) & (f("amount_to_last_in") < 1.05))
+            + ((f("payee_new_payers_1d") > 3) & (f("payee_pass_through_1d") > 0.7))
+            + (f("airtime_sum_1d_minor") > 100_000)
+            + (f("out_count_1h") > 4)
+            + ((f("amount_to_largest") > 2) & (f("payee_is_new") > 0))
+            + ((f("to_new_share_7d") > 0.5) & (f("amount_to_usual") > 3))
+        )
+        return points + np.clip(f("drained_share_1h"), 0, 1) / 2
+
+    return score
+
+
+def _squeezed(rows: Rows) -> Rows:
+    return np.sign(rows) * np.log1p(np.abs(rows))
+
+
+def logistic_regression(rows: Rows, labels: Labels, seed: int) -> Scorer:
+    scaler = StandardScaler().fit(_squeezed(rows))
+    model = LogisticRegression(max_iter=150, random_state=seed).fit(scaler.transform(_squeezed(rows)), labels)
+    return lambda more: np.asarray(model.predict_proba(scaler.transform(_squeezed(more)))[:, 1], dtype=np.float64)
+
+
+def light_gbm(rows: Rows, labels: Labels, seed: int) -> Scorer:
+    model: Any = LGBMClassifier(
+        n_estimators=150, num_leaves=31, learning_rate=0.05, min_child_samples=40, subsample=0.8, subsample_freq=1,
+        colsample_bytree=0.7, random_state=seed, n_jobs=1, deterministic=True, force_row_wise=True, verbose=-1,
+    )  # fmt: skip
+    model.fit(rows, labels)
+    return lambda more: np.asarray(model.booster_.predict(more), dtype=np.float64)
+
+
+BASELINES: dict[str, Callable[[Rows, Labels, int], Scorer]] = {
+    "rules alone": fixed_rules,
+    "logistic regression": logistic_regression,
+    "LightGBM": light_gbm,
+}
+
 
 ALERTS_FOR_TYPOLOGIES = 0.005
 Floats = npt.NDArray[np.float64]
@@ -135,3 +203,109 @@ def _leave_one_out(
         rows = split.later & (history.typology == kind)
         row["recall_unseen"] = float((scores[rows] >= threshold).mean())
         echo(f"without {name.replace('_', ' ')}: recall {row['recall_unseen']:.3f} against {row['recall']:.3f}")
+
+
+mpl.use("agg")
+_TEMPLATES = Environment(loader=PackageLoader("fraud", ""), autoescape=True, undefined=StrictUndefined)
+
+
+def write_report(compared: Compared, source: str, folder: Path) -> tuple[Path, Path]:
+    """Write report.html and report.json to `folder`, and return their paths."""
+    folder.mkdir(parents=True, exist_ok=True)
+    page, data = folder / "report.html", folder / "report.json"
+    page.write_text(_page(compared, source), encoding="utf-8")
+    figures = {
+        "source": source,
+        "models": compared.measures,
+        "typologies": compared.typologies,
+        "decided": compared.decided,
+    }
+    data.write_text(json.dumps(figures, indent=2) + "\n", encoding="utf-8")
+    return page, data
+
+
+def rows_of(compared: Compared) -> list[list[str]]:
+    """Return the main comparison table, with a header and one row for each model."""
+    header = [
+        "model",
+        "AUPRC",
+        "recall 0.1 %",
+        "value 0.1 %",
+        "value, by p x amount",
+        "recall 0.5 %",
+        "before 2nd",
+        "ECE",
+    ]
+    lines = []
+    for name, measure in compared.measures.items():
+        low, high = measure["alerts"]
+        figures = (
+            measure["auprc"], low["recall"], low["value_recall"], measure["by_expected_loss"]["value_recall"],
+            high["recall"], measure["victims"]["before_second"],
+        )  # fmt: skip
+        lines.append([name, *(f"{figure:.3f}" for figure in figures), f"{measure['calibration_error']:.5f}"])
+    return [header, *lines]
+
+
+def _page(compared: Compared, source: str) -> str:
+    prevalences = [["model", *(f"AUPRC, ECE at {cell['prevalence']:g}" for cell in _first(compared)["at_prevalence"])]]
+    for name, measure in compared.measures.items():
+        cells = (f"{cell['auprc']:.3f}, {cell['calibration_error']:.6f}" for cell in measure["at_prevalence"])
+        prevalences.append([name, *cells])
+    typologies = [["kind of fraud", "payments", "recall", "recall when never seen in training"]]
+    for name, row in compared.typologies.items():
+        unseen = f"{row['recall_unseen']:.3f}" if "recall_unseen" in row else ""
+        typologies.append([name.replace("_", " "), f"{row['rows']:.0f}", f"{row['recall']:.3f}", unseen])
+    return _TEMPLATES.get_template("report.html").render(
+        source=source,
+        payments=len(compared.labels),
+        frauds=int(compared.labels.sum()),
+        models=rows_of(compared),
+        prevalences=prevalences,
+        typologies=typologies,
+        decided=later_tables(compared.decided),
+        alerts_share=ALERTS_FOR_TYPOLOGIES,
+        precision_recall=_png_base64(_precision_recall(compared)),
+        reliability=_png_base64(_reliability(compared)),
+    )
+
+
+def _first(compared: Compared) -> dict[str, Any]:
+    return next(iter(compared.measures.values()))
+
+
+def _png_base64(figure: Any) -> str:
+    buffer = io.BytesIO()
+    figure.savefig(buffer, format="png", dpi=110, bbox_inches="tight")
+    return base64.b64encode(buffer.getvalue()).decode()
+
+
+def _axes(x: str, y: str) -> tuple[Any, Any]:
+    figure = mpl.figure.Figure(figsize=(7, 4))
+    axes = figure.subplots()
+    axes.set_xlabel(x)
+    axes.set_ylabel(y)
+    axes.grid(alpha=0.3)
+    return figure, axes
+
+
+def _precision_recall(compared: Compared) -> Any:
+    figure, axes = _axes("recall", "precision")
+    for name, scores in compared.scores.items():
+        hits = np.cumsum(compared.labels[np.argsort(-scores, kind="stable")])
+        recall, precision = hits / hits[-1], hits / np.arange(1, len(hits) + 1)
+        steps = np.unique(np.searchsorted(recall, np.linspace(0, 1, 400)).clip(0, len(hits) - 1))
+        axes.plot(recall[steps], precision[steps], label=name)
+    axes.legend()
+    return figure
+
+
+def _reliability(compared: Compared) -> Any:
+    figure, axes = _axes("predicted probability", "observed fraud rate")
+    for name, scores in compared.scores.items():
+        order = np.argsort(scores, kind="stable")[-len(scores) // 50 :]
+        parts = [part for part in np.array_split(order, 10) if len(part)]
+        axes.plot([scores[p].mean() for p in parts], [compared.labels[p].mean() for p in parts], "o-", label=name)
+    axes.plot([0, 1], [0, 1], color="grey", linewidth=0.8)
+    axes.legend()
+    return figure

@@ -7,8 +7,7 @@ from pathlib import Path
 from typing import Annotated
 
 from kibubu_shared.process.config import Table, reading
-from kibubu_shared.process.operator_table import OperatorTable
-from kibubu_shared.process.settings import Address, FilePath, Listen, Log, TlsPaths, Traces
+from kibubu_shared.process.settings import Address, FilePath, Listen, Log, OperatorTable, TlsPaths, Traces
 
 
 class FraudListen(Listen, frozen=True):

@@ -12,11 +12,10 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud.currencies import costs_in_kes, rows_in_kes
 from fraud.drift import RANGES
 from fraud.evaluate import logit, platt, prior_shift
 from fraud.model_file import read_trees
-from fraud.stakes import Stakes, is_outside, stakes_in
+from fraud.stakes import Stakes, costs_in_kes, is_outside, rows_in_kes, stakes_in
 from fraud.trees import Trees, TreesError
 from kibubu_client.default_amounts import KES_REFERENCE_MINOR
 from node.ledger import features

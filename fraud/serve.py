@@ -30,7 +30,6 @@ from prometheus_client.registry import Collector
 from fraud.config import FraudConfig, load_config
 from fraud.model import FIRST, SHIPPED, Model, ModelError, Scored, load_model
 from fraud.slots import Slots, disagreements
-from fraud.tracing import note_scores
 from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
 from kibubu_shared.process.certificates import note_certificate
@@ -40,11 +39,30 @@ from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.payment_tracing import TRACER
 from kibubu_shared.process.reloading import Reloader, survive_sighup
 from kibubu_shared.process.settings import host_and_port
-from kibubu_shared.process.small_calls import freeze_startup_objects, poll_in_serving_thread
 from kibubu_shared.process.start import serve_metrics
+from kibubu_shared.process.tuning import freeze_startup_objects, poll_in_serving_thread
 from node.ledger import features
 from node.ledger.fraud_costs import Costs, CostsError, costs_from, hold_probability
 from node.ledger.statuses import FraudDecision
+
+_ID_BYTES = 16
+_DECISION_NAMES = {int(decision): decision.name.lower() for decision in FraudDecision}
+
+
+def trace_scores(request: fraud_pb2.ScoreRequest, decisions: bytes, model_version: int, started_at: float) -> None:
+    """Record a "score" span for each payment ID in the request.
+
+    `started_at` is a `time.perf_counter` value. A node sends no IDs if its own tracing is off.
+    """
+    started_ns = time.time_ns() - int((time.perf_counter() - started_at) * 1e9)
+    model = f"{model_version:08x}"
+    for payment_id, parent, decision in zip(request.payment_ids, request.parent_span_ids, decisions, strict=False):
+        if len(payment_id) == _ID_BYTES:
+            step = TRACER.begin(payment_id, parent, started_ns=started_ns)
+            TRACER.end(
+                "score", step, {"decision": _DECISION_NAMES[decision], "model": model, "batch_rows": len(decisions)}
+            )
+
 
 ROWS_MAX = 8_190  # the largest batch of transfers
 MESSAGE_BYTES_MAX = ROWS_MAX * (features.FEATURE_COUNT * 4 + 2) + 4_096  # 2 for a row's number in CurrencyRows
@@ -217,7 +235,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             for part, (index, costs, reference) in zip(parts, currencies, strict=True):
                 asyncio.get_running_loop().call_soon(self._note, rows[index], part, costs, reference)
         if TRACER.is_on:
-            asyncio.get_running_loop().call_soon(note_scores, request, scored.decisions.tobytes(), version, started_at)
+            asyncio.get_running_loop().call_soon(trace_scores, request, scored.decisions.tobytes(), version, started_at)
         return fraud_pb2.ScoreResponse(
             probabilities=scored.probabilities.astype("<f4", copy=False).tobytes(),
             reasons=scored.reasons.tobytes(),

@@ -15,10 +15,9 @@ import numpy.typing as npt
 
 from fraud import drift
 from fraud.card import Card, write_card
-from fraud.evaluate import fit_platt, platt, prior_shift
+from fraud.evaluate import LEAK_AUPRC_MAX, fit_platt, leaky_features, platt, prior_shift
 from fraud.fitting import Budget, Fitted, file_of, fit
 from fraud.holdout import report
-from fraud.leaks import AUPRC_MAX, leaky_features
 from fraud.model import MODEL_FILE, sha256_of
 from fraud.model_file import read_trees
 from fraud.paysim.errors import DataError, LeakError
@@ -93,7 +92,7 @@ def train(
     )
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
-        raise LeakError(f"one feature alone passes AUPRC {AUPRC_MAX}: {named}; --allow-leaky trains anyway")
+        raise LeakError(f"one feature alone passes AUPRC {LEAK_AUPRC_MAX}: {named}; --allow-leaky trains anyway")
     size_range = HARM_SIZE_RANGE if stakes.harm_minor else SIZE_RANGE
     fitted = fitted or learn(history, split.earlier, seed, budget, echo, size_range)
     content = file_of(fitted.classifier)

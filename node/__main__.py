@@ -10,9 +10,8 @@ from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.logs import log_refusal
 from kibubu_shared.process.memory import keep_memory
 from kibubu_shared.process.observability import start_observability
-from kibubu_shared.process.open_files import allow_files
 from kibubu_shared.process.reloading import survive_sighup
-from kibubu_shared.process.small_calls import collect_seldom, poll_in_serving_thread
+from kibubu_shared.process.tuning import allow_files, collect_seldom, poll_in_serving_thread
 
 
 def main() -> int:

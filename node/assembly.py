@@ -22,33 +22,31 @@ from node.installed import APPROVAL_POLICIES, PRODUCTS
 from node.jobs import personal_data
 from node.jobs.personal_data import PersonalDataJob
 from node.jobs.rules import RulesRunner
-from node.outputs.audit.servicer import AuditServicer
+from node.outputs.audit_servicer import AuditServicer
 from node.outputs.feed.events import FeedReader
 from node.outputs.feed.outbox_lease import OutboxServicer
 from node.outputs.feed.servicer import FeedServicer
-from node.products.fraud_review.labels import Labels
-from node.products.fraud_review.queue import ReviewQueue
-from node.products.fraud_review.verdicts import Verdicts
+from node.products.fraud_review.rules.labels import Labels
+from node.products.fraud_review.rules.queue import ReviewQueue
+from node.products.fraud_review.rules.verdicts import Verdicts
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.config import NodeConfig
-from node.service.fraud.client import FraudClient
-from node.service.fraud.in_flight import InFlight
+from node.service.fraud.client import FraudClient, InFlight
 from node.service.fraud.rules import rules_in_force
 from node.service.fraud.thresholds import thresholds_in_force
-from node.service.payments import reported, stop_window_job
+from node.service.payments import reported, stops
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.stop_window_job import StopWindowJob
+from node.service.payments.stops import StopWindowJob
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
-from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.encrypting import CommandEncryption
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import AppliedSignal, ReadBarrier
 from node.service.rpc.report_threads import ReportThreads
+from node.service.settings.key_checks import MasterKeyRunner
 from node.service.settings.key_ring import KeySource
-from node.service.settings.master_key import MasterKeyRunner
 from node.service.settings.tariffs import TariffsInForce
 from node.service.supervision import Job, Jobs
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
@@ -56,7 +54,7 @@ from node.servicers.config import ConfigServicer
 from node.servicers.ledger import LedgerServicer
 from node.servicers.payments import PaymentsServicer
 from node.servicers.review import ReviewServicer
-from node.servicers.screens.servicer import ScreenReadsServicer
+from node.servicers.screens import ScreenReadsServicer
 from node.servicers.staff import StaffServicer
 from node.storage.books.ledger_store import LedgerStore
 
@@ -149,7 +147,7 @@ class Services:
         jobs: dict[str, Callable[[], Job | None]] = {
             "personal-data": lambda: Job(self._personal_data.look, personal_data.POLL_S),
             "reported-recipients": lambda: Job(lambda: self._reported.catch_up(around.time_ns()), reported.POLL_S),
-            "stop-windows": lambda: Job(StopWindowJob(*usual, around.time_ns).look, stop_window_job.POLL_S),
+            "stop-windows": lambda: Job(StopWindowJob(*usual, around.time_ns).look, stops.POLL_S),
         }
         for product in PRODUCTS.values():
             jobs |= {name: partial(one, parts, around.consensus, self._config) for name, one in product.jobs.items()}

@@ -14,7 +14,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from kibubu_shared.process.master_key_file import master_fingerprints_in
+from kibubu_shared.process.key_formats import master_fingerprints_in
 from kibubu_shared.process.restic import BackupError
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import loss_of
@@ -22,8 +22,7 @@ from node.ledger.generation import Generation, parse_generation
 from node.service.config import NodeConfig, erasure_lists, load_config
 from node.storage.backup import restore, take
 from node.storage.erasure_list import ERASURES, read_erasures
-from node.storage.ledger_end import LedgerEnd, end_of, master_fingerprint_of
-from node.storage.manifest import check_backup
+from node.storage.manifest import LedgerEnd, check_backup, end_of, master_fingerprint_of
 
 
 def main() -> int:

@@ -9,9 +9,9 @@ from kibubu.business.v1 import accounts_pb2_grpc, keys_pb2_grpc, operations_pb2_
 
 from node.installed import PRODUCTS
 from node.outputs.callbacks.wiring import Callbacks
-from node.products.business_payments.outside import OutsidePayees
-from node.products.customers.registration_state import CustomerStates
-from node.products.mandates.managing import BusinessConsents
+from node.products.business_payments.orders import OutsidePayees
+from node.products.customers.records import CustomerStates
+from node.products.mandates.api import BusinessConsents
 from node.service.api_keys.keys import Keys
 from node.service.operations.operations import Operations
 from node.service.operations.reading import OperationReader
@@ -21,7 +21,7 @@ from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.supervision import Jobs
 from node.servicers.api_keys import CredentialsServicer, KeysServicer
 from node.servicers.business_accounts import AccountsServicer

@@ -10,11 +10,11 @@ import json
 import sys
 
 from kibubu_shared.process.config import table_of
-from kibubu_shared.process.operator_table import OperatorTable
+from kibubu_shared.process.settings import OperatorTable
 from node import installed  # noqa: F401 (it adds the products' documents and kinds of payment)
 from node.ledger.tiers import parse_tiers
 from node.service.accounts import customer_settings
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import KINDS
 
 
 def errors_in(bodies: dict[str, str]) -> dict[str, str]:

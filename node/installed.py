@@ -12,25 +12,25 @@ import pkgutil
 from node import products
 from node.payments import kinds, tariffs
 from node.service import supervision
-from node.service.accounts.closings import CLOSING_CHECKS
-from node.service.approvals import allowances, maker_checker_rules
-from node.service.operations.account_lookup import DELEGATIONS
+from node.service.accounts.status import CLOSING_CHECKS
+from node.service.approvals import maker_checker_rules
 from node.service.operations.approvals import PAYOUT
+from node.service.operations.parties import DELEGATIONS
 from node.service.payments import extensions, holdings
-from node.service.payments.long_references import REFERENCE_FINDERS
-from node.service.payments.outside import PARTY_FINDERS
+from node.service.payments.history import REFERENCE_FINDERS
+from node.service.payments.parties import PARTY_FINDERS
 from node.service.product import Product, Setting
 from node.service.rpc import roles
-from node.service.settings import kinds as document_kinds
-from node.service.settings.changes import DESCRIBERS
-from node.service.statements import lines, style
+from node.service.settings import documents as document_kinds
+from node.service.settings.documents import DESCRIBERS
+from node.service.statements import customer_statements
 
 
 def _install(product: Product) -> Product:
     for payment in product.payment_types:
         terms = payment.terms
         kinds.register(terms, payment.variants)
-        lines.WORDS[terms.kind] = payment.statement_texts
+        customer_statements.WORDS[terms.kind] = payment.statement_texts
         if terms.is_priced and terms.priced_as is None:
             tariffs.add_kind(terms.kind)
         if payment.make_order is not None:
@@ -41,7 +41,7 @@ def _install(product: Product) -> Product:
             PARTY_FINDERS[terms.kind] = payment.find_outside_party
     for setting in product.settings:
         _install_setting(setting)
-    lines.TRANSFER_WORDS.update(product.transfer_texts)
+    customer_statements.TRANSFER_WORDS.update(product.transfer_texts)
     roles.grant(product.permissions)
     extensions.PRODUCT_RULES.extend(product.payment_rules)
     extensions.MERCHANT_NOTES.extend(product.merchant_notes)
@@ -69,8 +69,8 @@ def _check_maker_checker_rules(key: str, body: bytes) -> str:
 
 # These belong to no product, but their layers are above the settings layer.
 _install_setting(Setting(maker_checker_rules.KIND, _check_maker_checker_rules))
-_install_setting(Setting(allowances.KIND, allowances.check_document))
-_install_setting(Setting(style.KIND, style.check_document))
+_install_setting(Setting(maker_checker_rules.ALLOWANCES_KIND, maker_checker_rules.check_allowances_document))
+_install_setting(Setting(customer_statements.STYLE_KIND, customer_statements.check_style_document))
 _install_setting(Setting(supervision.KIND, supervision.check_document, supervision.describe_change))
 
 PRODUCTS: dict[str, Product] = {

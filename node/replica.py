@@ -10,18 +10,16 @@ import time
 from collections.abc import Callable, Sequence
 
 from node.consensus.contract import LogEntry
-from node.consensus.data_age import DataAge
 from node.consensus.engine import RaftEngine, exit_at_once
+from node.consensus.handshake import DataAge, PeerSettings
 from node.consensus.interfaces import ConsensusConfig, StateDiffersError, SystemClock, TlsFiles
-from node.consensus.peer_settings import PeerSettings
 from node.consensus.transport import GrpcTransport
 from node.service.config import NodeConfig
 from node.service.rpc.metrics import NodeMetrics
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.storage.books.row_store import StaleRowError
-from node.storage.damage import DAMAGE, mark_damaged
+from node.storage.damage import DAMAGE, mark_damaged, mark_diverged
 from node.storage.data_folder import DataFolder
-from node.storage.disk.divergence import mark_diverged
 from node.storage.disk.free_space import SpaceLevel
 
 _log = logging.getLogger("kibubu.node")

@@ -13,8 +13,8 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from kibubu_client.country_clock import COUNTRY_CLOCKS
 from kibubu_client.operator import current_operator, issuer_of
-from kibubu_shared.process.setting_digest import setting_digest
-from node.consensus.peer_settings import OPERATOR, PeerSettings
+from kibubu_shared.process.settings import setting_digest
+from node.consensus.handshake import OPERATOR_SETTING, PeerSettings
 from node.payments.tariffs import DatedTariffs
 from node.service.config import NodeConfig
 from node.service.config_file import Fraud
@@ -44,7 +44,9 @@ def settings_of(config: NodeConfig, files: DatedTariffs, pin_key_fingerprint: st
     found["operator.country"] = setting_digest(operator.country)
     # A cluster that needed no [operator] table in release 0.3.0 can add it to one node at a time.
     is_implied = operator.currency in COUNTRY_CLOCKS and operator.country == issuer_of(operator.currency)
-    found[OPERATOR] = setting_digest(is_implied or (operator.country, operator.currency, operator.offset_minutes))
+    found[OPERATOR_SETTING] = setting_digest(
+        is_implied or (operator.country, operator.currency, operator.offset_minutes)
+    )
     return found | {PIN_KEY: pin_key_fingerprint}
 
 

@@ -16,17 +16,17 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_shared.process.config import ConfigError
 from node.consensus.contract import LogEntry
-from node.ledger import fraud_stops, relations, scoring_context, tables, tiers
+from node.ledger import fraud_stops, overlay, relations, tables, tiers
 from node.ledger.columns import AccountKind, Column
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
-from node.ledger.frozen_owners import mark_sides
 from node.ledger.history import Int64s
 from node.ledger.overlay import FIELDS
 from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag
+from node.ledger.rules import mark_sides
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import TransferCode
-from node.payments import fast_path, pin_columns
+from node.payments import fast_path, pin_kernels
 from node.payments.limits import limit_broken
 from node.service.payments.usage import usage_of
 from node.service.rpc.packing import packed_items
@@ -137,7 +137,7 @@ def _by_column(store: LedgerStore) -> None:
     fast_path.clear(table, table, table, table, store.tiers.rows_at(_START_NS), 0, 0, np.zeros(0, np.uint8))
     fast_path.write(table, table, 0, column, column, 0, 0, table, table, column)
     fast_path.settle(table, column, table, table, table, flags)
-    pin_columns.are_right((b"",), column, column, table)
+    pin_kernels.are_right((b"",), column, column, table)
     packed_items(column, table, column, [])
 
 
@@ -148,9 +148,7 @@ def _extract(store: LedgerStore) -> None:
     payments, _ = payments_of(store.columns, words_of(bytes(packed)), np.array([0], dtype=np.int64))
     found, scores_ppm = np.ones(1, dtype=np.uint8), np.zeros(1, dtype=np.int64)
     write_decisions(words_of(packed), payments, found, scores_ppm, found, 1)
-    scoring_context.features_and_context(
-        store.columns, 0, np.zeros((0, FIELDS), dtype=np.int64), 0, payment, b"\0", _START_NS
-    )
+    overlay.features_and_context(store.columns, 0, np.zeros((0, FIELDS), dtype=np.int64), 0, payment, b"\0", _START_NS)
     _doubt(store.columns[:2])
 
 

@@ -20,21 +20,19 @@ from kibubu_client.tls_source import source_of
 from kibubu_shared.process.certificates import note_certificate
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.hsm import HsmPinError
+from kibubu_shared.process.key_formats import MASTER_KEY_SETTING
 from kibubu_shared.process.logs import log_refusal
-from kibubu_shared.process.master_key_file import MASTER_KEY_SETTING
-from kibubu_shared.process.metrics_page import MetricsPage
 from kibubu_shared.process.reloading import Reloader
 from kibubu_shared.process.settings import host_and_port
-from kibubu_shared.process.small_calls import freeze_startup_objects
-from kibubu_shared.process.start import serve_metrics
+from kibubu_shared.process.start import MetricsPage, serve_metrics
+from kibubu_shared.process.tuning import freeze_startup_objects
 from node.assembly import Services, Surroundings
 from node.consensus.engine import EXIT_FATAL
+from node.consensus.handshake import PeerSettings
 from node.consensus.interfaces import FatalRaftError
-from node.consensus.peer_settings import PeerSettings
-from node.jobs.archiving import Archiver
 from node.jobs.expiry import Expiry
 from node.jobs.personal_data import keep_erasure_lists
-from node.jobs.scrubbing import ScrubThread
+from node.jobs.storage_maintenance import Archiver, ScrubThread
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import UnknownRulesError
 from node.ledger.statuses import TransferCode
@@ -50,28 +48,23 @@ from node.service.limits import (
     QUEUED_PAYMENTS_MAX,
     QUEUED_TRANSFERS_MAX,
 )
-from node.service.payments.health import PaymentsHealth
-from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.pipeline import PaymentPipeline, PaymentsHealth
 from node.service.rpc.admission import Admission
-from node.service.rpc.applied import AppliedSignal
-from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, server_options
+from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, load_server_credentials, server_options
 from node.service.rpc.guard import Guard
-from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
+from node.service.rpc.raft_waits import AppliedSignal, transfer_leadership
 from node.service.rpc.roles import ROLES_BY_SERVICE
-from node.service.rpc.tls import load_server_credentials
+from node.service.settings.key_checks import KeyFile, MasterKeyCheck, PinKeyCheck, PinKeyRunner
 from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_keys
-from node.service.settings.master_key import MasterKeyCheck
-from node.service.settings.pin_key import KeyFile, PinKeyCheck, PinKeyRunner
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import TransferPipeline
 from node.servicers.admin import AdminServicer
 from node.setting_digests import PIN_KEY, SettingsCollector, settings_of
-from node.storage.books.checkpoint_times import turn_of
 from node.storage.books.day_backfill import BYTES_PER_S, PASS_S_MIN, DayBackfill
 from node.storage.books.ledger_db import ForeignDataError
-from node.storage.books.ledger_store import StoreConfig
+from node.storage.books.ledger_store import StoreConfig, turn_of
 from node.storage.books.scrub import Scrubber
 from node.storage.damage import DamagedFolderError
 from node.storage.data_folder import keep_earlier_releases_out, open_data_folder

@@ -14,14 +14,13 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_client import Client
 from kibubu_client.tls_source import source_of
-from kibubu_shared.process.small_calls import freeze_startup_objects
 from kibubu_shared.process.start import begin, refuse, until_stopped
+from kibubu_shared.process.tuning import freeze_startup_objects
 from ussd_edge import workers
-from ussd_edge.app import UssdApp
+from ussd_edge.app import UssdApp, watch_store
 from ussd_edge.config import EdgeConfig, load_config
 from ussd_edge.http_server import HttpServer
 from ussd_edge.limits import LEDGER_DEADLINE_S, PAYMENT_INTERVAL_S
-from ussd_edge.readiness import watch_store
 from ussd_edge.redis_store import RedisStore
 from ussd_edge.store import EmbeddedStore, SessionStore
 

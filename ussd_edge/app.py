@@ -1,24 +1,36 @@
-"""This module is the edge's HTTP application, which serves all gateways. It never logs the content of a request."""
+"""This module is the edge's HTTP application, which serves all gateways, with its metrics and readiness probes.
+
+It never logs the content of a request. It tracks active sessions for gateways that query a status by the session's ID
+alone. Only the event loop updates the metrics, so they need no locks.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import hashlib
 import logging
 import time
-from collections.abc import Callable, Mapping
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import accumulate
 from pathlib import Path
 
+import grpc
 from msgspec import Struct
-from prometheus_client import CollectorRegistry
+from prometheus_client import CollectorRegistry, Gauge
+from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.utils import floatToGoString
 
-from kibubu_client import Client
+from kibubu_client import Client, InvalidRequestError, KibubuError
 from kibubu_client.currencies import currency_of
 from kibubu_shared.process.addresses import Network, caller_address
 from kibubu_shared.process.rates import RateLimit
-from kibubu_shared.process.readiness import Readiness
+from kibubu_shared.process.readiness import NO_LEADER, Readiness
 from ussd_edge import browser
-from ussd_edge.activity import is_active, note_activity
 from ussd_edge.browser import BrowserPhone
 from ussd_edge.catalogues import LedgerLanguages, load_words
 from ussd_edge.gateways import GATEWAYS
@@ -33,7 +45,7 @@ from ussd_edge.gateways.interface import (
 )
 from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
 from ussd_edge.http_server import Request, Response
-from ussd_edge.ledger.institutions import InstitutionCache
+from ussd_edge.ledger.caches import InstitutionCache
 from ussd_edge.limits import (
     ACTIVITY_DEADLINE_S,
     ANSWER_MS_MAX,
@@ -41,16 +53,104 @@ from ussd_edge.limits import (
     GATEWAY_STEPS_PER_SECOND_MAX,
     HANDSET_STEPS_PER_MINUTE_MAX,
     HANDSETS_MAX,
+    SESSION_S_MAX,
 )
 from ussd_edge.menu import texts
 from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.paging import Screen
-from ussd_edge.metrics import StepMetrics
-from ussd_edge.readiness import probe
-from ussd_edge.records import records_in
-from ussd_edge.sessions import Sealer
+from ussd_edge.sessions import Sealer, store_key
 from ussd_edge.steps import Steps
-from ussd_edge.store import SessionStore
+from ussd_edge.store import SessionStore, StoreDownError, records_in
+
+
+async def note_activity(store: SessionStore, gateway: Gateway, step: Step, *, ends: bool) -> None:
+    key = _activity_key(gateway, step)
+    with contextlib.suppress(StoreDownError, TimeoutError):
+        async with asyncio.timeout(ACTIVITY_DEADLINE_S):
+            await (store.drop(key) if ends else store.put(key, "1", SESSION_S_MAX))
+
+
+async def is_session_active(store: SessionStore, gateway: Gateway, step: Step) -> bool:
+    """Return whether the session is active.
+
+    If the store does not answer, return True, or the gateway would end a session that survives the store's failover.
+    """
+    with contextlib.suppress(StoreDownError, TimeoutError):
+        async with asyncio.timeout(ACTIVITY_DEADLINE_S):
+            return await store.get(_activity_key(gateway, step)) is not None
+    return True
+
+
+def _activity_key(gateway: Gateway, step: Step) -> str:
+    return store_key("active", gateway.name, step.session_id)
+
+
+_BUCKETS_S = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, float("inf"))
+
+
+class StepMetrics:
+    """A Prometheus collector of step counts and durations."""
+
+    def __init__(self, gateways: Iterable[str]) -> None:
+        self.steps: Counter[tuple[str, str]] = Counter()  # by gateway and outcome
+        self.endings: Counter[tuple[str, str]] = Counter()  # by gateway and ending
+        self._buckets = {name: [0] * len(_BUCKETS_S) for name in gateways}
+        self._sums_s = dict.fromkeys(self._buckets, 0.0)
+
+    def answered(self, gateway: str, outcome: str, seconds: float) -> None:
+        self.steps[gateway, outcome] += 1
+        self._buckets[gateway][bisect_left(_BUCKETS_S, seconds)] += 1
+        self._sums_s[gateway] += seconds
+
+    def collect(self) -> Iterator[Metric]:
+        for name, about, label, counts in (
+            ("kibubu_ussd_steps", "USSD requests answered", "outcome", self.steps),
+            ("kibubu_ussd_sessions_ended", "Sessions that a gateway reported as ended", "ending", self.endings),
+        ):
+            counter = CounterMetricFamily(name, about, labels=["gateway", label])
+            for labels, count in dict(counts).items():  # a copy, because this runs on the scraper's thread
+                counter.add_metric(labels, count)
+            yield counter
+        seconds = HistogramMetricFamily("kibubu_ussd_step_seconds", "Time to answer a USSD request", labels=["gateway"])
+        for gateway, buckets in self._buckets.items():
+            bounds = zip(map(floatToGoString, _BUCKETS_S), accumulate(buckets[:]), strict=True)
+            seconds.add_metric([gateway], list(bounds), self._sums_s[gateway])
+        yield seconds
+
+
+_NOBODYS_PAYMENT = hashlib.sha256(b"kibubu edge: is there a leader").digest()[:16]
+STORE_PROBE_S = 5
+
+
+async def probe_ledger(client: Client) -> str:
+    """Return why the edge is not ready, or "". It makes a linearizable read of a payment that does not exist, which
+    only a leader with a majority can answer.
+    """
+    try:
+        await client.lookup_payment(_NOBODYS_PAYMENT)
+    except InvalidRequestError as error:
+        return f"the nodes refuse this edge: {error}"
+    except KibubuError as error:
+        is_refused = getattr(error.__cause__, "code", lambda: None)() is grpc.StatusCode.PERMISSION_DENIED
+        return f"the nodes refuse this edge: {error}" if is_refused else NO_LEADER
+    return ""
+
+
+async def watch_store(store: SessionStore, registry: CollectorRegistry) -> None:
+    """Write to the store until cancelled, so that its failure shows in the metrics before a customer dials."""
+    is_down = Gauge("kibubu_ussd_store_down_info", "1 if the edge cannot write to its session store", registry=registry)
+    try:
+        while True:
+            try:
+                async with asyncio.timeout(STORE_PROBE_S):
+                    await store.put_session("kibubu:ussd:probe", "1", STORE_PROBE_S)
+                is_down.set(0)
+            except (StoreDownError, TimeoutError):
+                is_down.set(1)
+            await asyncio.sleep(STORE_PROBE_S)
+    finally:
+        await store.close()
+
 
 PREFIX = "/ussd/"
 _SIGNALS = (Phase.STATUS, Phase.END)
@@ -146,7 +246,7 @@ class UssdApp:
             client, records, self._words_of, languages, institutions=self.institutions,
             refuses_dialled_pin=settings.refuse_dialled_pin,
         )  # fmt: skip
-        self._readiness = Readiness(partial(probe, client))
+        self._readiness = Readiness(partial(probe_ledger, client))
         client.screen_reads.start()
         self.institutions.start()
 
@@ -227,7 +327,7 @@ class UssdApp:
     async def _signal(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
         """Answer a gateway that asks whether a session is active, or reports its end."""
         if step.phase is Phase.STATUS:
-            return Screen("", ends=not await is_active(self._store, gateway, step), outcome="status"), ""
+            return Screen("", ends=not await is_session_active(self._store, gateway, step), outcome="status"), ""
         self._metrics.endings[gateway.name, step.ending] += 1
         if gateway.asks_status:
             await note_activity(self._store, gateway, step, ends=True)

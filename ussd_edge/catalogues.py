@@ -18,14 +18,13 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import Client, KibubuError, id_bytes, new_id
 from kibubu_client.currencies import Currency
-from ussd_edge.ledger.phone_reader import PhoneReader
+from ussd_edge.ledger.caches import PhoneReader
 from ussd_edge.limits import LANGUAGE_DEADLINE_S, LANGUAGE_REMEMBERED_S_MAX, LANGUAGE_S_MAX, LANGUAGE_UNKNOWN_S_MAX
 from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.texts import ENGLISH, LANGUAGES, Sentences
 from ussd_edge.menu.words import Words
-from ussd_edge.records import Records
 from ussd_edge.septets import without_marks
-from ussd_edge.store import StoreDownError
+from ussd_edge.store import Records, StoreDownError
 
 FOLDER = Path(__file__).resolve().parent / "locale"
 MENU_DOMAIN, SMS_DOMAIN, STATEMENT_DOMAIN = "kibubu", "sms", "statement"

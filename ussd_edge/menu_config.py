@@ -13,9 +13,9 @@ from kibubu_shared.process.config import ConfigError, Table, table_of
 from kibubu_shared.process.settings import one_of
 from ussd_edge.catalogues import MENU_DOMAIN, load_catalogue
 from ussd_edge.menu import journeys, layouts, texts
+from ussd_edge.menu.journeys import Menu
 from ussd_edge.menu.layouts import ITEMS, RELEASED, STANDARD_GROUPS, STANDARD_MAIN, Item, Items, Layout, with_all_below
 from ussd_edge.menu.texts import LANGUAGES
-from ussd_edge.menu.tree import Menu
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length, to_gsm
 
 GROUP_DEPTH_MAX = 3

@@ -89,7 +89,7 @@ class Doubt(IntEnum):
 
 
 class LastInput(Struct, frozen=True, gc=False):
-    """What repeated_inputs.py needs to recognise a session's last input."""
+    """What session_position.py needs to recognise a session's last input."""
 
     digest: str
     takes_zero: bool  # the same input with a 0 in front stands for that input

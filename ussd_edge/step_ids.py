@@ -12,7 +12,7 @@ import hashlib
 
 from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.gateways import safaricom
+from ussd_edge.gateways import mobile_networks
 from ussd_edge.limits import CLOCKS_APART_MS_MAX, DAY_S, RETRY_MS_MAX, SHOWN_SCREEN_S_MAX
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.sessions import EVER_MS, Origin
@@ -82,7 +82,11 @@ class StepIds:
         Only a prompt retry gets the result, and none does if the result tells somebody to hand over cash.
         """
         is_late = outcome.timestamp_ns // 1_000_000 < self._now_ms - RETRY_MS_MAX
-        return self._gateway == safaricom.NAME and bool(outcome.receipt) and (is_late or order.kind in _IN_CASH)
+        return (
+            self._gateway == mobile_networks.SAFARICOM_NAME
+            and bool(outcome.receipt)
+            and (is_late or order.kind in _IN_CASH)
+        )
 
     def is_recent(self, outcome: payments_pb2.Outcome) -> bool:
         return outcome.timestamp_ns >= (self._origin.begun_ms - CLOCKS_APART_MS_MAX) * 1_000_000

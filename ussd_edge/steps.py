@@ -21,14 +21,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client import Client, KibubuError
-from ussd_edge import repeated_inputs
+from ussd_edge import session_position
 from ussd_edge.catalogues import Languages
-from ussd_edge.deadlines import Deadlines
-from ussd_edge.dropped_sessions import DroppedSessions
 from ussd_edge.gateways.interface import Gateway, Phase, Step
-from ussd_edge.ledger import LedgerAnswers
-from ussd_edge.ledger.institutions import InstitutionCache
-from ussd_edge.ledger.phone_reader import PhoneReader
+from ussd_edge.ledger import Deadlines, LedgerAnswers
+from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
 from ussd_edge.limits import (
     ANSWER_MS_MAX,
     DAY_S,
@@ -49,11 +46,10 @@ from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, run_menu
 from ussd_edge.menu.state import GO_ON, Phone
 from ussd_edge.menu.words import Words
-from ussd_edge.records import Context, Records
+from ussd_edge.session_memory import DroppedSessions
 from ussd_edge.session_position import SessionPosition, after_resume_choice
 from ussd_edge.sessions import EVER_MS, Doubt, DroppedSession, LastInput, Origin, StoredSession
-from ussd_edge.store import StoreDownError
-from ussd_edge.store_loss import StoreLossDetector
+from ussd_edge.store import Context, Records, StoreDownError, StoreLossDetector
 
 _PATH = Phase.PATH  # Reading an enum's member is slow.
 
@@ -222,24 +218,24 @@ class Steps:
         digest = self._records.sealer.digest(*call.context, sent)
         if digest == last.digest and not kept.ended:
             return False
-        if digest not in last.wrong_pins and not repeated_inputs.was_entered(sent, kept.inputs):
+        if digest not in last.wrong_pins and not session_position.was_entered(sent, kept.inputs):
             return False
         shown = await self._converse(SessionPosition(kept.origin, kept.inputs), live, call)
         if kept.ended:
-            return shown.expected.is_secret and not repeated_inputs.may_be_key(sent, shown)
-        return repeated_inputs.is_late_copy(sent, shown, call.words)
+            return shown.expected.is_secret and not session_position.may_be_key(sent, shown)
+        return session_position.is_late_copy(sent, shown, call.words)
 
     async def _new_input(self, sent: str, kept: StoredSession, call: _Call, live: _Live) -> str | None:
         """Return the input that the customer means, or None if the request is a repeat or the session is paused."""
         if kept.last is None:
             return None if self._is_replay(kept, sent) else sent
         sealer, doubt = self._records.sealer, call.doubt
-        typed = repeated_inputs.meant(sent, kept.last, sealer, call.context)
+        typed = session_position.meant_input(sent, kept.last, sealer, call.context)
         if typed is None:
             call.is_repeat_slow = self._clock_ms() - kept.at_ms >= REPLAY_MS_MAX
-        elif doubt and not repeated_inputs.is_again(sent.strip(), kept.last, sealer, call.context):
+        elif doubt and not session_position.is_again(sent.strip(), kept.last, sealer, call.context):
             shown = await self._converse(SessionPosition(kept.origin, kept.inputs), live, call)
-            call.doubt = repeated_inputs.doubt_after_input(doubt, typed, shown, call.words)
+            call.doubt = session_position.doubt_after_input(doubt, typed, shown, call.words)
         else:
             call.doubt = Doubt.NONE
         return None if Doubt.PAUSED in (doubt, call.doubt) else typed
@@ -437,13 +433,13 @@ class Steps:
         typed, words, doubt = step.inputs[0].strip(), self._words_of.get(screen.language, call.words), call.doubt
         wrong_pins = call.kept.last.wrong_pins if call.kept and call.kept.last else ()
         if doubt == Doubt.PAUSED:
-            return repeated_inputs.pause(screen, words, wrong_pins)
+            return session_position.pause_for_reading(screen, words, wrong_pins)
         if call.is_repeat_slow and place.offered is None:
-            doubt = max(doubt, repeated_inputs.doubt_after_skip(typed, screen, words))
-        takes_zero = repeated_inputs.offer_again(
+            doubt = max(doubt, session_position.doubt_after_skip(typed, screen, words))
+        takes_zero = session_position.offer_again(
             screen, typed, words, gateway.screen_septets_max, explains=place.is_repeated or call.is_repeat_slow
         )
-        digest = repeated_inputs.digest_of(typed, screen, self._records.sealer, call.context)
+        digest = session_position.digest_of(typed, screen, self._records.sealer, call.context)
         if screen.path and type(screen.path[-1]) is WrongPin and not (call.is_input_ignored or place.is_repeated):
             wrong_pins = (*wrong_pins, digest)
         return LastInput(digest, takes_zero, doubt, wrong_pins)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.business.v1.keys_pb2 import KeyAccount, Repeats, Right
 
 from api_edge.amounts import amount_text
-from api_edge.credentials import secret_credential
+from api_edge.callers import secret_credential
 from api_edge.dialect_interface import Response, Route, json_response
 from api_edge.own.openapi import Endpoint
 from api_edge.request import Request

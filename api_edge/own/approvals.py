@@ -1,4 +1,7 @@
-"""Lets a business list, approve, reject and cancel pending operations from any dialect (maker-checker)."""
+"""Lets a business list, approve, reject and cancel pending operations from any dialect (maker-checker).
+
+An approver can list a batch's unpaid rows first. The dialects show only paid and rejected rows.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from kibubu.business.v1 import operations_pb2 as operations
+from kibubu.business.v1.accounts_pb2 import GetPayoutBatchRequest, Window
 from kibubu.business.v1.common_pb2 import Party
 
 from api_edge.amounts import amount_text
@@ -121,7 +125,7 @@ _DECISIONS = (
     ("reject", operations.DECISION_REJECT, "Reject an operation as the second approver"),
     ("cancel", operations.DECISION_CANCEL, "Cancel an operation that still awaits an approver or a customer"),
 )
-ENDPOINTS = (
+_APPROVAL_ENDPOINTS = (
     Endpoint(
         Route("GET", "/approvals", "listApprovals", list_approvals),
         _TAG,
@@ -143,5 +147,57 @@ ENDPOINTS = (
             _EXAMPLE,
         )
         for verb, decision, summary in _DECISIONS
+    ),
+)
+
+
+async def list_batch_rows(request: Request) -> Response:
+    query = request.query()
+    window = Window(
+        offset=query.integer("offset", 0, OFFSET_MAX, 0), limit=query.integer("limit", 1, PAGE_MAX, PAGE_DEFAULT)
+    )
+    page = await request.client.payout_batch(
+        GetPayoutBatchRequest(
+            credential=request.credential,
+            batch_id=request.params["id"],
+            with_waiting=True,
+            window=window,
+            with_repeats=not window.offset,
+        )
+    )
+    raise_refusal(page)
+    rows = [
+        {
+            "payee": row.payee.number,
+            "name": row.payee.name,
+            "amount": amount_text(row.amount_minor, row.currency),
+            "reference": row.reference,
+        }
+        | ({"repeats_row": row.repeats_row} if row.repeats_row else {})
+        for row in page.rows
+    ]
+    batch = {
+        "payer": page.rows and described_party(page.rows[0].payer),
+        "start_time": page.batch.start_time_ns and time_text(page.batch.start_time_ns),
+        "repeats": [{"row": one.row, "batch_id": one.batch_id, "its_row": one.its_row} for one in page.repeats],
+    }
+    known = {name: value for name, value in batch.items() if value}
+    return json_response(200, {"rows": rows, "total": page.available, **known})
+
+
+ENDPOINTS = (
+    *_APPROVAL_ENDPOINTS,
+    Endpoint(
+        Route("GET", "/operations/{id}/rows", "listBatchRows", list_batch_rows),
+        "Approvals",
+        "List the rows of a batch that are still to be paid",
+        answer={
+            "rows": [{"payee": "254712000002", "name": "Otieno", "amount": "900.00", "reference": "May"}],
+            "total": 1,
+            "payer": {"kind": "till", "number": "123456", "name": "Mama Mboga"},
+            "start_time": "2027-01-31T06:00:00.000Z",
+            "repeats": [{"row": 1, "batch_id": "salaries-05", "its_row": 7}],
+        },
+        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; the default is {PAGE_DEFAULT}."},
     ),
 )

@@ -16,7 +16,7 @@ import falcon.asgi
 from swagger_ui_bundle import swagger_ui_path
 
 from api_edge.dialect_interface import JSON, Dialect, Response, json_bytes
-from api_edge.routing import prefixes_of, write
+from api_edge.pipeline import prefixes_of, write_response
 from kibubu_client.currencies import currency_of
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import example_msisdn
@@ -46,7 +46,7 @@ class _Page:
         self._make, self._content_type = cache(make), content_type
 
     async def on_get(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
-        write(Response(200, self._make(), _HEADERS, self._content_type), response)
+        write_response(Response(200, self._make(), _HEADERS, self._content_type), response)
 
 
 def add_pages(

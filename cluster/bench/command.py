@@ -160,9 +160,8 @@ def _named(table: Sequence[Any], only: tuple[str, ...]) -> list[Any]:
 def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
     from cluster.bench import report
     from cluster.bench.accounts import Size
-    from cluster.bench.overload import overloads, with_overload
-    from cluster.bench.repeats import Timing
-    from cluster.bench.run import WrongBooksError, measure
+    from cluster.bench.measurement import Timing
+    from cluster.bench.run import WrongBooksError, measure, overloads, with_overload
     from cluster.harness.temporary_cluster import temporary_cluster
 
     chosen = wanted
@@ -193,14 +192,14 @@ def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
 
 
 def _compare(before_name: str, after_name: str, folder: Path) -> None:
-    from cluster.bench import compare
+    from cluster.bench import report
 
     try:
-        before, after = compare.read(before_name, folder), compare.read(after_name, folder)
-        found = compare.changes(before, after)
-    except compare.ComparisonError as error:
+        before, after = report.read_report(before_name, folder), report.read_report(after_name, folder)
+        found = report.changes(before, after)
+    except report.ComparisonError as error:
         raise click.ClickException(str(error)) from error
-    output.wide_result(Report(compare.table(before, after, found)), _WIDTH)
+    output.wide_result(Report(report.comparison_table(before, after, found)), _WIDTH)
     marked = [one for one in found if one.verdict in {"better", "worse"}]
     output.result(f"{len(marked)} of {len(found)} figures changed beyond the noise", changes=found)
 
@@ -209,11 +208,11 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     from cluster.bench import report
     from cluster.bench.accounts import Size
     from cluster.bench.fraud_cost import measure_fraud_cost
-    from cluster.bench.repeats import Timing
+    from cluster.bench.measurement import Timing
     from cluster.bench.run import WrongBooksError
     from cluster.harness.temporary_cluster import temporary_cluster
     from kibubu_shared.admin.nodes.services import ClusterError
-    from kibubu_shared.process.small_calls import poll_in_serving_thread
+    from kibubu_shared.process.tuning import poll_in_serving_thread
 
     # Use the same gRPC settings as the nodes, whose calls to the sidecar are measured.
     poll_in_serving_thread()
@@ -230,10 +229,10 @@ def _fraud_cost(options: dict[str, Any]) -> None:
 
 def _outgoing(options: dict[str, Any]) -> None:
     from cluster.bench import report
+    from cluster.bench.measurement import Timing
     from cluster.bench.outgoing import measure_outgoing
-    from cluster.bench.repeats import Timing
     from cluster.harness.temporary_cluster import temporary_cluster
-    from cluster.setup.first_accounts import SeedError
+    from cluster.setup.initial_data import SeedError
     from kibubu_shared.admin.nodes.services import ClusterError
 
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
@@ -247,9 +246,9 @@ def _outgoing(options: dict[str, Any]) -> None:
 
 def _mix(options: dict[str, Any]) -> None:
     from cluster.bench import report
-    from cluster.bench.mix.run import MixPlan, measure_mix
+    from cluster.bench.mix import MixPlan, measure_mix
     from cluster.harness.temporary_cluster import temporary_cluster
-    from cluster.setup.first_accounts import SeedError
+    from cluster.setup.initial_data import SeedError
     from kibubu_shared.admin.nodes.services import ClusterError
 
     if (customers := options["accounts"]) not in MIX_CUSTOMERS:
@@ -282,8 +281,8 @@ def _sanctions(options: dict[str, Any]) -> None:
 
 def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:
     from cluster.bench import growth, report
-    from cluster.bench.growth_plot import write_growth_plot
-    from cluster.bench.repeats import Timing
+    from cluster.bench.growth import write_growth_plot
+    from cluster.bench.measurement import Timing
     from cluster.harness.temporary_cluster import temporary_cluster
 
     accounts = _given_or("accounts", GROWTH_ACCOUNTS)
@@ -303,8 +302,8 @@ def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:
 
 def _beside_peer(name: str, binary: Path | None, only: tuple[str, ...], options: dict[str, Any]) -> None:
     from cluster.bench import peer_run, report
+    from cluster.bench.measurement import Timing
     from cluster.bench.peers import PeerError
-    from cluster.bench.repeats import Timing
     from cluster.harness.temporary_cluster import temporary_cluster
 
     wanted, accounts, acks = _named(peer_run.SETTINGS[name], only), options["accounts"], options["peer_acks"]

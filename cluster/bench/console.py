@@ -26,12 +26,11 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_SEND_MONEY, MakePayment
 from prometheus_client import CollectorRegistry
 
 from cluster.bench import postgresql
-from cluster.bench.accounts import make_customers, run_with_client
+from cluster.bench.accounts import make_customers, make_wallets, run_with_client, store_transfers
 from cluster.bench.console_index import BUSY, fill, measure_intake, measure_queries
-from cluster.bench.wallets import make_wallets, store_transfers
 from cluster.harness.packed_transfers import IdSource
 from cluster.harness.temporary_cluster import temporary_cluster
-from cluster.operations import console_users, fraud_mode
+from cluster.operations import credentials, documents
 from cluster.setup.demo import DEMO_PIN
 from console.app import application
 from console.config import Watch, load_config
@@ -98,7 +97,7 @@ async def _measure(layout: Layout, place: Path | Postgres) -> None:
         replace(config, file=msgspec.structs.replace(config.file, watch=watch), place=place, index_key=_INDEX_KEY),
         CollectorRegistry(),
     )
-    transport, password = httpx2.ASGITransport(application(parts, follows=False)), console_users.demo_logins(layout)[1]
+    transport, password = httpx2.ASGITransport(application(parts, follows=False)), credentials.demo_logins(layout)[1]
     print(f"{'':40}{'first':>8}{'median':>8}{'slowest':>8}  ms")
     for role, paths in _PAGES.items():
         async with httpx2.AsyncClient(transport=transport, base_url=f"http://{layout.review_address}") as browser:
@@ -150,8 +149,8 @@ def _measure_with_cluster(given: argparse.Namespace, folder: Path, place: Path |
         operator_caller(layout) as caller,
     ):
         processes.stop(layout.pid_file(REVIEW))
-        console_users.seed_demo(layout, caller)
-        fraud_mode.change(caller, fraud_mode.WATCH, "bench")
+        credentials.seed_demo_users(layout, caller)
+        documents.change_fraud_mode(caller, documents.WATCH, "bench")
         phones = make_customers(caller, PAYERS)
         run_with_client(layout, lambda client: pay_in_circle(client, phones))
         asyncio.run(_measure_following(layout, _empty_place(place, folder, layout)))

@@ -21,9 +21,9 @@ from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.payments.v1 import payments_pb2
 
 from console.database.engine import is_postgres
-from console.index import bulk, name_search, partitions, queries, tables, writer
+from console.index import name_search, queries, tables, writer
 from console.index.follower import PAGES_AT_ONCE_MAX
-from console.index.name_key import KEYS
+from console.index.name_search import KEYS
 from console.index.queries import PaymentFilter, Span
 from console.index.search_index import SearchIndex
 from console.index.tables import HOUR_NS, OFFSET_BITS
@@ -61,8 +61,8 @@ def fill(index: SearchIndex, accounts: int, payments: int, say: Say) -> None:
     with index.writing() as db:
         _fill_accounts(db, accounts)
     say(f"generated {accounts:,} accounts")
-    for month in range(partitions.month_of(first_ns + step_ns), partitions.month_of(now_ns) + 1):
-        first, end = (-((first_ns - partitions.start_ns(one)) // step_ns) for one in (month, month + 1))
+    for month in range(tables.month_of(first_ns + step_ns), tables.month_of(now_ns) + 1):
+        first, end = (-((first_ns - tables.month_start_ns(one)) // step_ns) for one in (month, month + 1))
         with index.writing() as db:
             numbers = _series(db, max(first, 1), min(end - 1, payments))
             _fill_month(db, month, _payments(db, accounts, f"{first_ns} + n * {step_ns}", numbers))
@@ -78,7 +78,9 @@ def _fill_accounts(db: sa.Connection, accounts: int) -> None:
     key, parts = KEYS[db.dialect], product(*[_SYLLABLES.split()] * 3, _FIRST.split())
     names = [f"{first} {start}{middle}{end}" for end, middle, start, first in islice(parts, accounts + 1)]
     _SAMPLES.create(db)
-    bulk.insert(db, _SAMPLES, [(at, key.encrypt(one), name_search.tokens_of(key, one)) for at, one in enumerate(names)])
+    writer.bulk_insert(
+        db, _SAMPLES, [(at, key.encrypt(one), name_search.tokens_of(key, one)) for at, one in enumerate(names)]
+    )
     named = f"{_series(db, 1, accounts)} LEFT JOIN samples ON id = n % {len(names)}"
     special = {_FEES: AccountKind.FEE_REVENUE, _DUTY: AccountKind.EXCISE_DUTY, BUSY: AccountKind.TILL}
     kinds = " ".join(f"WHEN n = {number} THEN {kind:d}" for number, kind in special.items())
@@ -118,9 +120,9 @@ def _payments(db: sa.Connection, accounts: int, time_ns: str, numbers: str) -> s
 def _fill_month(db: sa.Connection, month: int, query: str) -> None:
     """Insert one month. On PostgreSQL, the indexes are built afterwards, when the partition is attached."""
     if is_postgres(db):
-        partitions.create(db, month)
-        db.execute(sa.text(f"INSERT INTO {partitions.name_of(month)} {query}"))
-        partitions.attach(db, month)
+        tables.create_partition(db, month)
+        db.execute(sa.text(f"INSERT INTO {tables.partition_name(month)} {query}"))
+        tables.attach_partition(db, month)
     else:
         db.execute(sa.text(f"INSERT INTO payments {query}"))
 

@@ -23,10 +23,8 @@ import uvloop
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
 from cluster.bench.accounts import BenchAccounts, Size, create_bench_accounts
-from cluster.bench.decisions import decisions
-from cluster.bench.measurement import Run, summary
-from cluster.bench.meters import Meter
-from cluster.bench.repeats import CLIENT_DEADLINE_S, Timing, run_once, warm_up
+from cluster.bench.measurement import CLIENT_DEADLINE_S, Run, Timing, run_once, summary, warm_up
+from cluster.bench.meters import Meter, decisions
 from cluster.bench.run import check_books, line_of, load_of
 from cluster.bench.workloads import PAYMENTS, Workload
 from cluster.clients import operator_client
@@ -35,7 +33,7 @@ from kibubu_client.channels import COMMAND_TO_SIDECAR, TlsIdentity
 from kibubu_shared.admin.access.certificates import tls_paths
 from kibubu_shared.admin.calls import Caller, operator_caller
 from kibubu_shared.admin.layout import OPERATOR, Layout
-from kibubu_shared.admin.nodes import rolling_restart
+from kibubu_shared.admin.nodes import services
 from kibubu_shared.admin.nodes.health import find_leader
 from kibubu_shared.admin.progress import Say
 from node.ledger.features import COUNTS_BY_SCHEMA
@@ -213,4 +211,4 @@ def _leave_out_the_check(layout: Layout, caller: Caller) -> None:
         path = layout.config_file(node_id)
         text = path.read_text(encoding="utf-8")
         path.write_text(re.sub(r"^\[fraud\]\n(?:.+\n)*", "", text, flags=re.MULTILINE), encoding="utf-8")
-    rolling_restart.restart(layout, caller, layout.node_ids, lambda _: None)
+    services.rolling_restart(layout, caller, layout.node_ids, lambda _: None)

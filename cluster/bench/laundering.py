@@ -16,8 +16,7 @@ import msgspec
 import numpy as np
 
 from console.compliance.cases.alerts import Alert
-from console.compliance.monitoring.activity import Activity
-from console.compliance.monitoring.movements import Movement
+from console.compliance.monitoring.activity import Activity, Movement
 from console.compliance.monitoring.rules import LARGE_CASH, PATTERNS, Rules
 from console.compliance.monitoring.thresholds import Thresholds, ThresholdVersion
 from fraud.simulate import ledger

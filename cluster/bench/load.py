@@ -1,8 +1,12 @@
-"""Generates load from concurrent callers, each with one call open, and records their results in a `Tally`."""
+"""Generates load from concurrent callers, each with one call open, and records their results in a `Tally`.
+
+Calls are scheduled closed-loop or open-loop. Transfers are packed in NumPy blocks, at well under a microsecond each.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import random
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -12,12 +16,100 @@ from typing import Protocol
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
-from cluster.bench.arrival_schedule import ArrivalSchedule
-from cluster.bench.feed import TransferFeed
 from cluster.bench.workloads import JOINED_BATCH_MAX, Workload
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.setup.demo import DEMO_PIN
 from kibubu_client import Client, KibubuError, id_bytes, new_id
-from kibubu_client.records import HELD_FOR_REVIEW, REFUSED_BY_FRAUD_CHECK, REPLY, replies_from_bytes
+from kibubu_client.records import HELD_FOR_REVIEW, REFUSED_BY_FRAUD_CHECK, REPLY, TRANSFER, Records, replies_from_bytes
+from kibubu_shared.admin.vocabulary import CODE_BENCH, CODE_PRINCIPAL, LEDGER_KES
+
+# Schedules the calls of a load, either closed-loop or open-loop.
+#
+# A closed-loop caller waits for each answer before it calls again, so a stall affects only a few calls and no
+# percentile shows it. Real people do not wait for each other. In an open-loop load, calls fall due at random times
+# whatever the cluster does, and each latency is measured from the due time.
+
+
+class ArrivalSchedule:
+    """Schedules calls for `seconds` from now: at random at `per_second` if given, and otherwise back to back."""
+
+    def __init__(self, seconds: float, per_second: float = 0.0) -> None:
+        self._per_second = per_second
+        self._due_s = time.perf_counter()
+        self.end_s = self._due_s + seconds
+
+    def next_due_s(self) -> float | None:
+        """Return the next call's due time, or None when the run is over. A past time means that no caller was free."""
+        if self._per_second:
+            self._due_s += random.expovariate(self._per_second)
+        else:
+            self._due_s = time.perf_counter()
+        return self._due_s if self._due_s < self.end_s else None
+
+    async def turn(self) -> float | None:
+        """Wait until the next call is due, and return its due time, or None when the run is over."""
+        due_s = self.next_due_s()
+        if due_s is None or not self._per_second or (early_s := due_s - time.perf_counter()) <= 0:
+            return due_s
+        await asyncio.sleep(early_s)
+        return min(due_s, time.perf_counter())  # Timers have millisecond resolution and may fire early.
+
+    def counts(self, answered_s: float) -> bool:
+        """Return whether an answer at this time counts for this run. In an open-loop run, every answer counts."""
+        return bool(self._per_second) or answered_s <= self.end_s
+
+
+# Generates packed transfers for a load, in NumPy blocks, at well under a microsecond each.
+#
+# IDs are new and increasing, and the two accounts are random and different. Transfers that will be scored for fraud
+# have small amounts in whole shillings: every account is minutes old and pays several times a second, so a good model
+# would hold most larger amounts. population.py sends realistic amounts.
+
+BLOCK_TRANSFERS = 4_096  # Transfers built at a time, unless one batch is larger.
+AMOUNT_MINOR = 1
+PEOPLES_MEDIAN_MINOR = 1_500  # KES 15
+PEOPLES_SPREAD = 0.6  # standard deviation of the logarithm
+PEOPLES_MINOR_MAX = 1_000_000
+
+
+class TransferFeed:
+    """An endless source of packed transfer batches. Raises ValueError if there are fewer than two accounts."""
+
+    def __init__(
+        self, accounts: list[int], batch: int, *, seed: int = 1, ids: IdSource | None = None, scored: bool = False,
+        pack: Callable[[Records], bytes] = np.ndarray.tobytes,
+    ) -> None:  # fmt: skip
+        """Create the feed. `pack` can convert the records into another database's format, of the same size."""
+        if len(accounts) < 2:
+            raise ValueError(f"accounts: at least two, is {len(accounts)}")
+        self._accounts = np.array(accounts, dtype=np.uint64)
+        self._rng = np.random.default_rng(seed)
+        self._pack = pack
+        self._ids = ids or IdSource()
+        self._bytes = batch * TRANSFER.itemsize
+        count = batch * max(1, BLOCK_TRANSFERS // batch)
+        code = CODE_PRINCIPAL if scored else CODE_BENCH
+        self._form = template(count, amount_minor=AMOUNT_MINOR, ledger=LEDGER_KES, code=code)
+        if scored:
+            shillings = self._rng.lognormal(np.log(PEOPLES_MEDIAN_MINOR / 100), PEOPLES_SPREAD, count)
+            self._form["amount_minor"] = np.clip(np.ceil(shillings) * 100, 100, PEOPLES_MINOR_MAX)
+        self._block = b""
+        self._at = 0
+
+    def take(self) -> bytes:
+        """Return the next batch."""
+        if self._at >= len(self._block):
+            self._block, self._at = self._pack(self._next_block()), 0
+        at = self._at
+        self._at = end = at + self._bytes
+        return self._block[at:end]
+
+    def _next_block(self) -> Records:
+        count, many = len(self._form), len(self._accounts)
+        at = self._rng.integers(0, many, count)
+        other = (at + self._rng.integers(1, many, count)) % many
+        return fresh_batch(self._form, self._ids, self._accounts[at], self._accounts[other])
+
 
 STEP_BITS = 7  # 128 steps for each doubling
 MICROSECONDS_MAX = 1 << 36  # 19 hours; longer latencies count as this.

@@ -1,16 +1,17 @@
-"""Summarises the repeats of one workload: each figure's median and range, and its ratio to the target."""
+"""Measures one workload: a warm-up, the repeats, and each figure's median, range and ratio to the target."""
 
 from __future__ import annotations
 
+import asyncio
+import os
 import statistics
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from cluster.bench.decisions import DECIDED
-from cluster.bench.load import Tally
-from cluster.bench.meters import ROLES, Cost
+from cluster.bench.load import Load, Tally
+from cluster.bench.meters import DECIDED, ROLES, Cost, Meter, cost
 from cluster.bench.workloads import P99_CALLS_MIN, Target, Workload
 
 
@@ -162,3 +163,34 @@ def summary(
         load_average_after=runs[-1].load_average,
         bare=bare,
     )
+
+
+WARM_UP_S = 1.0
+WARM_UPS_MAX = 10
+CLIENT_DEADLINE_S = 30.0
+ANSWER_S_MAX = 45.0  # A load that hangs this long after a repeat's end aborts the run.
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    seconds: float  # The length of one repeat.
+    repeats: int
+    warm_up_s: float = WARM_UP_S
+
+
+async def warm_up(load: Load, seconds: float) -> None:
+    """Run the load until something succeeds.
+
+    After a start the sidecar may be slow, and nodes then skip it for a while.
+    """
+    for _ in range(WARM_UPS_MAX):
+        async with asyncio.timeout(seconds + ANSWER_S_MAX):
+            if (await load.run(seconds)).done:
+                return
+
+
+async def run_once(load: Load, meter: Meter, seconds: float) -> Run:
+    before = meter.read()
+    async with asyncio.timeout(seconds + ANSWER_S_MAX):
+        tally = await load.run(seconds)
+    return Run(seconds, tally, cost(before, meter.read()), os.getloadavg()[0])

@@ -27,15 +27,14 @@ from kibubu.feed.v1 import feed_pb2
 from cluster.bench.accounts import make_customers, run_with_client
 from cluster.bench.console import FOLLOWED, PAYERS, database_in, pay_in_circle
 from cluster.harness.temporary_cluster import temporary_cluster
-from cluster.operations import fraud_mode
+from cluster.operations import documents
 from console.compliance.monitoring.activity import Activity
-from console.compliance.monitoring.check import TransactionMonitoring
+from console.compliance.monitoring.check import StateLog, TransactionMonitoring
 from console.compliance.monitoring.rules import DAY_S
-from console.compliance.monitoring.state_log import StateLog
 from console.compliance.worker import COMMIT_EVERY_S, Worker
 from console.compliance_supervisor import checked_until_ns
 from console.config import load_config
-from console.database.tables.cases import case_alerts
+from console.database.tables.compliance import case_alerts
 from console.index.tables import place_of
 from console.records import Records
 from kibubu_client.leader import LeaderCaller
@@ -172,7 +171,7 @@ def _measure_with_cluster(folder: Path) -> None:
         operator_caller(layout) as caller,
     ):
         processes.stop(layout.pid_file(REVIEW))
-        fraud_mode.change(caller, fraud_mode.WATCH, "bench")
+        documents.change_fraud_mode(caller, documents.WATCH, "bench")
         phones = make_customers(caller, PAYERS)
         run_with_client(layout, lambda client: pay_in_circle(client, phones))
         with closing(Records(layout.home)) as records:

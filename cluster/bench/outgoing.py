@@ -23,15 +23,15 @@ from kibubu.payments.v1 import payments_pb2
 
 from cluster.bench.accounts import make_customers, run_with_client
 from cluster.bench.load import PAID_MINOR, CallLoad, Payers, payment_call
+from cluster.bench.measurement import ANSWER_S_MAX, Timing
 from cluster.bench.meters import NOISE_CORES, Meter, cost
-from cluster.bench.repeats import ANSWER_S_MAX, Timing
 from cluster.bench.run import WrongBooksError, check_books
 from cluster.bench.sms_gateway import BILLS, Gateway, mock_gateway
-from cluster.setup import partners
+from cluster.setup import products
 from cluster.setup.config_files import tls_table
 from cluster.setup.demo import DEMO_PIN
-from cluster.setup.first_documents import put_first
-from cluster.setup.simulator import CONNECTOR_ROLE
+from cluster.setup.edges import CONNECTOR_ROLE
+from cluster.setup.initial_data import put_first
 from kibubu_client import Client, id_bytes, new_id
 from kibubu_shared.admin.access.certificates import ensure_certificates, write_secret
 from kibubu_shared.admin.calls import operator_caller
@@ -161,8 +161,8 @@ def measure_outgoing(layout: Layout, pace: Timing, say: Say, customers: int = CU
         socket.create_server((LOOPBACK, 0), backlog=4 * CONCURRENCY) as silent,
     ):
         payers = Payers(make_customers(caller, customers))
-        accounts = [partners.settlement_account(name) for name in (_QUICK, _HANGING)]
-        account = partners.open_accounts(caller, accounts)[accounts[0].value]
+        accounts = [products.settlement_account(name) for name in (_QUICK, _HANGING)]
+        account = products.open_accounts(caller, accounts)[accounts[0].value]
         put_first(caller, "rails", _ROUTES.encode())
         with _connector(layout, {_QUICK: provider.port, _HANGING: silent.getsockname()[1]}) as connector:
             meter = Meter.of_cluster(layout, find_leader(caller, layout))

@@ -14,13 +14,10 @@ from typing import Any
 import uvloop
 
 from cluster.bench.accounts import Size, create_bench_accounts, make_accounts
-from cluster.bench.disk_baseline import synced_records_per_second
-from cluster.bench.feed import TransferFeed
-from cluster.bench.load import CallLoad, transfer_call
-from cluster.bench.measurement import Measurement, Run, summary
-from cluster.bench.meters import Meter
+from cluster.bench.load import CallLoad, TransferFeed, transfer_call
+from cluster.bench.measurement import ANSWER_S_MAX, CLIENT_DEADLINE_S, Measurement, Run, Timing, run_once, summary
+from cluster.bench.meters import Meter, synced_records_per_second
 from cluster.bench.peers import RunningPeer
-from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Timing, run_once
 from cluster.bench.run import check_books, line_of
 from cluster.bench.workloads import PEER_TIMES_MIN, REPLICAS, SYNCED_REPLICAS, TRANSFERS, Workload
 from cluster.clients import operator_client
@@ -90,10 +87,9 @@ def postgresql_peer(acks: int, say: Say) -> Start:
 
 def tigerbeetle_peer(binary: Path) -> Start:
     """Return a function that starts TigerBeetle. Raises PeerError immediately if the binary is unsuitable."""
-    from cluster.bench.tigerbeetle.peer import running
-    from cluster.bench.tigerbeetle.replicas import release_of
+    from cluster.bench.tigerbeetle import release_of, running_tigerbeetle
 
-    return partial(running, binary, release_of(binary))
+    return partial(running_tigerbeetle, binary, release_of(binary))
 
 
 def measure(

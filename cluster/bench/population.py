@@ -15,11 +15,10 @@ import numpy as np
 import numpy.typing as npt
 from kibubu.payments.v1 import payments_pb2
 
-from cluster.bench.feed import TransferFeed
-from cluster.bench.load import Call
+from cluster.bench.load import Call, TransferFeed
 from cluster.harness.packed_transfers import fresh_batch
 from cluster.setup.demo import DEMO_PIN
-from cluster.setup.first_accounts import FirstAccount, create_accounts
+from cluster.setup.initial_data import FirstAccount, create_accounts
 from kibubu_client import Client, id_bytes, new_id
 from kibubu_client.records import Records
 from kibubu_shared.admin.calls import Caller

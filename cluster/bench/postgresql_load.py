@@ -13,8 +13,7 @@ import psutil
 import psycopg
 from psycopg.adapt import Dumper
 
-from cluster.bench.feed import TransferFeed
-from cluster.bench.load import CallLoad, Tally
+from cluster.bench.load import CallLoad, Tally, TransferFeed
 from cluster.bench.postgresql import FUNCTIONS, Peer, check
 from cluster.bench.workloads import Workload
 from kibubu_client.records import TRANSFER

@@ -1,4 +1,7 @@
-"""Reports a benchmark as a table with targets and ratios, a JSON file for later comparison, and plots."""
+"""Reports a benchmark as a table with targets and ratios, a JSON file and plots, and compares two such reports.
+
+A comparison marks the figures that changed by more than the spread of their repeats.
+"""
 
 from __future__ import annotations
 
@@ -7,16 +10,16 @@ import os
 import platform
 import subprocess
 import time
+from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from rich.table import Table
 
-from cluster.bench.decisions import DECIDED
 from cluster.bench.measurement import Measurement, Spread
-from cluster.bench.meters import NOISE_CORES
+from cluster.bench.meters import DECIDED, NOISE_CORES
 from cluster.bench.workloads import (
     BESIDE_PER_SECOND,
     P99_CALLS_MIN,
@@ -139,7 +142,6 @@ def about() -> dict[str, Any]:
 
 def write(rows: list[Measurement], folder: Path, **more: Any) -> list[Path]:
     """Write the JSON file and the plots, and return their paths, JSON first. `more` is added to the JSON."""
-    from cluster.bench.plots import write_plots
 
     folder.mkdir(parents=True, exist_ok=True)
     stem = _free_stem(folder)
@@ -175,3 +177,160 @@ def size_lines(rows: list[Measurement]) -> list[str]:
                 f"ledger's speed (target: {SIZE_SHARE_MIN:g}); by CPU time {cost:.2f}"
             )
     return lines
+
+
+AXES = ("batch", "clients", "stored")  # "stored" is the ledger's size.
+_COLOUR = "#1f6f54"
+Curve = list[tuple[int, Measurement]]
+
+
+def write_plots(rows: list[Measurement], stem: Path) -> list[Path]:
+    import matplotlib as mpl
+
+    mpl.use("Agg")
+    paths = [_bars(rows, stem.with_suffix(".png"))] if rows else []
+    for axis in AXES:
+        found = curves(rows, axis)
+        if found:
+            paths.append(_axis(found, axis, stem.with_name(f"{stem.name}-{axis}.png")))
+    return paths
+
+
+def curves(rows: list[Measurement], axis: str) -> dict[str, Curve]:
+    """Group the rows that differ only in this axis into named curves of at least two points."""
+    found: dict[str, Curve] = defaultdict(list)
+    for row in rows:
+        setting = row.setting
+        held = {"batch": setting.batch, "clients": setting.clients, "stored": setting.stored}
+        at = held.pop(axis)
+        what = f"{setting.what}, open-loop" if setting.rate_share else setting.what
+        what += " (simulated population)" if setting.of_town else ""
+        what += f", accounts {setting.accounts:,}" if setting.accounts else ""
+        name = ", ".join([what, *(f"{part} {value:,}" for part, value in held.items() if part != "stored" or value)])
+        found[name].append((at, row))
+    return {name: sorted(curve, key=lambda point: point[0]) for name, curve in found.items() if len(curve) > 1}
+
+
+def _bars(rows: list[Measurement], path: Path) -> Path:
+    from matplotlib import pyplot
+
+    figure, axes = pyplot.subplots(figsize=(9, 0.5 * len(rows) + 1.5), layout="constrained")
+    names = [row.setting.name for row in rows]
+    bars = axes.barh(names, [row.per_second.median for row in rows], color=_COLOUR)
+    axes.bar_label(bars, labels=[f"{row.per_second.median:,.0f}" for row in rows], padding=3)
+    for at, row in enumerate(rows):
+        if row.setting.target.per_second is not None:
+            axes.plot([row.setting.target.per_second] * 2, [at - 0.4, at + 0.4], color="black", linewidth=2)
+    axes.set_xscale("log")
+    axes.margins(x=0.15)
+    axes.invert_yaxis()
+    axes.set_xlabel("per second, three synced replicas (black: target)")
+    figure.savefig(path, dpi=120)
+    pyplot.close(figure)
+    return path
+
+
+def _axis(found: dict[str, Curve], axis: str, path: Path) -> Path:
+    from matplotlib import pyplot
+
+    figure, (rate, delay) = pyplot.subplots(1, 2, figsize=(11, 4.5), layout="constrained")
+    for name, curve in found.items():
+        at = [point for point, _ in curve]
+        medians = [row.per_second.median for _, row in curve]
+        below = [row.per_second.median - row.per_second.low for _, row in curve]
+        above = [row.per_second.high - row.per_second.median for _, row in curve]
+        rate.errorbar(at, medians, yerr=[below, above], marker="o", capsize=3, label=name)
+        delay.plot(at, [row.silence_ms for _, row in curve], marker="o", label=name)
+    for axes, title in ((rate, "per second"), (delay, "longest stall (ms)")):
+        axes.set(xscale="symlog" if axis == "stored" else "log", yscale="log", xlabel=axis, ylabel=title)
+        axes.grid(visible=True, alpha=0.3)
+    rate.legend(fontsize="small")
+    figure.savefig(path, dpi=120)
+    pyplot.close(figure)
+    return path
+
+
+FIGURES = {"per_second": "per second", "cpu_us_each": "CPU us each", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
+_MORE_IS_BETTER = frozenset({"per_second"})
+_NEWEST = {"last": 1, "previous": 2}
+_EDGE = 1e-9
+REPEATS_MIN = 3  # With fewer, a change cannot be distinguished from noise.
+
+
+class ComparisonError(Exception):
+    """A result file is missing or unreadable, or the two runs cannot be compared."""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    name: str  # The workload's name.
+    figure: str
+    before: float
+    after: float
+    verdict: str  # better | worse | within the noise | too few repeats
+
+    @property
+    def ratio(self) -> float:
+        return self.after / self.before if self.before else 0.0
+
+
+def read_report(name: str, folder: Path) -> dict[str, Any]:
+    """Read a result file. `last` and `previous` mean the two newest runs in the folder; any other name is a path."""
+    path = _newest(folder, name) if name in _NEWEST else Path(name)
+    try:
+        raw = json.loads(path.read_text(encoding="utf-8"))
+    except (OSError, ValueError) as error:
+        raise ComparisonError(f"{path}: cannot be read: {error}") from error
+    if not isinstance(raw, dict) or raw.get("format") != FORMAT or not isinstance(raw.get("results"), list):
+        raise ComparisonError(f"{path}: is not a result of `kibubu bench` in format {FORMAT}")
+    return {**raw, "path": str(path)}
+
+
+def _newest(folder: Path, name: str) -> Path:
+    found = sorted(folder.glob("bench-*.json"), key=lambda path: path.stat().st_mtime_ns)
+    if len(found) < _NEWEST[name]:
+        raise ComparisonError(f"{name}: {folder} holds {len(found)} results of `kibubu bench`")
+    return found[-_NEWEST[name]]
+
+
+def changes(before: dict[str, Any], after: dict[str, Any]) -> list[Change]:
+    """Compare the workloads that both runs have. Raises ComparisonError if they share none, or a figure is missing."""
+    old = {row["name"]: row for row in before["results"]}
+    both = [(old[row["name"]], row) for row in after["results"] if row["name"] in old]
+    if not both:
+        raise ComparisonError(f"{before['path']} and {after['path']} have no setting in common")
+    try:
+        return [_change(name, was, now) for was, now in both for name in FIGURES if _is_known(name, was, now)]
+    except (KeyError, TypeError) as error:
+        raise ComparisonError(f"{before['path']}, {after['path']}: a figure is missing: {error}") from error
+
+
+def _is_known(figure: str, *rows: dict[str, Any]) -> bool:
+    """Return False for a p99 that is based on too few calls. Results of release 0.1.0 have no call count and pass."""
+    return figure != "p99_ms" or all(row.get("calls", P99_CALLS_MIN) >= P99_CALLS_MIN for row in rows)
+
+
+def _change(name: str, was: dict[str, Any], now: dict[str, Any]) -> Change:
+    before, after = was[name], now[name]
+    verdict = "within the noise"
+    if min(was["repeats"], now["repeats"]) < REPEATS_MIN:
+        verdict = "too few repeats"
+    elif after["low"] > before["high"] + _EDGE or after["high"] < before["low"] - _EDGE:
+        grew = after["median"] > before["median"]
+        verdict = "better" if grew == (name in _MORE_IS_BETTER) else "worse"
+    return Change(now["name"], name, float(before["median"]), float(after["median"]), verdict)
+
+
+def comparison_table(before: dict[str, Any], after: dict[str, Any], found: list[Change]) -> Table:
+    caption = "; ".join(
+        f"{which}: {run['path']}, commit {str(run.get('commit', ''))[:12] or 'unknown'}"
+        for which, run in (("before", before), ("after", after))
+    )
+    view = Table(title="Kibubu bench: after / before", caption=f"{caption}; better or worse: the ranges do not overlap")
+    for title in ("setting", "figure", "before", "after", "ratio", ""):
+        view.add_column(title, justify="left" if title in ("setting", "figure", "") else "right")
+    for one in found:
+        view.add_row(
+            one.name, FIGURES[one.figure], f"{one.before:,.2f}", f"{one.after:,.2f}", f"{one.ratio:.2f}", one.verdict
+        )
+    return view

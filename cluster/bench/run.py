@@ -1,40 +1,126 @@
-"""Runs a whole benchmark: creates accounts, runs each workload with warm-up and repeats, and verifies the ledger."""
+"""Runs a whole benchmark: creates accounts, runs each workload with warm-up and repeats, and verifies the ledger.
+
+On request, it also measures the time from kill -9 of all nodes to the first transfer, and overload: the same work with
+ten and a hundred times as many callers.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections import Counter
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
+from typing import Any
 
 import uvloop
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.bench import unary
 from cluster.bench.accounts import BenchAccounts, Size, create_bench_accounts, fill, grow
 from cluster.bench.api.rows import ApiRows
 from cluster.bench.bare import baseline_server
-from cluster.bench.decisions import decisions
-from cluster.bench.disk_baseline import synced_records_per_second
-from cluster.bench.feed import TransferFeed
-from cluster.bench.load import CallLoad, Load, payment_call, transfer_call
-from cluster.bench.measurement import Baseline, Measurement, Run, summary
-from cluster.bench.memory import Footprint, Peak, footprint, largest, node_memory
-from cluster.bench.meters import NOISE_CORES, ROLES, Meter
+from cluster.bench.load import CallLoad, Load, TransferFeed, payment_call, transfer_call
+from cluster.bench.measurement import (
+    ANSWER_S_MAX,
+    CLIENT_DEADLINE_S,
+    Baseline,
+    Measurement,
+    Run,
+    Timing,
+    run_once,
+    summary,
+    warm_up,
+)
+from cluster.bench.meters import (
+    NOISE_CORES,
+    ROLES,
+    Footprint,
+    MemoryPeak,
+    Meter,
+    decisions,
+    footprint,
+    largest_memory,
+    node_memory,
+    synced_records_per_second,
+)
 from cluster.bench.population import PopulationFeed, population_payment_call
-from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Timing, run_once, warm_up
-from cluster.bench.restart import Restart, measure_restart
 from cluster.bench.salaries.row import measure_salaries
 from cluster.bench.ussd import UssdLoad
-from cluster.bench.workloads import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, USSD_SESSIONS, Workload
+from cluster.bench.workloads import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, USSD_SESSIONS, Target, Workload
 from cluster.clients import operator_client
 from cluster.operations import inspection
 from kibubu_client import Client
+from kibubu_client.errors import KibubuError
 from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import Layout
-from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import checks, find_leader, wait_healthy
+from kibubu_shared.admin.nodes.services import start_service
 from kibubu_shared.admin.progress import Say
+from kibubu_shared.admin.vocabulary import CODE_BENCH, LEDGER_KES, STATUS_OK
+
+SERVING_S_MAX = 5.0  # the target
+RESTART_GIVE_UP_S = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Restart:
+    """Recovery times, in seconds since the kill."""
+
+    stored: int
+    first_transfer_s: float  # Until a transfer is committed on a majority and answered.
+    all_nodes_s: float  # Until every node serves requests.
+
+    def as_json(self) -> dict[str, Any]:
+        return asdict(self)
+
+    def line(self) -> str:
+        return (
+            f"restart after kill -9 with {self.stored:,} transfers stored: the first transfer after "
+            f"{self.first_transfer_s:.1f} s (target: {SERVING_S_MAX:g}), every node serves after "
+            f"{self.all_nodes_s:.1f} s"
+        )
+
+
+def measure_restart(layout: Layout, caller: Caller, accounts: list[int], stored: int) -> Restart:
+    """Kill and restart all nodes, and time the recovery. Raises RuntimeError if it takes more than ten minutes."""
+    started_s = time.monotonic()
+    for node_id in layout.node_ids:
+        processes.kill(layout.pid_file(node_id))
+    for node_id in layout.node_ids:
+        start_service(layout, node_id)
+    _transfer_until_taken(caller, accounts, started_s + RESTART_GIVE_UP_S)
+    first_transfer_s = time.monotonic() - started_s
+    every = checks(layout, caller, prometheus=False)
+    problems = wait_healthy(
+        {node_id: every[node_id] for node_id in layout.node_ids}, RESTART_GIVE_UP_S, lambda _: False
+    )
+    if problems:
+        raise RuntimeError(f"not every node came back: {problems}")
+    return Restart(stored, first_transfer_s, time.monotonic() - started_s)
+
+
+def _transfer_until_taken(caller: Caller, accounts: list[int], end_s: float) -> None:
+    transfer = ledger_pb2.Transfer(
+        id=new_id(), debit_account=accounts[0], credit_account=accounts[1], amount_minor=1, ledger=LEDGER_KES,
+        code=CODE_BENCH,
+    )  # fmt: skip
+    request = ledger_pb2.CreateTransfersRequest(transfers=[transfer])
+    while True:
+        try:
+            answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request)
+        except KibubuError as error:
+            if time.monotonic() > end_s:
+                raise RuntimeError(f"no transfer is accepted: {error}") from error
+            continue
+        if answer.results[0].status != STATUS_OK:
+            raise RuntimeError(f"the first transfer is refused: {answer.results[0].status_name}")
+        return
+
 
 UNARY_WARM_UP_TIMES = 3  # Node.js compiles code only after it has run thousands of times.
 SIZE = Size()
@@ -68,7 +154,7 @@ def measure(
         results.memory += people.memory
         for stored in sorted(size.stored):
             fill(layout, people, stored, say)
-            results.memory.append(footprint(largest(node_memory(layout)), size.accounts, stored))
+            results.memory.append(footprint(largest_memory(node_memory(layout)), size.accounts, stored))
             say(results.memory[-1].line())
             _measure_all(layout, caller, present, people, pace, say, results, api)
             if restart:
@@ -82,7 +168,7 @@ def _measure_all(
     results: Results, api: ApiRows,
 ) -> None:  # fmt: skip
     for setting in wanted:
-        with Peak(layout) as peak:
+        with MemoryPeak(layout) as peak:
             row = measure_one(layout, caller, replace(setting, stored=people.stored), people, pace, say, api)
         results.rows.append(row)
         results.peaks.append(peak.anonymous_bytes)
@@ -231,3 +317,83 @@ async def load_of(
         return CallLoad(payment_call(client, people.payers, scored=setting.fraud_in_path), setting.clients, per_second)
     feed = TransferFeed(people.accounts, setting.batch, scored=setting.fraud_in_path)
     return CallLoad(transfer_call(client, setting, feed), setting.clients)
+
+
+# Measures overload, by running the same work with ten and a hundred times as many callers.
+#
+# It reports the share of the best throughput that remains, and the latency of accepted calls.
+
+OVERLOAD_TIMES = (1, 10, 100)
+CALLERS_MAX = 10_000
+TRANSFERS_IN_FLIGHT_MAX = 400_000  # 51 MB of records, the most that the generator can hold.
+GOODPUT_SHARE_MIN = 0.9  # the target
+
+
+@dataclass(frozen=True, slots=True)
+class Overload:
+    name: str
+    callers: int
+    best_per_second: float  # At any number of callers.
+    goodput_per_second: float  # At the most callers.
+    p99_ms: float  # Of accepted calls, including the client's queueing and retries.
+    others: dict[str, int]  # Other answers, by name.
+    peak_bytes: tuple[int, int]  # A node's peak memory, without overload and at the most callers.
+
+    @property
+    def share(self) -> float:
+        return self.goodput_per_second / self.best_per_second
+
+    def as_json(self) -> dict[str, Any]:
+        return {**asdict(self), "share": self.share}
+
+    def line(self) -> str:
+        others = f"; also answered: {self.others}" if self.others else ""
+        return (
+            f"overload, {self.name}: {self.goodput_per_second:,.0f}/s with {self.callers:,} callers, "
+            f"{self.share:.2f} of the best {self.best_per_second:,.0f}/s (target: {GOODPUT_SHARE_MIN:g}), "
+            f"p99 {self.p99_ms:,.0f} ms, the largest node held {self.peak_bytes[1] / 1e6:,.0f} MB at most "
+            f"({self.peak_bytes[0] / 1e6:,.0f} without overload){others}"
+        )
+
+
+def overload_steps(setting: Workload) -> list[Workload]:
+    """Return a workload and its overloaded variants.
+
+    Empty for single-caller, open-loop, simulated or external loads.
+    """
+    if setting.what not in (TRANSFERS, PAYMENTS) or setting.clients == 1 or setting.rate_share or setting.of_town:
+        return []
+    callers = [setting.clients * times for times in OVERLOAD_TIMES]
+    fitting = [one for one in callers if one <= CALLERS_MAX and one * setting.batch <= TRANSFERS_IN_FLIGHT_MAX]
+    return [setting, *(replace(setting, clients=one, target=Target()) for one in fitting[1:])] if fitting[1:] else []
+
+
+def with_overload(wanted: list[Workload]) -> list[Workload]:
+    return [step for setting in wanted for step in overload_steps(setting)]
+
+
+def overloads(wanted: list[Workload], rows: list[Measurement], peaks: list[int]) -> list[Overload]:
+    """Group the rows and memory peaks of `with_overload(wanted)`, at one or more ledger sizes, into overload
+    results.
+    """
+    found, remaining = [], list(zip(rows, peaks, strict=True))
+    while remaining:
+        for setting in wanted:
+            count = len(overload_steps(setting))
+            part, remaining = remaining[:count], remaining[count:]
+            if part:
+                found.append(_overload(part))
+    return found
+
+
+def _overload(part: list[tuple[Measurement, int]]) -> Overload:
+    (first, peak_before), (last, peak) = part[0], part[-1]
+    return Overload(
+        name=first.setting.name,
+        callers=last.setting.clients,
+        best_per_second=max(row.per_second.median for row, _ in part),
+        goodput_per_second=last.per_second.median,
+        p99_ms=last.p99_ms.median,
+        others=dict(last.others),
+        peak_bytes=(peak_before, peak),
+    )

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
+import socket
 import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import click
 from kibubu.payments.v1 import payments_pb2
@@ -23,16 +26,114 @@ from cluster.bench.load import PAID_MINOR, Payers
 from cluster.bench.meters import FOLLOWERS, LEADER, NOISE_CORES, Meter, Reading, cost
 from cluster.bench.run import check_books
 from cluster.bench.sms_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Arrival, Gateway, mock_gateway
-from cluster.bench.sms_outboxes import Outboxes, seed_outbox_state
 from cluster.environment import layout_from_environment
 from cluster.harness.temporary_cluster import temporary_cluster
+from cluster.setup.config_files import tls_table
 from cluster.setup.demo import DEMO_PIN, TIER_OF_KENYA, DemoAccount, create_accounts
 from kibubu_client import Client, id_bytes, new_id
 from kibubu_shared.admin.calls import Caller, operator_caller
-from kibubu_shared.admin.layout import NODE_IDS, Layout
+from kibubu_shared.admin.layout import LOOPBACK, NODE_IDS, PROJECT_ROOT, SMS, Layout
+from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.health import listens
 from kibubu_shared.admin.vocabulary import AccountKind
 from ussd_edge.sms.formatting import GRAMMARS, SHORT
-from ussd_edge.sms.limits import SENDERS_MAX, SHARDS_MAX
+from ussd_edge.sms.limits import SENDERS_MAX, SHARDS_MAX, WINDOW_MAX
+from ussd_edge.sms.store import OutboxStore
+
+_FOLDER = "outboxes"
+
+
+class Outboxes:
+    """A set of outbox processes, each with its own folder as if on its own host. `senders` is per shard."""
+
+    def __init__(self, layout: Layout, gateway: Gateway, count: int, senders: int, grammar: str) -> None:
+        self._layout, self._gateway, self._senders, self._grammar = layout, gateway, senders, grammar
+        self._folders = [layout.data_dir(_FOLDER) / str(number) for number in range(count)]
+        self._addresses = [_free_address() for _ in self._folders]
+        self._ended_cpu_s = 0.0
+
+    def start(self, number: int, shards: int) -> None:
+        folder = self._folders[number]
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / "secret").touch(mode=0o600)
+        (folder / "secret").write_text("secret", encoding="utf-8")
+        (folder / "config.toml").write_text(self._config(number, shards), encoding="utf-8")
+        command = [str(self._layout.python), "-m", "ussd_edge.sms", "--config", str(folder / "config.toml")]
+        processes.start(SMS, command, pid_file=folder / "pid", log_file=folder / "log", cwd=PROJECT_ROOT)
+
+    def kill(self, number: int) -> None:
+        self._ended_cpu_s += _cpu_s(self._folders[number])
+        processes.kill(self._folders[number] / "pid")
+
+    def stop(self, number: int) -> None:
+        self._ended_cpu_s += _cpu_s(self._folders[number])
+        processes.stop(self._folders[number] / "pid")
+
+    def close(self) -> None:
+        for number in range(len(self._folders)):
+            self.stop(number)
+
+    def are_up(self) -> bool:
+        self.check()
+        return all(map(listens, self._addresses))
+
+    def check(self) -> None:
+        """Raise ProcessError if an outbox has exited unexpectedly."""
+        for folder in self._folders:
+            if (folder / "pid").exists() and processes.find_process(folder / "pid") is None:
+                raise processes.ProcessError(f"an outbox has ended: {processes.log_tail(folder / 'log')}")
+
+    def cpu_s(self) -> float:
+        return self._ended_cpu_s + sum(map(_cpu_s, self._folders))
+
+    def _config(self, number: int, shards: int) -> str:
+        gateway, address = self._gateway, f"{LOOPBACK}:{self._gateway.port}"
+        binds = -(-self._senders // WINDOW_MAX)
+        if gateway.kind == SMPP:
+            table = (
+                f'kind = "smpp"\naddress = "{address}"\nsystem_id = "bench"\npassword_file = "secret"\n'
+                f"binds = {binds}\nwindow = {-(-self._senders // binds)}"
+            )
+        else:
+            table = f'kind = "africastalking"\nurl = "http://{address}/"\nusername = "bench"\napi_key_file = "secret"'
+        return f"""nodes = {json.dumps(list(self._layout.api_addresses))}
+book_file = "outbox.sqlite"
+start = "beginning"
+standby = true
+{f"shards = {shards}" if shards > 1 else ""}
+senders = {self._senders}
+grammar = "{self._grammar}"
+customer_care = "234"
+
+[gateway]
+{table}
+sender = "KIBUBU"
+
+[listen]
+metrics = "{self._addresses[number]}"
+
+{tls_table(self._layout, "outbox", SMS)}"""
+
+
+def seed_outbox_state(layout: Layout, position: int) -> None:
+    """Give the first outbox a state file at this position, so that it gets the cluster's first lease without
+    waiting.
+    """
+    with closing(OutboxStore(layout.data_dir(_FOLDER) / "0" / "outbox.sqlite")) as store:
+        if store.cursor is None:
+            store.append(position, 0, [])
+
+
+def _cpu_s(folder: Path) -> float:
+    process = processes.find_process(folder / "pid")
+    return sum(process.cpu_times()[:2]) if process is not None else 0.0
+
+
+def _free_address() -> str:
+    with socket.socket() as probe:
+        probe.bind((LOOPBACK, 0))
+        return f"{LOOPBACK}:{probe.getsockname()[1]}"
+
 
 STEADY, SLOW = "steady", "slow"
 KILL, RESHARD = "kill", "reshard"

@@ -1,5 +1,7 @@
 """Measures the CPU time of a payment's log lines and trace spans: `python -m cluster.bench.trail`.
 
+The spans go to a trace collector on loopback, which keeps everything it receives.
+
 One process produces those of all services, because in a cluster the cost would be lost in the noise.
 """
 
@@ -8,12 +10,45 @@ from __future__ import annotations
 import contextlib
 import os
 import tempfile
+import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from cluster.bench.collector import collecting
+from kibubu_shared.admin.layout import LOOPBACK
 from kibubu_shared.process.logs import begin_log
 from kibubu_shared.process.payment_tracing import TRACER
 from kibubu_shared.process.traces import Spans
+
+
+class Collector(ThreadingHTTPServer):
+    def __init__(self) -> None:
+        super().__init__((LOOPBACK, 0), _SpanHandler)
+        self.url = f"http://{LOOPBACK}:{self.server_port}"
+        self.bodies: list[bytes] = []
+
+
+class _SpanHandler(BaseHTTPRequestHandler):
+    server: Collector
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        if is_known := self.path == "/v1/traces":
+            self.server.bodies.append(body)
+        self.send_response_only(200 if is_known else 404)
+        self.end_headers()
+
+
+@contextmanager
+def collecting() -> Iterator[Collector]:
+    with Collector() as collector:
+        threading.Thread(target=collector.serve_forever, args=(0.1,), daemon=True).start()
+        try:
+            yield collector
+        finally:
+            collector.shutdown()
+
 
 ROUNDS, PAYMENTS_IN_ROUND = 5, 1_000  # a round's spans fit the SDK's queue, so none is dropped
 

@@ -10,8 +10,7 @@ from functools import partial
 from typing import cast
 from urllib.parse import urlencode
 
-from cluster.bench.arrival_schedule import ArrivalSchedule
-from cluster.bench.load import Payers, Tally
+from cluster.bench.load import ArrivalSchedule, Payers, Tally
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
 from kibubu_shared.process.settings import host_and_port

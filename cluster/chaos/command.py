@@ -112,7 +112,7 @@ def _folder(results: Path, scenario: str, seed: int) -> Path:
 
 
 def _platform(seed: int, kills: int, results: Path, *, keep: bool) -> None:
-    from cluster.chaos.requirements import forbidden
+    from cluster.chaos.scenarios import forbidden
     from cluster.chaos.simulate_command import run_simulator
 
     sources = map(click.get_current_context().get_parameter_source, ("names", "seconds", "stored", "think_ms"))
@@ -139,8 +139,7 @@ def _platform(seed: int, kills: int, results: Path, *, keep: bool) -> None:
 
 
 def _list() -> None:
-    from cluster.chaos.requirements import forbidden
-    from cluster.chaos.scenarios import scenarios
+    from cluster.chaos.scenarios import forbidden, scenarios
 
     for scenario in scenarios().values():
         reasons = [reason for fault in scenario.faults for reason in forbidden(fault.needs)]

@@ -1,4 +1,6 @@
-"""Records every request and answer of a chaos run. It is the only state that traffic and validation share.
+"""Records every request and answer of a chaos run, and which faults were injected and when.
+
+The history is the only state that traffic and validation share.
 
 All clients run in one process, so one monotonic clock times everything. An unanswered request stays open permanently,
 because it may take effect at any later time.
@@ -9,6 +11,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -93,3 +96,16 @@ def numbers_of(records: Records) -> list[int]:
     """Return the records' IDs as 128-bit integers."""
     columns: Sequence[Any] = (records["id_hi"].tolist(), records["id_lo"].tolist())
     return [high << 64 | low for high, low in zip(*columns, strict=True)]
+
+
+@dataclass(slots=True)
+class Event:
+    """One injected fault. It ended at `healed_ns`, and every node served again at `recovered_ns`."""
+
+    fault: str
+    target: str
+    started_ns: int
+    healed_ns: int = 0
+    recovered_ns: int = 0
+    leader_changes: int = 0
+    notes: dict[str, float] = field(default_factory=dict)  # Extra measurements specific to this fault.

@@ -1,24 +1,29 @@
-"""Reads each node's exported log and the final balances after a chaos run, using only public calls.
+"""Reads the nodes' state for the checks: their logs, payment events and balances, and their state hashes.
+
+Only public calls are used. The hashes are compared during the run, so a diverging node is found when it diverges.
 
 The log is decoded here from its published format, and its hash chain is recomputed.
 """
 
 from __future__ import annotations
 
+import asyncio
 import struct
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import grpc
 import numpy as np
 from blake3 import blake3
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
+from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from cluster.chaos.checker import EXPIRED, LOGGED
 from cluster.chaos.checker.model import FRAUD_HOLDS, HELD_FOR_REVIEW, PENDING
+from cluster.chaos.checker.payment_evidence import PaymentEvent, State
 from cluster.chaos.checker.records import BALANCES, CONTENT, OFFSET_LAST, Records, position_of
 from kibubu_client.errors import KibubuError
 from kibubu_client.records import DUPLICATE, HELD, TRANSFER
@@ -194,3 +199,121 @@ def resolve(caller: Caller, ids: Sequence[int]) -> int:
         found = caller.leader(lambda c: Stub(c).LookupTransfers, request)
         applied += sum(one.result.status != STATUS_NOT_FOUND for one in found.transfers)
     return applied
+
+
+_FEED_TIMEOUT_S = 600.0
+
+
+def read_payments(caller: Caller, layout: Layout, problems: list[str]) -> dict[str, list[PaymentEvent]]:
+    """Return every reachable node's payment events up to a common position, and add a problem for each other node."""
+    states = [node_status(caller, address) for address in layout.api_addresses]
+    upto = max((state.applied_position for state in states if state), default=0)
+    seen: dict[str, list[PaymentEvent]] = {}
+    for node_id in layout.node_ids:
+        stub = feed_pb2_grpc.FeedServiceStub(caller.channel(layout.api_address(node_id)))
+        request = feed_pb2.FollowRequest(payments=True, only_stored=True)
+        try:
+            pages = stub.Follow(request, timeout=_FEED_TIMEOUT_S)
+            seen[node_id] = [_seen(event) for page in pages for event in page.events if event.position <= upto]
+        except grpc.RpcError as error:
+            problems.append(f"{node_id}: its payments cannot be read ({error})")
+    return seen
+
+
+def _seen(event: feed_pb2.Event) -> PaymentEvent:
+    details, payment, outcome = event.payment, event.payment.payment, event.payment.outcome
+    return PaymentEvent(
+        event.position,
+        event.offset,
+        int.from_bytes(payment.payment_id, "big"),
+        int(payment.kind),
+        State(details.state),
+        outcome.status_name,
+        outcome.amount_minor,
+        outcome.fee_minor,
+        outcome.commission_minor,
+        outcome.payee_fee_minor,
+        outcome.payee_amount_minor,
+        outcome.receipt,
+        int.from_bytes(payment.original_payment_id, "big"),
+        details.payer_account,
+        details.payee_account,
+        outcome.duplicate,
+    )
+
+
+def read_holdings(caller: Caller, accounts: Iterable[int]) -> dict[int, int]:
+    """Return each account's balance, including reserved money, using linearizable reads."""
+    return {one.account_number: one.balance_minor for one in _accounts(caller, accounts)}
+
+
+def read_reserved(caller: Caller, accounts: Iterable[int]) -> dict[int, int]:
+    """Return each account's reserved money, using linearizable reads."""
+    return {one.account_number: one.balance_minor - one.available_minor for one in _accounts(caller, accounts)}
+
+
+def _accounts(caller: Caller, accounts: Iterable[int]) -> Iterator[ledger_pb2.Account]:
+    numbers = sorted(accounts)
+    for first in range(0, len(numbers), _PAGE):
+        request = ledger_pb2.LookupAccountsRequest(account_numbers=numbers[first : first + _PAGE])
+        yield from caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
+
+
+COMPARE_EVERY_S = 1.0
+_COMPARE_TIMEOUT_S = 1.0  # A node under a fault may not answer.
+
+
+class StateComparison:
+    def __init__(self, layout: Layout, caller: Caller) -> None:
+        self._layout, self._caller = layout, caller
+        self._seen: dict[int, tuple[str, bytes]] = {}  # By position: the first node to report it, and its hash.
+        self._stopping = asyncio.Event()
+        self._shared: set[int] = set()
+        self.problems: list[str] = []
+
+    @property
+    def positions(self) -> int:
+        """Return the number of positions for which more than one node reported a hash."""
+        return len(self._shared)
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    async def run(self) -> None:
+        while not self._stopping.is_set():
+            await asyncio.to_thread(self._ask_all)
+            try:
+                await asyncio.wait_for(self._stopping.wait(), COMPARE_EVERY_S)
+            except TimeoutError:
+                continue
+
+    def _ask_all(self) -> None:
+        """Ask each reachable node for its state hash at the newest position that all of them have passed."""
+        states = {
+            node_id: node_status(self._caller, self._layout.api_address(node_id)) for node_id in self._layout.node_ids
+        }
+        passed = min((state.applied_position for state in states.values() if state), default=0)
+        for node_id, state in states.items():
+            if state and passed > 1:
+                self._ask(node_id, passed - 1)
+
+    def _ask(self, node_id: str, position: int) -> None:
+        try:
+            answer = self._caller.one(
+                self._layout.api_address(node_id),
+                lambda c: admin_pb2_grpc.AdminServiceStub(c).GetStateHash,
+                admin_pb2.GetStateHashRequest(position=position),
+                timeout_s=_COMPARE_TIMEOUT_S,
+            )
+        except KibubuError:
+            return
+        if answer.state_hash_position:
+            self.note(node_id, answer.state_hash_position, answer.state_hash)
+
+    def note(self, node_id: str, position: int, state_hash: bytes) -> None:
+        first, known = self._seen.setdefault(position, (node_id, state_hash))
+        if first == node_id:
+            return
+        self._shared.add(position)
+        if known != state_hash:
+            self.problems.append(f"{node_id} has another state at position {position} than {first}")

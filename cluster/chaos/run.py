@@ -13,9 +13,8 @@ import numpy as np
 import psutil
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.chaos import cancellations, measures
 from cluster.chaos import customers as people
-from cluster.chaos.bulk_traffic import BulkTraffic, employer
+from cluster.chaos import trade
 from cluster.chaos.checker import Evidence, Outcome, check
 from cluster.chaos.checker.payment_evidence import PaymentEvidence, Row
 from cluster.chaos.checker.payments import check_payments
@@ -23,25 +22,38 @@ from cluster.chaos.checker.records import Records
 from cluster.chaos.cluster_under_test import ClusterUnderTest, open_cluster
 from cluster.chaos.customers import CustomerPayment, CustomerTraffic, check_customer_payments, customers, moved_money
 from cluster.chaos.history import History, numbers_of
-from cluster.chaos.observe import read_balances, read_logs, resolve
-from cluster.chaos.observe_payments import read_holdings, read_payments, read_reserved
-from cluster.chaos.preload import Preload
-from cluster.chaos.report import ChaosReport
+from cluster.chaos.observe import (
+    StateComparison,
+    read_balances,
+    read_holdings,
+    read_logs,
+    read_payments,
+    read_reserved,
+    resolve,
+)
+from cluster.chaos.report import (
+    ChaosReport,
+    acknowledgement_times,
+    figures_by_fault,
+    memory_figures,
+    rate,
+    silence_s,
+    waits_within,
+)
 from cluster.chaos.saved_run import SavedRun
 from cluster.chaos.scenarios import HARMLESS, SOAK, FaultPlan, inject_faults
 from cluster.chaos.soak.scenario import Soak
 from cluster.chaos.soak.traffic import PHONES, BusinessTraffic
-from cluster.chaos.state_comparison import Comparison
 from cluster.chaos.testbed import ChaosTestbed
-from cluster.chaos.trade import Trade
-from cluster.chaos.trading_groups import create_groups, groups, never_challenged
-from cluster.chaos.traffic import THINK_S, Traffic
+from cluster.chaos.trade import BulkTraffic, Trade, employer
+from cluster.chaos.trader import create_groups, groups, never_challenged
+from cluster.chaos.traffic import THINK_S, Preload, Traffic
 from cluster.clients import operator_client
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.operations import inspection
 from kibubu_client import Client
 from kibubu_client.errors import KibubuError
-from kibubu_shared.admin.bulk import batches
+from kibubu_shared.admin import batches
 from kibubu_shared.admin.calls import Caller, operator_caller
 from kibubu_shared.admin.ids import fixed_id
 from kibubu_shared.admin.layout import Layout
@@ -78,7 +90,7 @@ class ChaosLoad:
     people: CustomerTraffic
     trade: Trade
     salaries: BulkTraffic
-    comparison: Comparison
+    comparison: StateComparison
     business: BusinessTraffic | None = None  # only in a soak
 
     async def run(self) -> None:
@@ -108,7 +120,7 @@ async def _chaos_run(
         numbers = await asyncio.to_thread(customers, caller)
         traders, payer = await asyncio.to_thread(create_groups, caller), await asyncio.to_thread(employer, caller)
         allowed = [*never_challenged(), *people.never_challenged(), *(PHONES if soak else ())]
-        await asyncio.to_thread(cancellations.configure_cancellations, caller, allowed)
+        await asyncio.to_thread(trade.configure_cancellations, caller, allowed)
         if soak:
             await asyncio.to_thread(soak.prepare, caller)
         before = await asyncio.to_thread(read_holdings, caller, [*traders.values(), *payer.values()])
@@ -119,7 +131,7 @@ async def _chaos_run(
             load = ChaosLoad(
                 history, traffic, CustomerTraffic(layout, client, numbers), Trade(client, report.seed),
                 BulkTraffic(layout, {one: traders[one] for group in groups() for one in group.customers}, plan.seconds),
-                Comparison(layout, caller), soak.start(client) if soak else None,
+                StateComparison(layout, caller), soak.start(client) if soak else None,
             )  # fmt: skip
             try:
                 await _storm(testbed, load, report, plan, say, preload, soak)
@@ -131,7 +143,7 @@ async def _chaos_run(
         await asyncio.to_thread(_resolve, caller, operations, report)
         rows = await asyncio.to_thread(_finish, load.salaries, report)
         senders = [one for group in groups() for one in group.senders]
-        await asyncio.to_thread(cancellations.until_ended, caller, senders)
+        await asyncio.to_thread(trade.until_ended, caller, senders)
         await asyncio.to_thread(_settle, layout, caller)
         evidence = await asyncio.to_thread(
             _gather, layout, caller, operations, history.reads(), [issuance, *accounts], preload, report
@@ -221,7 +233,7 @@ async def _storm(
 def _note_watches(cluster: ClusterUnderTest, report: ChaosReport, calm_from_ns: int) -> None:
     report.elections_s = [(at - calm_from_ns) / 1e9 for at in cluster.leaders.changes_ns if at > calm_from_ns]
     samples = dict(cluster.memory.samples)
-    report.memory = {name: measures.memory_figures(list(of_one)) for name, of_one in sorted(samples.items())}
+    report.memory = {name: memory_figures(list(of_one)) for name, of_one in sorted(samples.items())}
 
 
 async def _until_warm(load: ChaosLoad) -> None:
@@ -234,13 +246,13 @@ def _measure(history: History, traffic: Traffic, report: ChaosReport, marks_ns: 
     """Add the run's figures to the report. `marks_ns` are the baseline's start, and the faults' start and end."""
     calm_ns, from_ns, to_ns = marks_ns
     operations = history.operations()
-    times = measures.acknowledgement_times(operations)
+    times = acknowledgement_times(operations)
     report.seconds = (traffic.ended_ns - traffic.started_ns) / 1e9
-    report.calm_rate = measures.rate(times, calm_ns, from_ns)
-    report.calm_waits = measures.waits_within(operations, [(calm_ns, from_ns)])
-    report.faulted_rate = measures.rate(times, from_ns, to_ns)
-    report.silence_max_s = measures.silence_s(times, calm_ns, traffic.ended_ns)
-    report.figures = measures.figures_by_fault(operations, report.events)
+    report.calm_rate = rate(times, calm_ns, from_ns)
+    report.calm_waits = waits_within(operations, [(calm_ns, from_ns)])
+    report.faulted_rate = rate(times, from_ns, to_ns)
+    report.silence_max_s = silence_s(times, calm_ns, traffic.ended_ns)
+    report.figures = figures_by_fault(operations, report.events)
     report.sent = len(operations)
     counts = np.bincount(operations["outcome"], minlength=3).tolist()
     report.acknowledged = counts[Outcome.ACKNOWLEDGED]

@@ -1,5 +1,8 @@
 """Generates the other kinds of payment during a chaos run, some deliberately duplicated, raced or excessive.
 
+Payments are also cancelled: in time, at the last moment, too late, or by a stranger. Bulk batches are submitted,
+approved and paid despite the faults.
+
 They are cash in and out, float, vouchers, refunds, reversals, requests to pay, airtime, payouts and remittances. Each
 payer retries with the same ID until there is an answer, and sometimes even after one.
 """
@@ -8,14 +11,105 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable
+import threading
+import time
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from kibubu.payments.v1 import payments_pb2
+from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-from cluster.chaos import cancellations
-from cluster.chaos.trader import Trader
-from cluster.chaos.trading_groups import TradingGroup, groups
+from cluster.chaos.checker.payment_evidence import Row
+from cluster.chaos.trader import Trader, TradingGroup, groups
+from cluster.fraud import models
+from cluster.setup import demo
+from cluster.setup.demo import DemoAccount
+from kibubu_client.errors import KibubuError
+from kibubu_shared.admin import batches
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.ids import fixed_id, new_id
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.vocabulary import COMMAND_EXISTS, COMMAND_OK, AccountKind
+
+# Generates cancelled payments during a chaos run: stopped in time, at the last moment, too late, or by a stranger.
+#
+# It also stores the configuration that allows stopping and that enables step-up challenges.
+
+STOP_S = 3
+UGX = "UGX"
+_END_S_MAX = 60.0
+_HOW = ("not", "at once", "twice at once", "by a stranger", "at the last moment", "too late")
+_ASK_ALL = ("challenge_from=0", "challenge_friction_minor=0")
+_TARIFF = f"""
+name = "Uganda, for a chaos run"
+currency = "UGX"
+ledger = 800
+effective_date = 2020-01-01
+utc_offset_minutes = 180
+excise_percent = 15
+
+[send_money]
+stop_s = {STOP_S}
+bands = [[1, 50000, 500], [50001, 5000000, 1500]]
+"""
+
+
+def configure_cancellations(caller: Caller, never_challenged: Sequence[str]) -> None:
+    """Allow sends in Uganda to be stopped, and challenge every payment. Raises KibubuError.
+
+    The phones in `never_challenged` are on the allow list, so the fraud check never challenges, holds or refuses them.
+    """
+    _put(caller, "tariff", _TARIFF)
+    models.change_thresholds(caller, _ASK_ALL, "chaos")
+    listed = (f'[[lists]]\nmsisdn = "{one}"\nverdict = "allow"\nuntil = 2099-12-31\n' for one in never_challenged)
+    _put(caller, "fraud_rules", "\n".join(listed))
+
+
+def _put(caller: Caller, kind: str, body: str) -> None:
+    request = config_pb2.PutDocumentRequest(
+        request_id=fixed_id(f"chaos {kind}"), kind=kind, body=body.encode(), author="chaos"
+    )
+    answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
+    if answer.status not in (COMMAND_OK, COMMAND_EXISTS):
+        raise KibubuError(f"{kind}: {answer.status_name}")
+
+
+def until_ended(caller: Caller, senders: Sequence[str]) -> None:
+    """Wait until no send can still be stopped, or a minute at most. The checker reports any that never ends."""
+    end_s = time.monotonic() + _END_S_MAX
+    while time.monotonic() < end_s and any(_waits(caller, one) for one in senders):
+        time.sleep(0.2)
+
+
+def _waits(caller: Caller, msisdn: str) -> bool:
+    request = payments_pb2.ListStoppableRequest(msisdn=msisdn, currency=UGX)
+    return bool(caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).ListStoppable, request).payments)
+
+
+async def _send_and_think(trader: Trader, group: TradingGroup) -> None:
+    (payer, payee), payment_id = trader.one_of((group.senders, group.senders[::-1])), new_id()
+    sent_s = time.monotonic()
+    await trader.pay(
+        payments_pb2.PAYMENT_KIND_SEND_MONEY, currency=UGX, payment_id=payment_id, payer_msisdn=payer, payee=payee,
+        amount_minor=trader.amount_minor(),
+    )  # fmt: skip
+    how = trader.one_of(_HOW)
+    if how == "not":
+        return
+    if how == "by a stranger":
+        await trader.stop_payment(payee, payment_id, UGX, by_payer=False)
+        return
+    if how in ("at the last moment", "too late"):
+        left_s = sent_s + STOP_S - time.monotonic() + (1.5 if how == "too late" else 0.0)
+        await trader.pause(max(left_s, 0.0))
+    times = 1 if how == "at once" else 2
+    await asyncio.gather(*(trader.stop_payment(payer, payment_id, UGX) for _ in range(times)))
+
+
+CANCELLING_ACTS = (_send_and_think,)
+
 
 THINK_S = 1.0
 _K = payments_pb2.PaymentKind
@@ -144,5 +238,103 @@ async def _abroad(trade: Trader, group: TradingGroup) -> None:
 
 Act = Callable[[Trader, TradingGroup], Awaitable[None]]
 ACTS: tuple[Act, ...] = (
-    _cash, _float, _pay_out, _airtime, _refund, _reversal, _voucher, _request, _abroad, *cancellations.ACTS,
+    _cash, _float, _pay_out, _airtime, _refund, _reversal, _voucher, _request, _abroad, *CANCELLING_ACTS,
 )  # fmt: skip
+
+
+# Generates bulk payments during a chaos run: batches are submitted, approved and paid despite the faults.
+#
+# At the end every batch is run again, which must pay nothing twice.
+
+EMPLOYER_PAYBILL = "777001"
+EMPLOYER_OPENING_MINOR = 500_000_000
+BATCH_ROWS, BATCHES_MAX = 20, 500
+BATCH_PAUSE_S_MIN = 2.0
+_MAKER, _CHECKER = "chaos-maker", "chaos-checker"
+_CALL_S = 8.0
+
+
+def employer(caller: Caller) -> dict[str, int]:
+    account = DemoAccount(
+        "Employer",
+        "paybill",
+        EMPLOYER_PAYBILL,
+        AccountKind.PAYBILL,
+        pin=demo.DEMO_PIN,
+        opening_minor=EMPLOYER_OPENING_MINOR,
+    )
+    return demo.create_accounts(caller, [account])
+
+
+class BulkTraffic:
+    """Submits and pays batches in its own thread, spread over a run of `seconds`.
+
+    `numbers` maps the payees' phone numbers to account numbers.
+    """
+
+    def __init__(self, layout: Layout, numbers: dict[str, int], seconds: float) -> None:
+        self._layout = layout
+        self._pause_s = max(BATCH_PAUSE_S_MIN, seconds / BATCHES_MAX)
+        self._numbers = numbers
+        self._stopping = threading.Event()
+        self._batches: list[bulk_pb2.SubmitBatchRequest] = []
+        ensure_certificates(layout.certificates, [("operator", _MAKER), ("operator", _CHECKER)])
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    def run(self) -> None:
+        with self._caller(_MAKER) as maker, self._caller(_CHECKER) as checker:
+            while not self._stopping.is_set() and len(self._batches) < BATCHES_MAX:
+                batch = self._next(len(self._batches) + 1)
+                self._batches.append(batch)
+                self._pay(maker, checker, batch)
+                self._stopping.wait(self._pause_s)
+
+    def finish(self) -> list[Row]:
+        """Finish paying every batch and return all rows. Raises KibubuError or BatchStoppedError."""
+        with self._caller(_MAKER) as maker, self._caller(_CHECKER) as checker:
+            rows: list[Row] = []
+            for batch in self._batches:
+                _go_through(maker, checker, batch)
+                for one in batches.outcomes(maker, batches.batch_of(maker, batch.batch_id)):
+                    paid = one.decided and one.outcome.status_name == "ok"
+                    rows.append(Row(self._numbers[one.row.payee], one.row.amount_minor, paid))
+            return rows
+
+    def _pay(self, maker: Caller, checker: Caller, batch: bulk_pb2.SubmitBatchRequest) -> None:
+        while not self._stopping.is_set():
+            try:
+                _go_through(maker, checker, batch)
+                return
+            except (KibubuError, batches.BatchStoppedError):  # Retry from the start; every step is idempotent.
+                self._stopping.wait(0.2)
+
+    def _next(self, number: int) -> bulk_pb2.SubmitBatchRequest:
+        phones: Sequence[str] = list(self._numbers)
+        rows = [
+            bulk_pb2.Row(row=at + 1, payee=phones[(number + at) % len(phones)], amount_minor=10_000 + number * 100 + at)
+            for at in range(BATCH_ROWS)
+        ]
+        return bulk_pb2.SubmitBatchRequest(
+            batch_id=f"chaos-{number}", payer=f"paybill:{EMPLOYER_PAYBILL}", currency="KES", rows=rows
+        )
+
+    def _caller(self, name: str) -> Caller:
+        return Caller(
+            self._layout.api_addresses, tls_paths(self._layout.certificates, "operator", name), deadline_s=_CALL_S
+        )
+
+
+def _go_through(maker: Caller, checker: Caller, batch: bulk_pb2.SubmitBatchRequest) -> None:
+    answer = maker.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).SubmitBatch, batch)
+    if answer.problems:
+        raise KibubuError(str(answer.problems[0]))
+    batches.check(answer.status)
+    stored = batches.batch_of(checker, batch.batch_id)
+    if stored.state == bulk_pb2.BATCH_STATE_SUBMITTED:
+        decision = bulk_pb2.DecideBatchRequest(batch_id=batch.batch_id, approve=True, digest=stored.digest)
+        decided = checker.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).DecideBatch, decision)
+        if decided.status != bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED:
+            batches.check(decided.status)
+    batches.run(maker, batches.batch_of(maker, batch.batch_id), lambda _: None)

@@ -1,4 +1,6 @@
-"""Generates and records the raw ledger load: transfers, linked chains, reservations and their ends, retries and reads.
+"""Generates and records the raw ledger load: transfers, linked chains, reservations and their ends, retries, reads.
+
+A preload adds millions of transfers between separate accounts, before or during the run.
 
 An unanswered transfer stays open until it is looked up. Clients pause between calls, so that the load is the same
 before, during and after a fault. Without the pause, it is as high as the machine allows.
@@ -13,11 +15,14 @@ import time
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 
+from cluster.bench.accounts import make_wallets, run_with_client, store_transfers
 from cluster.chaos.checker.records import Records
 from cluster.chaos.history import History, numbers_of
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
 from kibubu_client.records import LINKED, PENDING, POST, VOID
+from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.progress import Say
 from kibubu_shared.admin.vocabulary import CODE_CHAOS, CODE_PRINCIPAL, LEDGER_KES, STATUS_OK
 
 BATCH = 4
@@ -135,3 +140,31 @@ class Traffic:
         if len(self._waiting) < WAITING_MAX:
             parties = int(batch["debit_account"][0]), int(batch["credit_account"][0])
             self._waiting.append((numbers_of(batch[:1])[0], *parties, int(batch["amount_minor"][0])))
+
+
+# Loads the ledger with millions of transfers between separate accounts, before or during a chaos run.
+#
+# The checker does not follow these transfers individually, but it counts their money and the hashes cover them.
+
+PRELOAD_WALLETS = 1_000
+
+
+class Preload:
+    def __init__(self, layout: Layout, say: Say) -> None:
+        self._layout, self._say = layout, say
+        self._ids = IdSource()
+        self.accounts: list[int] = []
+
+    def store(self, count: int) -> None:
+        """Store this many transfers and wait for their acknowledgement.
+
+        The calling thread must not have an event loop.
+        """
+        self._say(f"storing {count:,} transfers")
+        if not self.accounts:
+            self.accounts = run_with_client(
+                self._layout, lambda client: make_wallets(client, PRELOAD_WALLETS, self._ids, self._say)
+            )
+        run_with_client(
+            self._layout, lambda client: store_transfers(client, self.accounts, count, self._ids, self._say)
+        )

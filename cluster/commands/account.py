@@ -1,4 +1,4 @@
-"""Defines `kibubu account`, which registers customers and manages tiers, freezes, PINs and SIM swaps."""
+"""Defines `kibubu account`, which opens accounts and manages tiers, freezes, PINs and SIM swaps."""
 
 from __future__ import annotations
 
@@ -8,14 +8,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.aliases import alias
 from cluster.commands.imports import import_accounts
-from cluster.commands.outlets import open_outlet
-from cluster.commands.secret import HOW, SECRET
-from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, IN_CURRENCY, SECRET, SECRET_HELP, alias, caller_as
 from cluster.confirmation import YES, confirm, confirm_at_terminal, will_ask
 from cluster.errors import CommandError, refused
-from cluster.json_fields import fields_of, name_in
+from cluster.output import fields_of, name_in
 from kibubu_client.currencies import currency_of_ledger
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import money
@@ -26,6 +23,37 @@ if TYPE_CHECKING:
 
     from kibubu_shared.admin.calls import Caller
     from node.ledger.columns import AccountFlag
+
+
+@click.command("open")
+@click.argument("kind", type=click.Choice(["agent", "till", "paybill"]))
+@click.argument("number")
+@click.argument("name")
+@click.option("--phone", default="", help="The phone number from which the owner dials the menu.")
+@click.option(
+    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
+    help=f"The owner's PIN. The command prompts for it unless KIBUBU_PIN is set. {SECRET_HELP}",
+)  # fmt: skip
+@IN_CURRENCY
+@AS
+def open_outlet(kind: str, number: str, name: str, phone: str, pin: str, currency: str, person: str) -> None:
+    """Open an account for an agent, a till or a pay bill.
+
+    NUMBER is the number that customers type to reach it.
+    """
+    from cluster.operations import accounts
+
+    if not (number.isascii() and number.isdecimal()):
+        raise click.BadParameter("must be digits, which customers can type", param_hint="NUMBER")
+    with caller_as(person) as caller:
+        result = accounts.open_outlet(caller, kind, number, name, phone, pin, currency)
+    if result.status not in COMMAND_DONE:
+        raise refused(result.status_name)
+    output.result(
+        f"Opened {name} ({kind}:{number}) at position {result.position}",
+        status="ok", name=name, currency=currency, account_number=result.account_number, position=result.position,
+    )  # fmt: skip
+
 
 _AT = click.DateTime(["%Y-%m-%dT%H:%M:%S", "%Y-%m-%dT%H:%M", "%Y-%m-%d"])
 _ACCOUNT = click.argument("account")
@@ -50,8 +78,7 @@ def register(msisdn: str, name: str, tier: int | None, currency: str) -> None:
 
     MSISDN is the phone number, such as 254712000001. Give the account a PIN with `kibubu account reset-pin`.
     """
-    from cluster.operations.accounts import find_account, handle_of
-    from cluster.operations.customers import open_account
+    from cluster.operations.accounts import find_account, handle_of, open_account
 
     with caller_as(OPERATOR) as caller:
         result = open_account(caller, handle_of(msisdn, currency).value, name, tier, currency)
@@ -79,7 +106,7 @@ def registration(account: str, currency: str) -> None:
 
     The record names who verified the ID. The command also works for a phone that has not chosen its first PIN yet.
     """
-    from cluster.operations.customers import registration_of
+    from cluster.operations.accounts import registration_of
 
     with caller_as(OPERATOR) as caller:
         output.result(registration_of(caller, account, currency))
@@ -91,7 +118,7 @@ def registration(account: str, currency: str) -> None:
     "--number",
     type=SECRET,
     prompt="ID number",
-    help=f"The document's number. The command prompts for it if it is omitted. {HOW}",
+    help=f"The document's number. The command prompts for it if it is omitted. {SECRET_HELP}",
 )
 @click.option("--born", required=True, help="The date of birth, such as 1990-12-31.")
 @click.option(
@@ -108,7 +135,7 @@ def record_id(account: str, number: str, born: str, kind: str, person: str) -> N
     from cluster.operations import proposals
     from cluster.operations.accounts import find_account
     from kibubu_shared.admin.ids import new_id
-    from kibubu_shared.admin.reports.display_names import party_fields
+    from kibubu_shared.admin.reports.books import party_fields
 
     identity = customers_pb2.Identity(id_kind=kind, id_number=number, birth_date=born)
     with caller_as(person) as caller:
@@ -263,7 +290,7 @@ def block(account: str, *, yes: bool) -> None:
 @_ACCOUNT
 @click.password_option(
     "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt="Temporary PIN",
-    help=f"The temporary PIN. The command prompts for it unless KIBUBU_PIN is set. {HOW}",
+    help=f"The temporary PIN. The command prompts for it unless KIBUBU_PIN is set. {SECRET_HELP}",
 )  # fmt: skip
 @AS
 @YES
@@ -304,7 +331,7 @@ def _confirmed(account: str, plan: str, person: str = OPERATOR, *, yes: bool) ->
 
 
 def _described(found: ledger_pb2.Account) -> str:
-    from kibubu_shared.admin.reports.display_names import party_text
+    from kibubu_shared.admin.reports.books import party_text
 
     return (
         f"the account of {party_text(found)} ({money(currency_of_ledger(found.ledger).letters, found.balance_minor)})"
@@ -343,7 +370,7 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, done: str, **cha
 
     from cluster.operations import proposals
     from kibubu_shared.admin.ids import new_id
-    from kibubu_shared.admin.reports.display_names import party_fields
+    from kibubu_shared.admin.reports.books import party_fields
 
     update = ledger_pb2.AccountUpdate(request_id=new_id(), account_number=found.account_number, **change)
     answer = caller.leader(

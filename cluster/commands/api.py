@@ -1,14 +1,216 @@
-"""Defines `kibubu api`, the commands for businesses that use the HTTP APIs."""
+"""Defines `kibubu api`, with its commands for a business's approvals and consents (mandates, links and codes)."""
 
 from __future__ import annotations
 
+import uuid
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
 import click
 
-from cluster.commands.api_approvals import approval
-from cluster.commands.api_callbacks import callback
-from cluster.commands.api_consents import consent
+from cluster import output
+from cluster.commands.api_callbacks import callback, listen
 from cluster.commands.api_keys import business_account, keys, validation
-from cluster.commands.api_listen import listen
+from cluster.commands.shared_options import AS, caller_as
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.output import fields_of
+from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.admin.money import money
+
+if TYPE_CHECKING:
+    from kibubu.business.v1 import operations_pb2 as operations
+    from kibubu.business.v1.accounts_pb2 import Consent
+    from kibubu.business.v1.common_pb2 import Party
+
+    from kibubu_shared.admin.calls import Caller
+
+_OPERATION_ID = click.argument("operation_id", type=click.UUID)
+
+
+@click.group()
+def approval() -> None:
+    """Decide payments above a business's own limit.
+
+    The business's second approver decides under /kibubu/v1, or an operator decides here."""
+
+
+@approval.command("list")
+@click.argument("business", default="")
+def list_approvals(business: str) -> None:
+    """List pending approvals.
+
+    The list covers all businesses or one, newest first."""
+    with caller_as(OPERATOR) as caller:
+        found = list(_waiting(caller, business))
+    output.result(
+        "\n".join(map(_approval_line, found)) or "No approvals are pending.",
+        operations=[_approval_fields(one) for one in found],
+    )
+
+
+def _waiting(caller: Caller, business: str = "") -> Iterator[operations.Operation]:
+    from kibubu.business.v1 import operations_pb2 as operations
+    from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
+
+    request = operations.ListOperationsRequest(business=business, only_awaiting_approval=True)
+    while (page := caller.leader(lambda c: OperationsServiceStub(c).ListOperations, request)).operations:
+        yield from page.operations
+        request.offset += len(page.operations)
+    if page.HasField("refusal"):
+        raise click.ClickException(page.refusal.sentence)
+
+
+@approval.command()
+@_OPERATION_ID
+@AS
+@YES
+def approve(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
+    """Approve a pending payment.
+
+    The payment then goes ahead. The approver must not be the holder of the API key that requested the payment, or the
+    person who created that key's secret.
+    """
+    from kibubu.business.v1 import operations_pb2 as operations
+
+    _decide(operation_id, operations.DECISION_APPROVE, person, "approved", yes=yes)
+
+
+@approval.command()
+@_OPERATION_ID
+@AS
+@YES
+def reject(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
+    """Reject a pending payment.
+
+    The payment fails, and the business receives a callback.
+    """
+    from kibubu.business.v1 import operations_pb2 as operations
+
+    _decide(operation_id, operations.DECISION_REJECT, person, "rejected", yes=yes)
+
+
+def _decide(
+    operation_id: uuid.UUID, decision: operations.Decision.ValueType, person: str, verb: str, *, yes: bool
+) -> None:
+    from kibubu.business.v1 import operations_pb2 as operations
+    from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
+
+    request = operations.DecideOperationRequest(operation_id=operation_id.bytes, decision=decision)
+    with caller_as(person) as caller:
+        confirm_at_terminal(lambda: f"This will be {verb}: {_described(caller, operation_id)}.", yes=yes)
+        answer = caller.leader(lambda channel: OperationsServiceStub(channel).DecideOperation, request).answer
+    if answer.HasField("refusal"):
+        raise click.ClickException(answer.refusal.sentence)
+    output.result(
+        f"{_approval_line(answer.operation)}; {verb} by {answer.operation.checker}",
+        **_approval_fields(answer.operation),
+    )
+
+
+def _described(caller: Caller, operation_id: uuid.UUID) -> str:
+    lines = (_approval_line(one) for one in _waiting(caller) if one.operation_id == operation_id.bytes)
+    return next(lines, f"{operation_id}, if it is still pending")
+
+
+def _approval_fields(operation: operations.Operation) -> dict[str, Any]:
+    return fields_of(operation) | {"operation_id": uuid.UUID(bytes=operation.operation_id)}
+
+
+def _approval_line(operation: operations.Operation) -> str:
+    payment = operation.transaction
+    if payment.currency:
+        amount = money(payment.currency, payment.amount_minor)
+        what = f"{amount} from {_party(payment.payer)} to {_party(payment.payee)}"
+    elif (batch := operation.batch).currency:
+        start = f"{clock_of(batch.currency).local(batch.start_time_ns):%Y-%m-%d %H:%M}"
+        what = (
+            f"{money(batch.currency, batch.total_minor)} from {_party(batch.payer)} in a batch of "
+            f"{batch.accepted_rows} rows, paid {f'from {start}' if batch.start_time_ns else 'at once'}"
+        )
+        if batch.repeated_rows:
+            what += f" ({batch.repeated_rows} of the rows repeat an earlier row)"
+    else:
+        amount = money(operation.spending.currency, operation.spending.amount_minor)
+        what = f"{amount} ({operation.order.WhichOneof('kind')})"
+    return f"{uuid.UUID(bytes=operation.operation_id)}  {operation.business}: {what}, requested by {operation.maker}"
+
+
+def _party(party: Party) -> str:
+    return f"{party.name} ({party.kind}:{party.number})"
+
+
+@click.group()
+def consent() -> None:
+    """List and cancel customers' consents to a business.
+
+    A consent is a mandate, an account link or an authorisation code.
+    """
+
+
+@consent.command("list")
+@click.argument("business")
+@click.option("--ended", is_flag=True, help="Also list those that were declined, cancelled, used up or have expired.")
+@AS
+def list_consents(business: str, person: str, *, ended: bool) -> None:
+    """List a business's active, paused and requested consents."""
+    from kibubu.business.v1.accounts_pb2 import ListBusinessConsentsRequest
+    from kibubu.business.v1.accounts_pb2_grpc import AccountsServiceStub
+    from kibubu.consents.v1 import consents_pb2 as pb
+
+    from cluster.operations.credentials import all_keys
+
+    states = () if ended else (pb.CONSENT_STATE_WAITING, pb.CONSENT_STATE_ACTIVE, pb.CONSENT_STATE_PAUSED)
+    request, count = ListBusinessConsentsRequest(business=business, states=states), 0
+    output.result(consents=[])
+    with caller_as(person) as caller:
+        if not business or next(all_keys(caller, business), None) is None:
+            raise click.ClickException(f"there is no business {business!r}; `kibubu api key list` shows them")
+        while True:
+            page = caller.leader(lambda channel: AccountsServiceStub(channel).ListBusinessConsents, request)
+            if page.HasField("refusal"):
+                raise click.ClickException(page.refusal.sentence)
+            for one in page.consents:
+                output.item("consents", _consent_line(one), _consent_fields(one))
+            count += len(page.consents)
+            if not page.next_page_token:
+                break
+            request.page_token = page.next_page_token
+    if not count:
+        output.result("no consents")
+
+
+@consent.command()
+@click.argument("business")
+@click.argument("consent_id", type=click.UUID)
+@AS
+@YES
+def cancel(business: str, consent_id: uuid.UUID, person: str, *, yes: bool) -> None:
+    """Cancel a mandate, link or code of BUSINESS permanently."""
+    from kibubu.business.v1.accounts_pb2 import CancelConsentRequest
+    from kibubu.business.v1.accounts_pb2_grpc import AccountsServiceStub
+
+    request = CancelConsentRequest(business=business, consent_id=consent_id.hex)
+    with caller_as(person) as caller:
+        confirm_at_terminal(f"This cancels {consent_id}. A new consent needs the customer's PIN.", yes=yes)
+        answer = caller.leader(lambda channel: AccountsServiceStub(channel).CancelConsent, request)
+    if answer.HasField("refusal"):
+        raise click.ClickException(answer.refusal.sentence)
+    output.result(_consent_line(answer.consent), **_consent_fields(answer.consent))
+
+
+def _consent_fields(found: Consent) -> dict[str, Any]:
+    return fields_of(found) | {"consent_id": uuid.UUID(found.consent_id)}
+
+
+def _consent_line(found: Consent) -> str:
+    from kibubu.consents.v1.consents_pb2 import ConsentKind, ConsentState
+
+    kind = ConsentKind.Name(found.kind).removeprefix("CONSENT_KIND_").lower()
+    state = ConsentState.Name(found.state).removeprefix("CONSENT_STATE_").lower()
+    limit = f", up to {money(found.currency, found.terms.amount_max_minor)}" if found.terms.amount_max_minor else ""
+    parties = f"{found.account.name} ({found.account.number}) to {found.payee.kind}:{found.payee.number}"
+    return f"{uuid.UUID(found.consent_id)}  {kind:<7}  {state:<9}  {parties}{limit}"
 
 
 @click.group()

@@ -1,24 +1,32 @@
-"""Defines `kibubu api callback`, with which support staff manage a business's webhook deliveries and secrets."""
+"""Defines `kibubu api callback` and `listen`, which manage a business's webhooks and receive them on this machine."""
 
 from __future__ import annotations
 
+import contextlib
+import json
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from cluster import output
-from cluster.commands.days import moment_of
-from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as, moment_of
 from cluster.confirmation import YES, confirm_at_terminal
-from cluster.json_fields import fields_of
+from cluster.environment import existing_layout
+from cluster.output import fields_of
 from kibubu_client.country_clock import clock_of
-from kibubu_shared.admin.vocabulary import DELIVERY_STATES
+from kibubu_shared.admin import progress
+from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.layout import LOOPBACK, Layout
+from kibubu_shared.admin.vocabulary import DELIVERY_STATES, SANDBOX_BUSINESS
 
 if TYPE_CHECKING:
     from kibubu.business.v1 import callbacks_pb2 as pb
+
+    from kibubu_shared.admin.calls import Caller
 
 _BUSINESS = click.argument("business")
 _NUMBER = click.IntRange(1, 2**63)
@@ -162,7 +170,7 @@ def secret(business: str, overlap_hours: int | None, currency: str, person: str,
 
 @contextmanager
 def _calls(person: str, business: str) -> Iterator[_Call]:
-    from cluster.operations.api_keys import all_keys
+    from cluster.operations.credentials import all_keys
     from kibubu_client.errors import KibubuError
     from kibubu_shared.admin.calls import ask_leader
 
@@ -218,3 +226,57 @@ def _time(time_ns: int, currency: str) -> str:
 def _printable(text: str) -> str:
     """Escape unprintable characters, so that a receiver's response cannot control the operator's terminal."""
     return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
+
+
+def line_to_paste(layout: Layout) -> str:
+    """Return a shell command that asks the first demo customer for a small amount and then shows the callback."""
+    from cluster.setup import demo, sandbox
+    from cluster.setup.demo import local_phone, local_units
+
+    push = {
+        "BusinessShortCode": sandbox.PAYBILL, "Amount": local_units(150),
+        "PhoneNumber": local_phone(demo.CUSTOMERS[0].value),
+        "AccountReference": "order-1", "CallBackURL": f"http://{LOOPBACK}:{layout.listener_port}/paid",
+    }  # fmt: skip
+    return (
+        f"curl -sS http://{layout.api_edge_address}/mpesa/stkpush/v1/processrequest -H 'X-API-Key: {sandbox.SECRET}' "
+        f"-H \"Idempotency-Key: $(date +%s)\" -w '\\n' -d '{json.dumps(push)}' && {command_name()} api listen --once"
+    )
+
+
+@click.command(short_help="Receive callbacks here and check their signatures.")
+@click.option(
+    "--port", type=click.IntRange(1, 65_535), help="The port on 127.0.0.1 to listen on; 7185 with the default ports."
+)
+@click.option(
+    "--business", default=SANDBOX_BUSINESS, show_default=True, help="The business whose secrets sign the callbacks."
+)
+@click.option("--once", is_flag=True, help="Exit after the first callback with a valid signature.")
+@AS
+def listen(port: int | None, business: str, person: str, *, once: bool) -> None:
+    """Receive callbacks on this machine, check their signatures and show them."""
+    from cluster.operations.callback_listener import Listener
+
+    output.begin_stream()
+    with caller_as(person) as caller:
+        port, read_secrets = port or existing_layout().listener_port, partial(_signing_secrets, caller, business)
+        try:
+            listener = Listener(port, read_secrets)
+        except OSError as error:
+            raise click.ClickException(f"--port: cannot listen on {port}: {error.strerror}") from error
+        with listener, contextlib.suppress(KeyboardInterrupt):
+            read_secrets()
+            click.echo(f"waiting for callbacks at http://{LOOPBACK}:{port}/")
+            with progress.paused():
+                while not (once and listener.verified):
+                    listener.handle_request()
+
+
+def _signing_secrets(caller: Caller, business: str) -> list[str]:
+    from kibubu.business.v1 import callbacks_pb2, callbacks_pb2_grpc
+
+    request = callbacks_pb2.GetSigningSecretsRequest(business=business)
+    answer = caller.leader(lambda c: callbacks_pb2_grpc.CallbacksServiceStub(c).GetSigningSecrets, request)
+    if answer.HasField("refusal"):
+        raise click.ClickException(answer.refusal.sentence)
+    return [one.secret for one in answer.secrets]

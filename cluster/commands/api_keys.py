@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.aliases import alias
-from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, IN_CURRENCY, alias, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
-from cluster.json_fields import fields_of
+from cluster.output import fields_of
 from kibubu_client.currencies import CURRENCIES
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import AmountError, parse_amount_minor
@@ -95,12 +94,12 @@ def create(business: str, person: str, **terms: Any) -> None:
 @click.option("--withdrawn", is_flag=True, help="Also list revoked keys.")
 def list_keys(business: str, *, withdrawn: bool) -> None:
     """List the API keys of all businesses, or of one."""
-    from cluster.operations import api_keys
+    from cluster.operations import credentials
 
     with caller_as(OPERATOR) as caller:
-        found = [key for key in api_keys.all_keys(caller, business) if withdrawn or not key.withdrawn]
+        found = [key for key in credentials.all_keys(caller, business) if withdrawn or not key.withdrawn]
     found.sort(key=lambda key: (key.business, key.holder))
-    output.result("\n".join(map(api_keys.key_text, found)) or "no keys", keys=found)
+    output.result("\n".join(map(credentials.key_text, found)) or "no keys", keys=found)
 
 
 @keys.command()
@@ -112,12 +111,12 @@ def change(key_id: str, person: str, **terms: Any) -> None:
     Each option that you give replaces that setting as a whole: one --account replaces all accounts. Other settings
     stay.
     """
-    from cluster.operations import api_keys
+    from cluster.operations import credentials
 
     with caller_as(person) as caller:
         key = _key_in_use(caller, key_id)
         _set_terms(key, **terms)
-        _report(key_id, api_keys.put_key(caller, key))
+        _report(key_id, credentials.put_key(caller, key))
 
 
 @keys.command()
@@ -130,12 +129,12 @@ def change(key_id: str, person: str, **terms: Any) -> None:
 @YES
 def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
     """Replace an API key's secret."""
-    from cluster.operations import api_keys
+    from cluster.operations import credentials
 
     with caller_as(person) as caller:
         key = _key_in_use(caller, key_id)
         confirm_at_terminal(
-            f"In {overlap_hours} h, this invalidates the current secret of {api_keys.key_text(key)}", yes=yes
+            f"In {overlap_hours} h, this invalidates the current secret of {credentials.key_text(key)}", yes=yes
         )
         _put_with_new_secret(caller, key, overlap_hours * 3_600)
     when = f"{overlap_hours} h after" if overlap_hours else "when"
@@ -150,13 +149,13 @@ def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
 @YES
 def revoke(key_id: str, person: str, *, yes: bool) -> None:
     """Revoke an API key and its tokens, immediately and permanently. This never needs a second approver."""
-    from cluster.operations import api_keys
+    from cluster.operations import credentials
 
     with caller_as(person) as caller:
-        key = api_keys.existing_key(caller, key_id)
-        confirm_at_terminal(f"This immediately and permanently revokes {api_keys.key_text(key)}", yes=yes)
+        key = credentials.existing_key(caller, key_id)
+        confirm_at_terminal(f"This immediately and permanently revokes {credentials.key_text(key)}", yes=yes)
         key.withdrawn = True
-        _report(key_id, api_keys.put_key(caller, key))
+        _report(key_id, credentials.put_key(caller, key))
 
 
 @click.command("account")
@@ -177,7 +176,7 @@ def business_account(name: str, approval_above: str, business: str, currency: st
     """Set which payments of an account need an approval.
 
     NAME is a till, paybill or agent, as till:123456. The business's second approver decides these payments."""
-    from cluster.operations import api_keys, proposals
+    from cluster.operations import credentials, proposals
 
     with caller_as(person) as caller:
         account = key_account(name, currency)
@@ -187,9 +186,9 @@ def business_account(name: str, approval_above: str, business: str, currency: st
             confirm_at_terminal(
                 f"This assigns {name} to {business}; the keys of any other business lose access to it.", yes=yes
             )
-        response = api_keys.put_account(caller, account, business)
+        response = credentials.put_account(caller, account, business)
     output.result(status="ok", business=response.business, account=account)
-    text = f"{response.business}: {api_keys.account_text(account)}"
+    text = f"{response.business}: {credentials.account_text(account)}"
     output.result(proposals.pending_report(text, response.proposal_id) if response.proposal_id else text)
 
 
@@ -204,12 +203,12 @@ def validation(name: str, state: str, currency: str, person: str) -> None:
     NAME is the account, such as paybill:888880. While validation is on, Kibubu calls the business's registered
     validation URL before each incoming payment.
     """
-    from cluster.operations import api_keys
+    from cluster.operations import credentials
 
     with caller_as(person) as caller:
         account = key_account(name, currency)
-        business = api_keys.set_validation(caller, account, is_on=state == "on")
-    text = f"{business}: validation is {state} for {api_keys.account_text(account)}"
+        business = credentials.set_validation(caller, account, is_on=state == "on")
+    text = f"{business}: validation is {state} for {credentials.account_text(account)}"
     output.result(text, status="ok", business=business, account=account, is_validation_on=state == "on")
 
 
@@ -217,19 +216,19 @@ def _set_terms(
     key: Key, *, holder: str | None, accounts: Sequence[str], rights: Sequence[str], daily_max: str | None,
     rate: int | None, repeats: str | None, collect_from_own_accounts: str | None, currency: str,
 ) -> None:  # fmt: skip
-    from cluster.operations import api_keys
+    from cluster.operations import credentials
 
     key.holder = key.holder if holder is None else holder
     key.requests_per_s_max = rate or key.requests_per_s_max
     if repeats:
-        key.repeats = api_keys.REPEATS[repeats]
+        key.repeats = credentials.KEY_REPEATS[repeats]
     if collect_from_own_accounts:
         key.collects_from_own_accounts = collect_from_own_accounts == "allow"
     if accounts:
         del key.accounts[:]
         key.accounts.extend([key_account(name, currency) for name in accounts])
     if rights:
-        key.rights[:] = [api_keys.RIGHTS[name] for name in rights]
+        key.rights[:] = [credentials.KEY_RIGHTS[name] for name in rights]
     if daily_max is None:
         return
     if (minor := _limit_minor(daily_max, currency, "--daily-max")) is None:
@@ -272,9 +271,9 @@ def _limit_minor(text: str, currency: str, option: str) -> int | None:
 
 
 def _key_in_use(caller: Caller, key_id: str) -> Key:
-    from cluster.operations import api_keys
+    from cluster.operations import credentials
 
-    key = api_keys.existing_key(caller, key_id)
+    key = credentials.existing_key(caller, key_id)
     if key.withdrawn:
         raise click.ClickException(
             f"key {key_id} is revoked and cannot be used again; create another with `kibubu api key create`"
@@ -283,12 +282,12 @@ def _key_in_use(caller: Caller, key_id: str) -> Key:
 
 
 def _put_with_new_secret(caller: Caller, key: Key, former_secret_lifetime_s: int = 0) -> None:
-    from cluster.operations import api_keys
+    from cluster.operations import credentials
     from kibubu_client.errors import UnknownOutcomeError
 
-    secret = api_keys.new_secret()
+    secret = credentials.new_secret()
     try:
-        _report(key.key_id, api_keys.put_key(caller, key, secret, former_secret_lifetime_s))
+        _report(key.key_id, credentials.put_key(caller, key, secret, former_secret_lifetime_s))
     except UnknownOutcomeError:
         output.result(
             f"if `kibubu api key list` shows version {key.version + 1} of {key.key_id}, its secret is {secret}",
@@ -301,12 +300,12 @@ def _put_with_new_secret(caller: Caller, key: Key, former_secret_lifetime_s: int
 
 
 def _report(key_id: str, response: PutKeyResponse) -> None:
-    from cluster.operations import api_keys, proposals
+    from cluster.operations import credentials, proposals
 
     if response.proposal_id:
         output.result(proposals.pending_report(f"key {key_id}", response.proposal_id), key_id=key_id)
     else:
-        output.result(api_keys.key_text(response.key), status="ok", **fields_of(response.key))
+        output.result(credentials.key_text(response.key), status="ok", **fields_of(response.key))
 
 
 keys.add_command(alias(revoke, "withdraw"))

@@ -1,4 +1,4 @@
-"""Defines `kibubu approvals`, one list of all requests that need a second approver."""
+"""Defines `kibubu approvals` and `proposal`, which list and decide the requests that need a second approver."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from datetime import UTC, datetime
 import click
 
 from cluster import output
-from cluster.commands.shared_options import caller_as
+from cluster.commands.shared_options import AS, alias, caller_as
+from cluster.confirmation import YES, ask_to, confirm_at_terminal
+from cluster.output import fields_of
 from kibubu_shared.admin.command_name import command_name
 from kibubu_shared.admin.layout import OPERATOR
 
@@ -52,13 +54,13 @@ def list_approvals() -> None:
     )
 
 
-@approvals.command()
+@approvals.command("show")
 @click.argument("request_id")
-def show(request_id: str) -> None:
+def show_approval(request_id: str) -> None:
     """Show a request's state, and the reason if it was rejected."""
     from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-    from cluster.json_fields import fields_of
+    from cluster.output import fields_of
 
     with caller_as(OPERATOR) as caller:
         request = config_pb2.GetApprovalRequest(request_id=request_id)
@@ -84,3 +86,73 @@ def _by(person: str) -> str:
 
 def _time(time_ns: int) -> str:
     return f"{datetime.fromtimestamp(time_ns // 10**9, UTC):%Y-%m-%d %H:%M}" if time_ns else "never"
+
+
+_ID = click.argument("proposal_id")
+
+
+@click.group()
+def proposal() -> None:
+    """Review changes that need a second approver.
+
+    The document `two_persons` says which documents, account changes and transfers need one."""
+
+
+@proposal.command("list")
+@click.option("--decided", is_flag=True, help="Also list the proposals decided in the last week.")
+def list_proposals(*, decided: bool) -> None:
+    """List pending proposals, oldest day first."""
+    from cluster.operations import proposals
+
+    with caller_as(OPERATOR) as caller:
+        output.wide_result(proposals.listed(caller, decided=decided), pipe_width=160)
+
+
+@proposal.command("show")
+@_ID
+def show_proposal(proposal_id: str) -> None:
+    """Show what a proposal changes."""
+    from cluster.operations import proposals
+
+    with caller_as(OPERATOR) as caller:
+        found = proposals.get_proposal(caller, proposal_id)
+    output.result(proposals.shown(found), **fields_of(found))
+
+
+@proposal.command()
+@_ID
+@AS
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+def approve(proposal_id: str, person: str, *, yes: bool) -> None:
+    """Approve a proposal.
+
+    The command shows the change and then applies it immediately, exactly once. The approver must not be the person who
+    proposed it.
+    """
+    from cluster.operations import proposals
+
+    with caller_as(person) as caller:
+        found = proposals.get_proposal(caller, proposal_id)
+        click.echo(proposals.shown(found))
+        if not yes:
+            ask_to("approve")
+        output.result(proposals.decide(caller, found, approve=True))
+
+
+@proposal.command()
+@_ID
+@AS
+@YES
+def reject(proposal_id: str, person: str, *, yes: bool) -> None:
+    """Reject a proposal.
+
+    The change is not applied. Whoever still wants it must propose it again."""
+    from cluster.operations import proposals
+
+    with caller_as(person) as caller:
+        found = proposals.get_proposal(caller, proposal_id)
+        confirm_at_terminal(f"This rejects what {found.maker} has proposed: {found.what}.", yes=yes)
+        output.result(proposals.decide(caller, found, approve=False))
+
+
+proposal.add_command(alias(reject, "refuse"))

@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import confirmation, errors, output
-from cluster.commands.days import DAY, day_of
-from cluster.commands.shared_options import AS, caller_as
+from cluster.commands.shared_options import AS, DAY, caller_as, day_of
 
 if TYPE_CHECKING:
     from kibubu.admin.v1.admin_pb2 import Archive

@@ -1,8 +1,8 @@
-"""Defines `kibubu statement`, `balance`, `trial-balance` and `receipt`, which report from the ledger."""
+"""Defines `kibubu statement`, `balance`, `trial-balance`, `receipt` and `audit`, which report from the ledger."""
 
 from __future__ import annotations
 
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -10,10 +10,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.days import DAY, day_of, moment_of
-from cluster.commands.shared_options import cluster_errors, usual_caller
+from cluster.commands.shared_options import (
+    AS,
+    DAY,
+    IN_CURRENCY,
+    caller_as,
+    cluster_errors,
+    day_of,
+    moment_of,
+    usual_caller,
+)
 from cluster.environment import existing_layout
-from cluster.json_fields import fields_of, name_in
+from cluster.output import fields_of, name_in
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of, currency_of_ledger
 from kibubu_client.taxes import fee_text
@@ -52,9 +60,9 @@ def statement(
 
     ACCOUNT is a phone number, till:... or #number. Dates are in the time zone of the account's country.
     """
-    from cluster.operations import statements
-    from cluster.operations.statements import StatementOptions
-    from kibubu_shared.admin.reports.statement_files import TooLongError
+    from cluster.operations import records
+    from cluster.operations.records import StatementOptions
+    from kibubu_shared.admin.reports.books import TooLongError
 
     if from_day and to_day and to_day < from_day:
         raise click.ClickException("--to: is before --from")
@@ -65,7 +73,7 @@ def statement(
     wanted = StatementOptions(
         account, day_of("--from", from_day), day_of("--to", to_day), lines_max, csv_file, pdf_file, languages
     )
-    make = statements.for_customer if for_customer else statements.for_operator
+    make = records.statement_for_customer if for_customer else records.operator_statement
     with usual_caller(TooLongError) as caller:
         lines = make(caller, wanted, output.console())
     if csv_file or pdf_file:
@@ -92,7 +100,7 @@ def balance(account: str, moment: str | None) -> None:
     With --at, show the balance at an earlier time.
     """
     from cluster.operations.accounts import find_account
-    from kibubu_shared.admin.reports import books, display_names
+    from kibubu_shared.admin.reports import books
 
     at = moment_of("--at", moment) if moment else None
     with usual_caller() as caller:
@@ -101,7 +109,7 @@ def balance(account: str, moment: str | None) -> None:
         had_minor = books.balance_at(caller, found.account_number, at_ns) if at else 0
     currency = currency_of_ledger(found.ledger)
     who = f"{found.name} (#{found.account_number})"
-    output.result(**display_names.party_fields(found))
+    output.result(**books.party_fields(found))
     if at:
         output.result(
             f"{who} at {moment}: {currency.letters} {currency.plain(had_minor)}", balance_minor=had_minor, time_ns=at_ns
@@ -175,7 +183,7 @@ def receipt(code: str) -> None:
     """Look up a payment by its receipt."""
     from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-    from kibubu_shared.admin.reports import display_names
+    from kibubu_shared.admin.reports import books
 
     with usual_caller() as caller:
         answer = caller.leader(
@@ -184,7 +192,7 @@ def receipt(code: str) -> None:
         )
         if not answer.found:
             raise click.ClickException(f"no payment has the receipt {code}")
-        payer_name = display_names.payer_name(caller, answer.payment)
+        payer_name = books.payer_name(caller, answer.payment)
     payment, outcome = answer.payment, answer.outcome
     names = {number: name.removeprefix("PAYMENT_KIND_").lower() for name, number in payments_pb2.PaymentKind.items()}
     kind = names.get(payment.kind, f"kind_{payment.kind}")  # the nodes may have a product that this command predates
@@ -204,3 +212,42 @@ def receipt(code: str) -> None:
         payee=payment.payee, reference=payment.reference, end=fields_of(answer)["end"],
         currency=payment.currency, **fields_of(outcome),
     )  # fmt: skip
+
+
+@click.command(short_help="List the changes that staff have made.")
+@click.option(
+    "--person", "of_person", default="", help="Show only changes by this person (the name in the certificate)."
+)
+@click.option(
+    "--method", default="", help="Show only calls of this gRPC method, such as CreateTransfers or UpdateAccounts."
+)
+@click.option("--from", "from_day", type=DAY, help="The first day, such as 2026-11-24, in the country of --currency.")
+@click.option("--to", "to_day", type=DAY, help="The last day.")
+@click.option(
+    "--limit", type=click.IntRange(min=1), default=50, show_default=True, help="The number of records per page."
+)
+@click.option("--page", "page_token", default="", metavar="TOKEN", help="Continue where the previous page ended.")
+@IN_CURRENCY
+@AS
+def audit(
+    of_person: str, method: str, from_day: datetime | None, to_day: datetime | None, limit: int, page_token: str,
+    currency: str, person: str,
+) -> None:  # fmt: skip
+    """List the changes that staff have made, newest first, with person, method and reason."""
+    from kibubu.audit.v1 import audit_pb2
+
+    from cluster.operations import records
+
+    first, last = day_of("--from", from_day), day_of("--to", to_day)
+    if first and last and last < first:
+        raise click.ClickException("--to: is before --from")
+    with caller_as(person) as caller:
+        clock = clock_of(currency)
+        request = audit_pb2.ListAuditRecordsRequest(
+            person=of_person,
+            method=method,
+            from_time_ns=clock.timestamp_ns(from_day) if from_day else 0,
+            to_time_ns=clock.timestamp_ns(to_day + timedelta(days=1)) if to_day else 0,
+            page_token=page_token,
+        )
+        output.result(records.audit_records(caller, request, limit, clock))

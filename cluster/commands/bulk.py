@@ -10,8 +10,16 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output
-from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
-from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
+from cluster.commands.shared_options import (
+    AS,
+    IN_CURRENCY,
+    TABLE_ERRORS,
+    TABLE_FILE,
+    caller_as,
+    check_lines,
+    report_invalid_lines,
+    table_format_options,
+)
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
 from cluster.errors import CommandError, repeatable_with
 from kibubu_client.country_clock import clock_of
@@ -20,13 +28,12 @@ from kibubu_shared.admin.command_name import command_name
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import money
 from kibubu_shared.admin.vocabulary import BATCH_ROWS_MAX
-from kibubu_shared.process.small_calls import collect_seldom
+from kibubu_shared.process.tuning import collect_seldom
 
 if TYPE_CHECKING:
     from kibubu.bulk.v1 import bulk_pb2
 
-    from kibubu_shared.admin.bulk.preview import BatchPreview
-    from kibubu_shared.admin.bulk.submission import Submission
+    from kibubu_shared.admin.batches import BatchPreview, Submission
     from kibubu_shared.admin.calls import Caller
     from kibubu_shared.tables.table import ReadOptions
 
@@ -53,7 +60,7 @@ def bulk() -> None:
 
 
 @bulk.command()
-@FILE
+@TABLE_FILE
 @click.option("--from", "payer", required=True, help="The paying account, such as till:123456 or paybill:888880.")
 @click.option(
     "--id",
@@ -63,7 +70,7 @@ def bulk() -> None:
 )
 @click.option("--allow-duplicates", is_flag=True, help="Allow the same phone number on several lines.")
 @IN_CURRENCY
-@ERRORS
+@TABLE_ERRORS
 @table_format_options
 @AS
 def submit(
@@ -76,8 +83,8 @@ def submit(
     import secrets
 
     from cluster.commands import bulk_views as views
-    from kibubu_shared.admin.bulk import batches
-    from kibubu_shared.admin.bulk.submission import Submission
+    from kibubu_shared.admin import batches
+    from kibubu_shared.admin.batches import Submission
     from kibubu_shared.admin.tables.salaries import CORRECTS, read_salaries
     from kibubu_shared.tables.problems import TableError
 
@@ -133,7 +140,7 @@ def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | N
     This shows names, totals and the differences from last month. It changes nothing.
     """
     from cluster.commands import bulk_views as views
-    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin import batches
 
     with caller_as(person) as caller:
         found = _reviewed(caller, batches.batch_of(caller, batch_id), against, shown)
@@ -143,16 +150,16 @@ def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | N
 
 def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], shown: int) -> BatchPreview:
     from cluster.commands import bulk_views as views
-    from cluster.operations import document_preview
-    from kibubu_shared.admin.bulk import batches
-    from kibubu_shared.admin.bulk.preview import payer_of, review_of
+    from cluster.operations import documents
+    from kibubu_shared.admin import batches
+    from kibubu_shared.admin.batches import payer_of, review_of
 
     found = review_of(caller, batch, against)
     views.print_batch(batch)
     funds_minor, repeats = payer_of(caller, batch).available_minor, batches.repeats_of(caller, batch.batch_id)
     if output.is_json():
         output.result(review=views.review_fields(found), available_minor=funds_minor, repeats=repeats)
-    if not output.is_json() or document_preview.is_interactive():
+    if not output.is_json() or documents.is_interactive():
         views.print_review(found, funds_minor, shown)
     if repeats:
         click.echo(views.repeat_lines(batch, repeats))
@@ -183,17 +190,17 @@ def approve(
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
-    from cluster.operations import document_preview
-    from kibubu_shared.admin.bulk import batches
+    from cluster.operations import documents
+    from kibubu_shared.admin import batches
 
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
         if batch.state == bulk_pb2.BATCH_STATE_SUBMITTED:
             _reviewed(caller, batch, against, shown)
-            if not yes and document_preview.is_interactive():
+            if not yes and documents.is_interactive():
                 ask_to(f"approve {money(batch.currency, batch.total_minor)}")
         if pay_again is None:  # A script may pay the same wages every week, and cannot confirm that.
-            pay_again = not (batch.corrects or document_preview.is_interactive())
+            pay_again = not (batch.corrects or documents.is_interactive())
         views.print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
         if run:
             with repeatable_with(batch_id, has_begun=True, how=_how_to_go_on(batch_id)):
@@ -209,7 +216,7 @@ def reject(batch_id: str, person: str, *, yes: bool) -> None:
 
     A rejection is permanent. Submit the correct rows again as a new batch."""
     from cluster.commands import bulk_views as views
-    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin import batches
 
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
@@ -220,7 +227,7 @@ def reject(batch_id: str, person: str, *, yes: bool) -> None:
 def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_repeats: bool = False) -> bulk_pb2.Batch:
     from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
-    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin import batches
 
     request = bulk_pb2.DecideBatchRequest(
         batch_id=batch.batch_id, approve=approve, digest=batch.digest, refuse_repeats=refuse_repeats
@@ -243,7 +250,7 @@ def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_rep
 def resume(batch_id: str, person: str, *, every: bool, yes: bool) -> None:
     """Pay the unpaid rows of a batch, including refused ones. This is safe to repeat: each row is paid once."""
     from cluster.commands import bulk_views as views
-    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin import batches
 
     risk = " With --all, whoever is also in a later batch may be paid twice." if every else ""
     with caller_as(person) as caller:
@@ -259,7 +266,7 @@ def _how_to_go_on(batch_id: str) -> str:
 
 def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
     from cluster.commands import bulk_views as views
-    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin import batches
 
     batch = batches.batch_of(caller, batch_id)
     left_out = {} if every else batches.submitted_again(caller, batch)
@@ -290,7 +297,7 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
-    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin import batches
 
     with caller_as(OPERATOR) as caller:
         batch = batches.batch_of(caller, batch_id)
@@ -318,7 +325,7 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
 def list_batches() -> None:
     """List all batches by ID."""
     from cluster.commands import bulk_views as views
-    from kibubu_shared.admin.bulk import batches
+    from kibubu_shared.admin import batches
 
     with caller_as(OPERATOR) as caller:
         found = list(batches.all_batches(caller))

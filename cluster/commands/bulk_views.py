@@ -17,12 +17,12 @@ from rich.table import Table
 from rich.text import Text
 
 from cluster import output
-from cluster.json_fields import fields_of
+from cluster.output import fields_of
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin import batches
 from kibubu_shared.admin.atomic_file import atomic_path
-from kibubu_shared.admin.bulk import batches
-from kibubu_shared.admin.bulk.preview import BatchPreview
+from kibubu_shared.admin.batches import BatchPreview
 from kibubu_shared.admin.command_name import command_name
 from kibubu_shared.admin.money import money, plain
 from kibubu_shared.tables.table import for_spreadsheet

@@ -7,8 +7,7 @@ from typing import Any
 import click
 
 from cluster import confirmation, output
-from cluster.commands.aliases import alias
-from cluster.commands.shared_options import AS, caller_as, cluster_errors
+from cluster.commands.shared_options import AS, alias, caller_as, cluster_errors
 from cluster.environment import existing_layout
 from kibubu_shared.admin.layout import OPERATOR
 
@@ -27,11 +26,11 @@ def certificate() -> None:
 @AS
 def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
     """Revoke a certificate, such as edge/edge or analyst/amina. Every node refuses it from now on."""
-    from cluster.operations import revoked_certificates
+    from cluster.operations import credentials
     from kibubu_shared.admin.access.certificates import SERVER_ROLES, tls_paths
 
     with caller_as(person) as caller:
-        if not revoked_certificates.NAME_FORM.fullmatch(name):
+        if not credentials.CERTIFICATE_NAME_FORM.fullmatch(name):
             raise click.ClickException(f"ROLE/NAME: must look like edge/edge, is {name[:80]!r}")
         layout, (role, _, own) = existing_layout(), name.partition("/")
         author = layout.person if person == OPERATOR else person
@@ -47,17 +46,15 @@ def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
         )
         confirmation.confirm_at_terminal(f"This revokes the certificate of {name} on every node.{gap}", yes=yes)
         paths = tls_paths(layout.certificates, role, own)
-        since = (
-            revoked_certificates.replace(paths, role, own) if replace else revoked_certificates.revocation_cutoff(paths)
-        )
-        text = revoked_certificates.revoke(caller, name, since, author)
+        since = credentials.replace_certificate(paths, role, own) if replace else credentials.revocation_cutoff(paths)
+        text = credentials.revoke_certificate(caller, name, since, author)
     output.result(text + gap, name=name, replaced=replace, good_from_time=since)
 
 
 @certificate.command(short_help="Renew the CA's and all processes' certificates.")
 def renew() -> None:
     """Extend the validity of the certificate authority (CA) and of all processes' certificates, without downtime."""
-    from cluster.setup import api_edge, simulator
+    from cluster.setup import edges
     from cluster.setup.config_files import CERTIFIED
     from kibubu_shared.admin.access.certificates import ensure_certificates, renew_authority
 
@@ -67,7 +64,7 @@ def renew() -> None:
         ends = renew_authority(folder)
         wanted = list(layout.certified)
         if layout.is_local:
-            wanted = [*CERTIFIED, *api_edge.certified(layout), *simulator.certified(layout)]
+            wanted = [*CERTIFIED, *edges.api_edge_identities(layout), *edges.simulator_identities(layout)]
         made = ensure_certificates(folder, wanted)
     lines = [
         f"the certificate authority expires on {ends:%Y-%m-%d}; renewed: "

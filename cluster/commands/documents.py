@@ -10,15 +10,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.shared_options import AS, AUTHOR, IN_CURRENCY, caller_as
-from cluster.commands.table_options import table_format_options
+from cluster.commands.shared_options import AS, AUTHOR, IN_CURRENCY, caller_as, table_format_options
 from cluster.errors import refused
-from cluster.json_fields import fields_of
+from cluster.output import fields_of
 from kibubu_client.currencies import CURRENCIES, Currency
 from kibubu_client.taxes import fee_text
+from kibubu_shared.admin import money
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import AmountError, parse_amount_minor
-from kibubu_shared.admin.reports import prices
 from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 
 if TYPE_CHECKING:
@@ -50,7 +49,7 @@ def _put(
 ) -> None:
     from kibubu.config.v1 import config_pb2
 
-    from cluster.operations import document_preview, proposals
+    from cluster.operations import documents, proposals
     from kibubu_client.errors import KibubuError
     from kibubu_shared.admin.ids import new_id
     from kibubu_shared.admin.tables.documents import read_document
@@ -63,8 +62,8 @@ def _put(
             accept_unusual=accept_unusual,
         )  # fmt: skip
         try:
-            if yes or document_preview.is_interactive():
-                document_preview.confirm(caller, request, yes=yes)
+            if yes or documents.is_interactive():
+                documents.confirm_preview(caller, request, yes=yes)
             answer = _ask(caller, request)
         except KibubuError as error:
             raise click.ClickException(brought.with_lines(str(error))) from error
@@ -77,7 +76,7 @@ def _put(
         return
     if answer.status not in COMMAND_DONE:
         raise refused(answer.status_name)
-    output.result(document_preview.result_line(kind, answer), kind=kind, **fields_of(answer))
+    output.result(documents.result_line(kind, answer), kind=kind, **fields_of(answer))
 
 
 def _time_ns(at: datetime | None) -> int:
@@ -115,7 +114,7 @@ def open_tax(account: str, name: str, currency: str, person: str) -> None:
 
     ACCOUNT is the tax's account in the tariff, such as tax-vat. NAME appears in the books.
     """
-    from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, look_up
+    from cluster.setup.initial_data import FirstAccount, SeedError, create_accounts, look_up
 
     handle, ledger = f"{currency}/{account}", CURRENCIES[currency].number
     with caller_as(person, SeedError) as caller:
@@ -148,18 +147,18 @@ def show_tariff(currency: str, at: datetime | None) -> None:
     for tax in found.taxes:
         output.result(_tax_line(tax, CURRENCIES[currency]))
     for priced in found.tables:
-        output.result(_priced(priced, CURRENCIES[currency], is_flat=prices.is_flat(found, priced)))
+        output.result(_priced(priced, CURRENCIES[currency], is_flat=money.is_flat(found, priced)))
 
 
 def _tax_line(tax: config_pb2.TariffTax, currency: Currency) -> str:
     base = f"{'included in' if tax.is_included else 'added to'} the {'amount' if tax.is_on_amount else 'fee'}"
-    rates = "; ".join(prices.tax_rates(tax.table, currency)) + _rounding(tax.table, currency)
+    rates = "; ".join(money.tax_rates(tax.table, currency)) + _rounding(tax.table, currency)
     return f"tax {tax.name}: {rates}, paid into {tax.account}, {base} of {', '.join(tax.kinds) or 'every kind'}"
 
 
 def _rounding(priced: config_pb2.TariffTable, currency: Currency) -> str:
     way = priced.rounding.replace("_", " ")
-    return f", rounded {way} to {currency.plain(priced.round_to_minor)}" if prices.has_rate(priced) else ""
+    return f", rounded {way} to {currency.plain(priced.round_to_minor)}" if money.has_rate(priced) else ""
 
 
 def _priced(priced: config_pb2.TariffTable, currency: Currency, *, is_flat: bool) -> Table:
@@ -175,7 +174,7 @@ def _priced(priced: config_pb2.TariffTable, currency: Currency, *, is_flat: bool
     above = f"from {currency.plain(priced.minimum_minor)}"
     for band in priced.bands:
         upto, *cells = map(currency.plain, (band.upto_minor, band.payer_fee_minor, band.payee_fee_minor))
-        price = [] if is_flat else [prices.price_text(band.price, currency)]
+        price = [] if is_flat else [money.price_text(band.price, currency)]
         table.add_row(above, upto, *price, *cells[: len(fees)])
         above = upto
     return table

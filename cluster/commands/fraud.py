@@ -1,4 +1,4 @@
-"""Defines `kibubu fraud`, the commands for fraud analysts and for managing the model."""
+"""Defines `kibubu fraud`, with the analysts' commands for held payments, labels, thresholds and customers' reports."""
 
 from __future__ import annotations
 
@@ -7,22 +7,201 @@ import os
 import sys
 import time
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
 
 from cluster import output
-from cluster.commands import fraud_reports
-from cluster.commands.aliases import alias
-from cluster.commands.fraud_models import change_mode, change_model, show_impact
-from cluster.commands.fraud_training import choose_band, evaluate_model, simulate_town, train_model, try_model
+from cluster.commands.fraud_models import (
+    change_mode,
+    change_model,
+    choose_band,
+    evaluate_model,
+    show_impact,
+    simulate_town,
+    train_model,
+    try_model,
+)
 from cluster.commands.imports import import_labels
-from cluster.commands.shared_options import AS, AUTHOR, ID, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, AUTHOR, ID, IN_CURRENCY, alias, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
+from cluster.output import fields_of
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.errors import KibubuError
 from kibubu_shared.admin import progress
 from kibubu_shared.admin.command_name import command_name
 from kibubu_shared.admin.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError
+from kibubu_shared.admin.money import AmountError, money, parse_amount_minor
+from kibubu_shared.admin.status_texts import refusal_text
+
+if TYPE_CHECKING:
+    from kibubu_shared.admin.calls import Caller
+
+_NUMBER = click.argument("number", type=click.IntRange(1, 2**63))
+_COMMENT = click.option("--comment", default="", help="The reason, which is kept with the report.")
+
+
+@click.group()
+def report() -> None:
+    """Manage reports of fraud."""
+
+
+@report.command("open")
+@click.argument("account")
+@click.option("--kind", type=click.Choice(["takeover", "scam"]), required=True, help="A takeover blocks the wallet.")
+@click.option("--receipt", help="Dispute this payment.")
+@click.option("--payee", help="Dispute the recent payments to this number.")
+@click.option("--hours", type=click.IntRange(1, 9_000), help="Dispute all payments of the last hours.")
+@AS
+@YES
+def open_report(
+    account: str, kind: str, receipt: str | None, payee: str | None, hours: int | None, person: str, *, yes: bool
+) -> None:
+    """Open a report for a customer whom you have identified.
+
+    ACCOUNT is a phone number, or # and the customer ID. By default, the last payment is disputed, with those to the
+    same recipient in the 24 hours before it."""
+    from cluster.operations.accounts import AccountNameError, find_account
+
+    disputed = {"receipt": receipt, "payee": payee, "since_s": hours and hours * 3_600}
+    if sum(one is not None for one in disputed.values()) > 1:
+        raise click.UsageError("give only one of --receipt, --payee and --hours")
+    with caller_as(person, AccountNameError) as caller:
+        number = find_account(caller, account).account_number
+        confirm_at_terminal(
+            f"This {'blocks the wallet and ' * (kind == 'takeover')}holds the money that {account} paid.", yes=yes
+        )
+        answer = _ask_about_report(
+            caller, "ReportFraud", account_number=number, kind=f"FRAUD_KIND_{kind.upper()}", **disputed
+        )
+        if answer.status:
+            raise KibubuError(refusal_text(answer.status_name, "CustomerStatus"))
+        _print_report(_get_report(caller, answer.number))
+
+
+@report.command("list")
+@click.option("--all", "every", is_flag=True, help="List all reports, newest first.")
+@click.option("--size", type=click.IntRange(1, 500), default=50, show_default=True, help="The number to list.")
+def list_reports(*, every: bool, size: int) -> None:
+    """List the reports that are open or hold money."""
+    with caller_as(OPERATOR) as caller:
+        found = _ask_about_report(caller, "ListFraudReports", all=every, page_size=size)
+    output.result("\n".join([*map(_report_line, found.reports), f"{found.total} in total"]), **fields_of(found))
+
+
+@report.command("show")
+@_NUMBER
+def show_report(number: int) -> None:
+    """Show a report and the path of its money."""
+    with caller_as(OPERATOR) as caller:
+        _print_report(_get_report(caller, number))
+
+
+@report.command()
+@_NUMBER
+@click.option("--spare", multiple=True, help="The account of an innocent recipient, whose money is released.")
+@_COMMENT
+@AS
+@YES
+def uphold(number: int, spare: tuple[str, ...], comment: str, person: str, *, yes: bool) -> None:
+    """Decide that a report is true, and renew its holds.
+
+    Without --spare, the recipients who were spared before remain spared."""
+    from cluster.operations.accounts import AccountNameError, find_account
+
+    with caller_as(person, AccountNameError) as caller:
+        before, spared = _get_report(caller, number), [find_account(caller, one).account_number for one in spare]
+        fields = {"comment": comment, "spared_accounts": spared or before.spared_accounts}
+        confirm_at_terminal(f"This upholds {_report_line(before)}.", yes=yes)
+        _print_report(
+            _ask_about_report(caller, "DecideFraudReport", number=number, state="REPORT_STATE_UPHELD", **fields).report
+        )
+
+
+@report.command("reject")
+@_NUMBER
+@_COMMENT
+@AS
+@YES
+def reject_report(number: int, comment: str, person: str, *, yes: bool) -> None:
+    """Reject a report, and release its holds."""
+    with caller_as(person) as caller:
+        confirm_at_terminal(f"This rejects {_report_line(_get_report(caller, number))}.", yes=yes)
+        _print_report(
+            _ask_about_report(
+                caller, "DecideFraudReport", number=number, state="REPORT_STATE_REJECTED", comment=comment
+            ).report
+        )
+
+
+@report.command("return")
+@_NUMBER
+@AS
+def return_held(number: int, person: str) -> None:
+    """Propose to return the held money to the victim."""
+    from cluster.operations.proposals import pending_report
+
+    with caller_as(person) as caller:
+        output.result(
+            pending_report("The return", _ask_about_report(caller, "ProposeFraudPayout", number=number).proposal_id)
+        )
+
+
+@report.command()
+@_NUMBER
+@click.option("--amount", help="The default is all that is lost and not held.")
+@AS
+def reimburse(number: int, amount: str | None, person: str) -> None:
+    """Propose to pay the victim from the operator's fund."""
+    from cluster.operations.proposals import pending_report
+
+    with caller_as(person, AmountError) as caller:
+        minor = None if amount is None else parse_amount_minor(amount, CURRENCIES[_get_report(caller, number).currency])
+        if minor == 0:
+            raise click.UsageError("--amount: must be positive")
+        answer = _ask_about_report(caller, "ProposeFraudPayout", number=number, reimburses=True, amount_minor=minor)
+        output.result(pending_report("The reimbursement", answer.proposal_id))
+
+
+def _ask_about_report(caller: Caller, method: str, **fields: Any) -> Any:
+    from kibubu.fraud_reports.v1 import fraud_reports_pb2
+
+    from kibubu_shared.admin.calls import ask_leader
+    from kibubu_shared.admin.ids import new_id
+
+    request = getattr(fraud_reports_pb2, f"{method}Request")(**fields)
+    if hasattr(request, "request_id"):
+        request.request_id = new_id()
+    return ask_leader(caller, request)
+
+
+def _get_report(caller: Caller, number: int) -> Any:
+    if not (answer := _ask_about_report(caller, "GetFraudReport", number=number)).found:
+        raise KibubuError(f"there is no fraud report {number}")
+    return answer.report
+
+
+def _amounts(one: Any, *names: str) -> str:
+    return ", ".join(f"{money(one.currency, getattr(one, f'{name}_minor'))} {name}" for name in names)
+
+
+def _report_line(one: Any) -> str:
+    what = "report {number} ({kind}, {state}) by {name} (#{account_number})".format_map(fields_of(one))
+    return f"{what}: {_amounts(one, 'disputed', 'held')}"
+
+
+def _print_report(one: Any) -> None:
+    steps = (
+        f"{'  ' * step.depth}{step.receipt} {money(one.currency, step.amount_minor)} from #{step.from_account} to "
+        f"{step.to_name} (#{step.to_account}), "
+        + ("cancelled" if step.is_cancelled else f"{money(one.currency, step.held_minor)} held")
+        for step in one.path
+    )
+    recovered = _amounts(one, "cancelled", "returned", "reimbursed")
+    totals = f"{recovered}, {money(one.currency, one.lost_minor)} not recovered"  # This includes the held money.
+    output.result("\n".join([_report_line(one), totals, *steps]), **fields_of(one))
 
 
 @click.group()
@@ -103,11 +282,16 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
     analyst's previous token. For a login with a second factor, use `kibubu console invite`.
     """
     from cluster.host.plan_state import INSTALL_BUNDLES_HINT, require_plan_folder
-    from cluster.operations import revoked_certificates
-    from kibubu_shared.admin.access.analyst_tokens import new_token, remove_analyst
+    from cluster.operations import credentials
     from kibubu_shared.admin.access.certificate_authority import CertificateError
     from kibubu_shared.admin.access.certificates import TlsPaths, issue_with_password
-    from kibubu_shared.admin.access.console_users import ANALYST, ConsoleUserError, folder_of
+    from kibubu_shared.admin.access.console_users import (
+        ANALYST,
+        ConsoleUserError,
+        folder_of,
+        new_analyst_token,
+        remove_analyst,
+    )
 
     try:
         layout = existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()
@@ -118,17 +302,17 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
         if remove:
             confirm_at_terminal(f"This ends the logins of {name} and revokes their certificate.", yes=yes)
             own = folder_of(path)
-            since = revoked_certificates.revocation_cutoff(TlsPaths(path, own / f"{name}.crt", path))
+            since = credentials.revocation_cutoff(TlsPaths(path, own / f"{name}.crt", path))
             remove_analyst(path, name)
             output.result(f"{name} may no longer log in", name=name, removed=True)
             try:
                 with caller_as(OPERATOR) as caller:
-                    output.result(revoked_certificates.revoke(caller, f"analyst/{name}", since, OPERATOR))
+                    output.result(credentials.revoke_certificate(caller, f"analyst/{name}", since, OPERATOR))
             except click.ClickException as error:
                 again = f"{command_name()} certificate revoke analyst/{name}"
                 raise click.ClickException(f"{error.message}\n  nodes still accept it; run: {again}") from error
             return
-        token = new_token(path, name)
+        token = new_analyst_token(path, name)
         issue_with_password(layout.certificates, folder_of(path), ANALYST, name, token)
         output.result(token, name=name, token=token)
     except (ConsoleUserError, CertificateError, LayoutError) as error:
@@ -204,10 +388,10 @@ def _sidecars() -> tuple[str, ...]:
 @IN_CURRENCY
 def show_thresholds(currency: str) -> None:
     """Show the current thresholds."""
-    from cluster.fraud import thresholds as settings
+    from cluster.fraud import models as settings
 
     with caller_as(OPERATOR) as caller:
-        output.result(settings.show(caller, _sidecars(), currency))
+        output.result(settings.show_thresholds(caller, _sidecars(), currency))
 
 
 @thresholds.command("set", short_help="Change thresholds, given as NAME=VALUE.")
@@ -221,12 +405,14 @@ def set_thresholds(*, currency: str, changes: tuple[str, ...], author: str, pers
 
     The change applies from the next payment, on every node. With --currency, an amount is set only for that currency.
     """
-    from cluster.fraud import thresholds as settings
+    from cluster.fraud import models as settings
 
     is_named = click.get_current_context().get_parameter_source("currency") is not ParameterSource.DEFAULT
     with caller_as(person) as caller:
         confirm_at_terminal(f"This sets {', '.join(changes)} for every payment from now on.", yes=yes)
-        output.result(settings.change(caller, changes, author or person, _sidecars(), currency, only_currency=is_named))
+        output.result(
+            settings.change_thresholds(caller, changes, author or person, _sidecars(), currency, only_currency=is_named)
+        )
 
 
 fraud.add_command(evaluate_model)
@@ -238,5 +424,5 @@ fraud.add_command(change_model)
 fraud.add_command(change_mode)
 fraud.add_command(show_impact)
 fraud.add_command(import_labels)
-fraud.add_command(fraud_reports.report)
+fraud.add_command(report)
 fraud.add_command(alias(reject, "refuse"))

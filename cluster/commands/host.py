@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from cluster import confirmation, errors, output
-from cluster.commands import host_keys
-from cluster.commands.aliases import alias
-from cluster.commands.shared_options import AS, caller_as, cluster_errors
+from cluster.commands import keys
+from cluster.commands.shared_options import AS, alias, caller_as, cluster_errors
 from cluster.environment import existing_layout
 from kibubu_shared.admin.layout import CLUSTER_VARIABLE
 
@@ -28,12 +27,12 @@ _ROOT = click.option(
 
 @click.group(
     commands=[
-        host_keys.keys,
-        host_keys.ca,
-        alias(host_keys.ca, "authority"),
-        host_keys.pin_key,
-        host_keys.master_key,
-        host_keys.rotate_master_key,
+        keys.keys,
+        keys.ca,
+        alias(keys.ca, "authority"),
+        keys.pin_key,
+        keys.master_key,
+        keys.rotate_master_key,
     ]
 )
 def host() -> None:
@@ -73,12 +72,12 @@ def make(plan_file: Path, *, is_new: bool) -> None:
 @click.option("--authority", type=_FILE, help="The CA certificates to trust, up to the root. Required the first time.")
 def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -> None:
     """Check and import the certificates that your own certificate authority (CA) has signed, and create the bundles."""
-    from cluster.host import generation, signing_requests
+    from cluster.host import certificate_signing, generation
     from cluster.host.plan import read_plan
 
     with cluster_errors():
         plan = read_plan(plan_file)
-        accepted = signing_requests.accept(plan, answers, authority)
+        accepted = certificate_signing.accept_signed(plan, answers, authority)
         output.result(f"accepted {', '.join(accepted)}", accepted=accepted)
         _report(generation.make(plan))
 
@@ -116,7 +115,7 @@ def check(root: Path) -> None:
     problem.
     """
     from cluster.host import checking
-    from cluster.host.findings import PROBLEM
+    from cluster.host.checking import PROBLEM
 
     with cluster_errors():
         findings = checking.check(root)
@@ -137,7 +136,7 @@ def begin(wait_s: int, person: str) -> None:
     It allows the new nodes to vote, creates the system accounts, and applies the plan's profile.
     """
     from cluster.host import bootstrap
-    from cluster.setup.first_accounts import SeedError
+    from cluster.setup.initial_data import SeedError
     from kibubu_shared.process.config import ConfigError
 
     if not os.environ.get(CLUSTER_VARIABLE):
@@ -156,7 +155,7 @@ def begin(wait_s: int, person: str) -> None:
 @AS
 def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
     """Revoke the certificates of a lost HOST, and create a bundle for the machine that replaces it."""
-    from cluster.host import generation, replacing
+    from cluster.host import bootstrap, generation
     from cluster.host.plan import read_plan
     from kibubu_shared.admin.calls import operator_caller
     from kibubu_shared.admin.remote_layout import read_cluster_file
@@ -164,9 +163,9 @@ def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
     with cluster_errors():
         plan = read_plan(plan_file)
         with operator_caller(read_cluster_file(plan.cluster_file), person) as caller:
-            replacing.refuse_unless_lost(plan, caller, name)
+            bootstrap.refuse_unless_lost(plan, caller, name)
             confirmation.confirm(f"This permanently revokes every certificate of {name}.", yes=yes)
-            replacing.revoke_all(plan, caller, name, person, click.echo)
+            bootstrap.revoke_all(plan, caller, name, person, click.echo)
         _report(generation.make(plan))
 
 

@@ -8,8 +8,16 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output
-from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
-from cluster.commands.table_options import ERRORS, FILE, check_lines, report_invalid_lines, table_format_options
+from cluster.commands.shared_options import (
+    AS,
+    IN_CURRENCY,
+    TABLE_ERRORS,
+    TABLE_FILE,
+    caller_as,
+    check_lines,
+    report_invalid_lines,
+    table_format_options,
+)
 from cluster.confirmation import YES, confirm_at_terminal
 from kibubu_shared.admin.vocabulary import TIER_MAX
 
@@ -18,10 +26,10 @@ if TYPE_CHECKING:
 
 
 @click.command("import", short_help="Open an account for each row of a table.")
-@FILE
+@TABLE_FILE
 @click.option("--tier", type=click.IntRange(0, TIER_MAX), help="The KYC tier for lines without one; 0 has no limits.")
 @IN_CURRENCY
-@ERRORS
+@TABLE_ERRORS
 @table_format_options
 @AS
 @YES
@@ -30,7 +38,7 @@ def import_accounts(
 ) -> None:
     """Open an account for each line of FILE, a table with the columns phone, name, tier and currency."""
     from cluster.operations import imports
-    from kibubu_shared.admin.tables.accounts import read_customers
+    from cluster.operations.imports import read_customers
     from kibubu_shared.tables.problems import TableError
 
     with caller_as(person, TableError) as caller:
@@ -45,14 +53,14 @@ def import_accounts(
 
 
 @click.command("import-labels", short_help="Import labels from a table.")
-@FILE
-@ERRORS
+@TABLE_FILE
+@TABLE_ERRORS
 @table_format_options
 @AS
 def import_labels(file: Path, errors: Path | None, saved: ReadOptions, person: str) -> None:
     """Label the payments in FILE, a table with the columns payment (id or receipt), label, source and comment."""
     from cluster.operations import imports
-    from kibubu_shared.admin.tables.labels import read_labels
+    from cluster.operations.imports import read_labels
     from kibubu_shared.tables.problems import TableError
 
     with caller_as(person, TableError) as caller:

@@ -17,10 +17,10 @@ def job() -> None:
 @AS
 def list_jobs(person: str) -> None:
     """Show each job's state, and its failures on the leader."""
-    from cluster.operations import jobs
+    from cluster.operations import documents
 
     with caller_as(person) as caller:
-        output.result(jobs.listed(caller))
+        output.result(documents.job_report(caller))
 
 
 @job.command()
@@ -28,10 +28,10 @@ def list_jobs(person: str) -> None:
 @AS
 def pause(name: str, person: str) -> None:
     """Pause a job on every node until it is resumed."""
-    from cluster.operations import jobs
+    from cluster.operations import documents
 
     with caller_as(person) as caller:
-        output.result(jobs.change(caller, name, is_paused=True))
+        output.result(documents.set_job_paused(caller, name, is_paused=True))
 
 
 @job.command()
@@ -39,7 +39,7 @@ def pause(name: str, person: str) -> None:
 @AS
 def resume(name: str, person: str) -> None:
     """Resume a paused job."""
-    from cluster.operations import jobs
+    from cluster.operations import documents
 
     with caller_as(person) as caller:
-        output.result(jobs.change(caller, name, is_paused=False))
+        output.result(documents.set_job_paused(caller, name, is_paused=False))

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from cluster import output
-from cluster.commands.api_listen import line_to_paste
+from cluster.commands.api_callbacks import line_to_paste
 from cluster.commands.shared_options import cluster_errors, usual_caller
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
@@ -23,7 +23,7 @@ _NODE = click.argument("node", type=click.Choice(NODE_IDS))
 
 
 def _clear_errors() -> contextlib.AbstractContextManager[None]:
-    from cluster.setup.first_accounts import SeedError
+    from cluster.setup.initial_data import SeedError
     from kibubu_shared.admin.nodes import processes, services
     from kibubu_shared.process.config import ConfigError
 
@@ -49,10 +49,10 @@ def up(file: Path | None, *, prometheus: bool, empty: bool) -> None:
 
     This is safe to repeat, and never overwrites a file that you edited. Without a profile, it runs the Kenyan demo.
     """
-    from cluster.operations import fraud_mode, grafana, lifecycle
-    from cluster.profile.local import choose_profile
-    from cluster.setup import demo
-    from cluster.setup.generated_files import restored_on_refusal
+    from cluster.operations import documents, lifecycle
+    from cluster.profile.files import choose_profile
+    from cluster.setup import demo, grafana
+    from cluster.setup.config_files import restored_on_refusal
     from kibubu_shared.admin.calls import operator_caller
     from kibubu_shared.admin.nodes import services
 
@@ -62,7 +62,7 @@ def up(file: Path | None, *, prometheus: bool, empty: bool) -> None:
             layout = replace(layout, currency=profile.operator.currency)
         lifecycle.up(layout, click.echo, with_prometheus=prometheus, empty=empty, with_simulator=True)
         with operator_caller(layout) as caller:
-            has_demo, mode = demo.is_there(caller), fraud_mode.read(caller)
+            has_demo, mode = demo.is_there(caller), documents.read_fraud_mode(caller)
     dashboard = grafana.up(layout, click.echo)
     if empty and has_demo:
         click.echo(
@@ -75,8 +75,8 @@ def up(file: Path | None, *, prometheus: bool, empty: bool) -> None:
 
 
 def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: str = "left out") -> None:
-    from cluster.operations import console_users, fraud_mode
-    from cluster.setup import api_edge, sandbox
+    from cluster.operations import credentials, documents
+    from cluster.setup import edges, sandbox
     from cluster.setup.config_files import operator_settings
     from kibubu_shared.admin.nodes import processes
 
@@ -94,12 +94,12 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     click.echo(f"  Prometheus  {f'http://{layout.prometheus_address}' if has_prometheus else 'left out'}")
     click.echo(f"  Grafana     {dashboard}")
     click.echo(f"  console     {layout.console_url}   (`kibubu console invite NAME --role ROLE` makes a login)")
-    names, password = console_users.demo_logins(layout)
+    names, password = credentials.demo_logins(layout)
     if names:
         click.echo(f"  its logins  {', '.join(names)}; password {password}")
-    is_show = has_demo and mode == fraud_mode.DECIDE
+    is_show = has_demo and mode == documents.DECIDE
     aside = "   (for the demo; a real cluster begins by watching)" if is_show else ""
-    click.echo(f"  fraud       {fraud_mode.MEANINGS[mode]}{aside}")
+    click.echo(f"  fraud       {documents.FRAUD_MODE_MEANINGS[mode]}{aside}")
     click.echo(f"  state       {layout.home}")
     if has_demo:
         _print_demo(layout, code)
@@ -110,15 +110,14 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
         click.echo(f"  curl -s {url} --data-urlencode 'query=kibubu:transfers:rate1m'")
     if has_demo and layout.has_simulator:
         _print_rails(layout)
-    if has_api and api_edge.has_sandbox(layout):
+    if has_api and edges.has_sandbox(layout):
         click.echo(f"\nAs a business (key {sandbox.KEY_ID}, secret {sandbox.SECRET}; docs/integrate/README.md):")
         click.echo(f"open http://{layout.edge_address}/phone, paste this, and enter Wanjiku's PIN there.")
         click.echo(f"  {line_to_paste(layout)}")
 
 
 def _print_rails(layout: Layout) -> None:
-    from cluster.setup.demo import CUSTOMERS
-    from cluster.setup.localising import local_phone, local_units
+    from cluster.setup.demo import CUSTOMERS, local_phone, local_units
 
     url, phone = f"http://{layout.simulator_address}", local_phone(CUSTOMERS[0].value)
     click.echo("\nThe simulator plays airtime, bills, a bank and other wallets (docs/operate/connector.md).")
@@ -130,8 +129,7 @@ def _print_rails(layout: Layout) -> None:
 
 def _print_demo(layout: Layout, code: str) -> None:
     from cluster.operations.lifecycle import menu_of
-    from cluster.setup.demo import AGENTS, CUSTOMERS
-    from cluster.setup.localising import local_phone, local_units
+    from cluster.setup.demo import AGENTS, CUSTOMERS, local_phone, local_units
     from kibubu_client.phones import national
     from ussd_edge.menu.journeys import SEND
 
@@ -227,7 +225,7 @@ def start(node: str) -> None:
 @click.argument("nodes", nargs=-1)
 def restart(nodes: tuple[str, ...], command: str, *, rolling: bool) -> None:
     """Restart nodes without failing a request. A leader first transfers its leadership to another node."""
-    from kibubu_shared.admin.nodes import rolling_restart
+    from kibubu_shared.admin.nodes import services
 
     if rolling == bool(nodes):
         raise click.ClickException("name the nodes, or pass --rolling for all of them")
@@ -235,5 +233,5 @@ def restart(nodes: tuple[str, ...], command: str, *, rolling: bool) -> None:
         layout = existing_layout()
         if unknown := [node for node in nodes if node not in layout.node_ids]:
             raise click.BadParameter(f"{unknown[0]!r} is not one of {', '.join(layout.node_ids)}", param_hint="NODES")
-        rolling_restart.restart(layout, caller, nodes or layout.node_ids, click.echo, command)
+        services.rolling_restart(layout, caller, nodes or layout.node_ids, click.echo, command)
     output.result(restarted=nodes or layout.node_ids)

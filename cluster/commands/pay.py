@@ -1,17 +1,18 @@
-"""Defines `kibubu pay`, which makes a payment with the payer's PIN, and the commands that stop or reverse payments."""
+"""Defines `kibubu pay` (with the payer's PIN), `transfer` (by an operator), and the commands that stop or reverse."""
 
 from __future__ import annotations
 
 import click
 
 from cluster import output
-from cluster.commands.aliases import alias
-from cluster.commands.secret import HOW, SECRET
-from cluster.commands.shared_options import AMOUNT, AS, ID, IN_CURRENCY, caller_as
-from cluster.confirmation import YES, ask_to, confirm, will_ask
-from cluster.errors import repeatable_with
+from cluster.commands.shared_options import AMOUNT, AS, ID, IN_CURRENCY, SECRET, SECRET_HELP, alias, caller_as
+from cluster.confirmation import YES, ask_to, confirm, confirm_at_terminal, will_ask
+from cluster.errors import refused, repeatable_with
+from cluster.output import fields_of
+from kibubu_client.currencies import currency_of_ledger
 from kibubu_shared.admin import progress
-from kibubu_shared.admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
+from kibubu_shared.admin.money import money, parse_amount_minor
+from kibubu_shared.admin.vocabulary import CODE_OPERATOR, PAYMENT_KINDS, REPEAT_MINUTES_MAX, STATUS_OK, STATUS_WAITS
 
 
 @click.command()
@@ -21,7 +22,7 @@ from kibubu_shared.admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
 @click.argument("amount_minor", metavar="[AMOUNT]", type=AMOUNT, default=None, required=False)
 @click.option(
     "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
-    help=f"The payer's PIN. The command prompts for it unless KIBUBU_PIN is set. {HOW}",
+    help=f"The payer's PIN. The command prompts for it unless KIBUBU_PIN is set. {SECRET_HELP}",
 )  # fmt: skip
 @click.option("--reference", default="", help="The account number for a bill payment, or a note for a bank.")
 @click.option("--institution", default="", help="The ID of the biller, the bank or the other provider.")
@@ -30,7 +31,7 @@ from kibubu_shared.admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
     default="",
     help="The receipt or ID of the payment to reverse, refund or redeem, or of the request to pay.",
 )
-@click.option("--secret", type=SECRET, envvar="KIBUBU_SECRET", default="", help=f"The voucher's secret. {HOW}")
+@click.option("--secret", type=SECRET, envvar="KIBUBU_SECRET", default="", help=f"The voucher's secret. {SECRET_HELP}")
 @click.option("--to", "to", default="", help="For a remittance: the receiver's currency.")
 @click.option("--id", "payment_id", type=ID, help="The idempotency key (32 hex digits). Reuse it to retry safely.")
 @click.option("--answer", default="", help="The answer to a step-up challenge, with --id. Otherwise you are prompted.")
@@ -131,8 +132,12 @@ def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None
 @click.command()
 @click.argument("agent")
 @click.argument("customer")
-@click.option("--id-number", type=SECRET, prompt="ID number", help=f"The number on the customer's document. {HOW}")
-@click.option("--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=f"The agent's PIN. {HOW}")
+@click.option(
+    "--id-number", type=SECRET, prompt="ID number", help=f"The number on the customer's document. {SECRET_HELP}"
+)
+@click.option(
+    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=f"The agent's PIN. {SECRET_HELP}"
+)
 @IN_CURRENCY
 def check_id(agent: str, customer: str, id_number: str, pin: str, currency: str) -> None:
     """Check a customer's ID for a withdrawal.
@@ -151,7 +156,7 @@ def check_id(agent: str, customer: str, id_number: str, pin: str, currency: str)
 @click.argument("amount_minor", metavar="[AMOUNT]", type=AMOUNT, default=None, required=False)
 @click.option("--remove", is_flag=True, help="Remove the limit, after the same wait as for a higher one.")
 @click.option(
-    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=f"The customer's PIN. {HOW}"
+    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=f"The customer's PIN. {SECRET_HELP}"
 )
 @IN_CURRENCY
 def own_limit(customer: str, amount_minor: int | None, pin: str, currency: str, *, remove: bool) -> None:
@@ -244,3 +249,69 @@ def _decide(payment: str, person: str, *, release: bool, yes: bool) -> None:
 
 
 reversal.add_command(alias(reject, "refuse"))
+
+
+@click.command(short_help="Move money directly between two accounts.")
+@click.argument("debit")
+@click.argument("credit")
+@click.argument("amount_minor", metavar="AMOUNT")  # Parsed later, in the currency of DEBIT.
+@click.option("--id", "transfer_id", type=ID, help="The idempotency key (32 hex digits). Reuse it to retry safely.")
+@click.option("--bank-reference", help="Issue or redeem float for this bank reference, which can be used only once.")
+@AS
+@YES
+def transfer(
+    debit: str, credit: str, amount_minor: str, transfer_id: bytes | None, bank_reference: str | None, person: str, *,
+    yes: bool,
+) -> None:  # fmt: skip
+    """Move AMOUNT from DEBIT to CREDIT (phone numbers, till:..., system:..., #number), in the currency of DEBIT.
+
+    Say why with --reason. A debit of a customer, an agent or a business gets a receipt, and both parties get an SMS.
+    With --bank-reference, either DEBIT or CREDIT must be the issuance account, such as system:KES/issuance.
+    """
+    from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+
+    from cluster.operations import payments, proposals
+    from cluster.operations.accounts import find_account
+    from kibubu_shared.admin.ids import new_id
+    from kibubu_shared.admin.reports.books import party_text
+
+    raw_id = transfer_id or new_id()
+    with caller_as(person) as caller:
+        debit_account, credit_account = find_account(caller, debit), find_account(caller, credit)
+        currency = currency_of_ledger(debit_account.ledger)
+        moved_minor = parse_amount_minor(amount_minor, currency)
+        request = ledger_pb2.Transfer(
+            id=raw_id,
+            debit_account=debit_account.account_number,
+            credit_account=credit_account.account_number,
+            amount_minor=moved_minor,
+            ledger=debit_account.ledger,
+            code=CODE_OPERATOR,
+        )
+        parties = f"from {party_text(debit_account)} to {party_text(credit_account)}"
+        confirm_at_terminal(f"This moves {money(currency.letters, moved_minor)} {parties}.", yes=yes)
+        output.result(id=raw_id, amount_minor=moved_minor, currency=currency.letters)
+        with repeatable_with(raw_id.hex()):
+            if bank_reference is not None:
+                output.result(
+                    payments.move_float(caller, raw_id, debit_account, credit_account, moved_minor, bank_reference)
+                )
+                return
+            answer = caller.leader(
+                lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers,
+                ledger_pb2.CreateTransfersRequest(transfers=[request]),
+            )
+    result = answer.results[0]
+    if result.status == STATUS_WAITS:
+        output.result(proposals.pending_report(money(currency.letters, moved_minor), answer.proposal_id))
+        return
+    if result.status != STATUS_OK:
+        raise refused(result.status_name, "Status", moves_money=True)
+    receipt = next(iter(answer.receipts), "")
+    output.result(
+        f"{currency.letters} {currency.plain(moved_minor)} moved at position {result.position}; {debit} has "
+        f"{currency.plain(result.debit_balance_minor)}, {credit} has {currency.plain(result.credit_balance_minor)}"
+        + (f"; receipt {receipt}" if receipt else ""),
+        receipt=receipt or None,
+        **fields_of(result),
+    )

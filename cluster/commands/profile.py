@@ -38,7 +38,7 @@ def init(
 
     KE, TZ, UG, GH, NG and SN have sample prices and limits. Any other country gets placeholders.
     """
-    from cluster.profile import samples
+    from cluster.profile import files
     from cluster.profile.reading import ProfileError, profile_of
 
     if not (country and brand):
@@ -46,7 +46,7 @@ def init(
     with expected(OSError):
         try:
             operator = operator_of(brand, country.upper(), currency.upper(), time_zone)
-            text = samples.new_profile(operator, service_code, customer_care, reference_amount or 0)
+            text = files.new_profile(operator, service_code, customer_care, reference_amount or 0)
             profile_of(text, file)
             file.parent.mkdir(parents=True, exist_ok=True)
             with file.open("x", encoding="utf-8") as opened:
@@ -56,7 +56,7 @@ def init(
             raise click.UsageError(f"--{field.replace('_', '-')}:{rule}") from error
         except FileExistsError as error:
             raise click.ClickException(f"{error.filename} exists already, and was not changed") from error
-    figures = "samples" if samples.has_sample(operator) else "placeholders"
+    figures = "samples" if files.has_sample(operator) else "placeholders"
     output.result(
         f"wrote {file} for {brand} in {operator.country}, with {operator.currency}\n"
         f"Its prices and limits are {figures}. Edit them, and try the result: {command_name()} up --profile {file}",
@@ -73,7 +73,7 @@ def profile() -> None:
 @_FILE
 def check(file: Path) -> None:
     """Check the profile in FILE, by default profile.toml. This needs no cluster and changes nothing."""
-    from cluster.profile.checking import check_profile
+    from cluster.profile.files import check_profile
     from cluster.profile.reading import ProfileError, read_profile
 
     with expected(ProfileError):
@@ -96,9 +96,9 @@ def apply(file: Path, overwrite: tuple[str, ...], person: str, *, accept_unusual
     are settings of the processes, which this command does not change.
     """
     from cluster.operations.profiles import apply_profile
-    from cluster.profile.checking import check_profile
+    from cluster.profile.files import check_profile
     from cluster.profile.reading import ProfileError, read_profile
-    from cluster.setup.first_accounts import SeedError
+    from cluster.setup.initial_data import SeedError
 
     with caller_as(person, ProfileError, SeedError) as caller:
         found = read_profile(file)

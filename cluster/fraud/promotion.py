@@ -7,10 +7,10 @@ from pathlib import Path
 
 from cluster.fraud import models
 from cluster.fraud.history import ClusterLog
-from cluster.operations import fraud_mode
+from cluster.operations import documents
 from fraud.commands import read_ledger
-from fraud.ledger.labelling import FRAUDS_MIN
-from fraud.ledger.model_comparison import compare_models
+from fraud.ledger.impact import compare_models
+from fraud.ledger.store import FRAUDS_MIN
 from fraud.model import Model, ModelError, load_model
 from fraud.paysim.errors import DataError
 from kibubu_client.errors import KibubuError
@@ -54,8 +54,8 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
     models.load(caller, layout, folder, as_challenger=False)
     models.keep(layout, folder, model.sha256)
     models.start_with_champion(caller, layout)
-    if fraud_mode.read(caller) == fraud_mode.WATCH:
-        say(str(fraud_mode.change(caller, fraud_mode.DECIDE, OPERATOR).text))
+    if documents.read_fraud_mode(caller) == documents.WATCH:
+        say(str(documents.change_fraud_mode(caller, documents.DECIDE, OPERATOR).text))
 
 
 def _is_better(caller: Caller, layout: Layout, model: Model, history: Path, say: Say) -> bool:

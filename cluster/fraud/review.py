@@ -9,8 +9,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from cluster.json_fields import fields_of
-from cluster.output import Report
+from cluster.output import Report, fields_of
 from fraud.words import ANSWERS, WORDS, words_of_question
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of

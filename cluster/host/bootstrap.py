@@ -1,4 +1,4 @@
-"""Implements `kibubu host begin`, which lets new nodes vote, creates the system accounts and applies the profile.
+"""Implements `kibubu host begin` and `replace`, which bring new hosts into service and revoke a lost host's access.
 
 Every node must first issue a ticket, which only a node without a ledger does (node/servicers/admin.py). The
 tickets are saved before any is used, so an interrupted initialisation can be resumed.
@@ -13,19 +13,19 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from msgspec.structs import replace
 
-from cluster.host.plan import profile_of_cluster
+from cluster.host.plan import OWN, Plan, profile_of_cluster
 from cluster.host.plan_state import RECORD, read_record, write_record
 from cluster.host.services import HostError
-from cluster.operations import fraud_mode
+from cluster.operations import credentials, documents
 from cluster.operations.profiles import apply_profile
-from cluster.setup import system_accounts
+from cluster.setup import initial_data
 from kibubu_client.errors import KibubuError
 from kibubu_client.operator import current_operator
+from kibubu_shared.admin.access.certificates import tls_paths
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.ids import fixed_id
 from kibubu_shared.admin.layout import Layout
-from kibubu_shared.admin.nodes.diagnosis import node_statuses, wait_for_healthy_nodes
-from kibubu_shared.admin.nodes.health import node_status, wait_healthy
+from kibubu_shared.admin.nodes.health import node_status, node_statuses, wait_for_healthy_nodes, wait_healthy
 from kibubu_shared.admin.progress import Say
 
 WELL_TIMEOUT_S = 60.0
@@ -52,12 +52,12 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
             _call(layout, caller, node_id, ticket)
     if left := wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S, say):
         raise HostError(f"{'; '.join(map(str, left))}; run the same command again to continue")
-    if not system_accounts.are_there(caller, layout.currency):
-        say(str(fraud_mode.change(caller, fraud_mode.WATCH, layout.person).text))
+    if not initial_data.has_system_accounts(caller, layout.currency):
+        say(str(documents.change_fraud_mode(caller, documents.WATCH, layout.person).text))
         say(_require_second_approver(caller, layout.person))
     if profile:
         apply_profile(profile, caller, say)
-    system_accounts.seed_currency(caller, layout.currency)
+    initial_data.seed_currency(caller, layout.currency)
     write_record(layout.home, replace(record, tickets={}, has_begun=True))
 
 
@@ -97,3 +97,32 @@ def _ticket_of(layout: Layout, caller: Caller, node_id: str) -> bytes:
 def _call(layout: Layout, caller: Caller, node_id: str, ticket: bytes) -> admin_pb2.BeginResponse:
     request = admin_pb2.BeginRequest(node_ids=layout.node_ids, ticket=ticket)
     return caller.one(layout.api_address(node_id), lambda c: admin_pb2_grpc.AdminServiceStub(c).Begin, request)
+
+
+def refuse_unless_lost(plan: Plan, caller: Caller, host: str) -> None:
+    """Raise HostError if the host is unknown or its node still answers.
+
+    Revoking a healthy host's certificates while another host is lost would stop all payments.
+    """
+    if host not in plan.file.hosts:
+        raise HostError(f"HOST: must be one of {', '.join(plan.file.hosts)}, is {host!r}")
+    if host in plan.hosts_of("node") and node_status(caller, plan.address(host, "node", "api")) is not None:
+        raise HostError(f"the node of {host} answers, so it is not lost; to replace it anyway, stop it first")
+
+
+def revoke_all(plan: Plan, caller: Caller, host: str, person: str, say: Say) -> None:
+    """Revoke all certificates of a host.
+
+    The plan's own CA reissues them now; for an external CA, `make` writes requests.
+    """
+    for service in plan.services_of(host):
+        paths = tls_paths(plan.certificates, service.role, host)
+        if not paths.cert.exists():
+            continue
+        since = credentials.revocation_cutoff(paths)
+        say(credentials.revoke_certificate(caller, f"{service.role}/{host}", since, person))
+        if plan.file.authority == OWN:
+            credentials.replace_certificate(paths, service.role, host)
+        else:
+            paths.key.unlink(missing_ok=True)
+            paths.cert.unlink()

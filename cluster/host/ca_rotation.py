@@ -15,12 +15,11 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from cluster.host import signing_requests
-from cluster.host.certificate_rules import is_usable_root
-from cluster.host.keys_in_use import KeysInUse, read_keys_in_use, require
+from cluster.host import certificate_signing
+from cluster.host.certificate_signing import is_usable_root, read_certificates
+from cluster.host.keys import KeysInUse, read_keys_in_use, require_keys_in_use
 from cluster.host.plan import EXTERNAL, OWN, Plan
 from cluster.host.services import HostError
-from cluster.host.signing_requests import read_certificates
 from kibubu_client.certificates import authority_id, caller_id, signers_of
 from kibubu_shared.admin.access import certificate_authority, certificates, console_users
 from kibubu_shared.admin.access.certificates import tls_paths
@@ -145,7 +144,7 @@ class CaRotation:
         waiting = [one for one in holders if not self._is_new(one)]
         for one in waiting:
             if self._plan.file.authority != OWN:
-                signing_requests.request(self._plan, one.role, one.name)
+                certificate_signing.signing_request(self._plan, one.role, one.name)
             elif one not in self._planned:
                 certificates.reissue(self._folder, one.cert, one.role, one.name)
             elif one.cert.exists():
@@ -164,7 +163,7 @@ class CaRotation:
             troubles = [f"{one} {one.trouble}" for one in found if one.trouble]
             return troubles or next(filter(None, (rule(found) for rule in rules)), [])
 
-        require(obstacles, self._wait_s, _CUTS_OFF)
+        require_keys_in_use(obstacles, self._wait_s, _CUTS_OFF)
 
     def _distrusting(self, found: list[KeysInUse]) -> list[str]:
         behind = (one for one in found if not self._new_ids <= set(one.authorities))

@@ -12,18 +12,16 @@ from pathlib import Path
 import tomli_w
 from msgspec.structs import replace
 
-from cluster.host import scraping
-from cluster.host import signing_requests as requests
+from cluster.host import certificate_signing as requests
+from cluster.host import service_files
 from cluster.host.bundle import Bundle, Manifest, digests_of, pack, unpack
 from cluster.host.ca_rotation import is_under_way
 from cluster.host.keys import master_key_of, require_hsm_settings
-from cluster.host.plan import OWN, Plan
-from cluster.host.plan_rules import check_rules
+from cluster.host.plan import OWN, Plan, check_rules
 from cluster.host.plan_state import PlanState, put, read_record, write_record
-from cluster.host.service_files import configuration, files_of
+from cluster.host.service_files import PRIVILEGED_PORT_MAX, configuration, files_of, system_files
 from cluster.host.services import HostError
-from cluster.host.units import PRIVILEGED_PORT_MAX, system_files
-from cluster.profile.checking import check_profile
+from cluster.profile.files import check_profile
 from kibubu_shared.admin.access.certificate_authority import folder_lock
 from kibubu_shared.admin.access.certificates import (
     ensure_certificates,
@@ -61,11 +59,13 @@ def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
         if plan.file.authority == OWN:
             ensure_certificates(plan.certificates, _to_keep_good(plan))
         else:
-            made.requests = requests.write(plan)
+            made.requests = requests.write_requests(plan)
         if all(tls_paths(plan.certificates, *one).cert.exists() for one in plan.certified):
             files = {plan.bundle_file(host): _packed(plan, host, record) for host in plan.file.hosts}
             made.written = [path for path, content in (files | _of_staff(plan)).items() if put(path, content)]
-            made.written += [path for path, content in scraping.files_of(plan).items() if put(path, content, 0o644)]
+            made.written += [
+                path for path, content in service_files.monitoring_files(plan).items() if put(path, content, 0o644)
+            ]
     return made
 
 

@@ -11,13 +11,11 @@ from pathlib import Path
 from cryptography import x509
 
 from cluster.host.bundle import MANIFEST, Bundle, Manifest, digest, encoded, installed
-from cluster.host.service_files import CA, MASTER_KEY, PIN_KEY
+from cluster.host.service_files import CA, MASTER_KEY, PIN_KEY, SYSUSERS, TMPFILES
 from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, Service, under
-from cluster.host.units import SYSUSERS, TMPFILES
 from kibubu_shared.admin.access.certificate_authority import trusted, write_atomically
 from kibubu_shared.admin.access.certificates import INDEX_KEY
-from kibubu_shared.process.master_key_file import master_fingerprints_in
-from kibubu_shared.process.pin_key_file import fingerprints_in
+from kibubu_shared.process.key_formats import master_fingerprints_in, pin_fingerprints_in
 
 SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
 
@@ -126,7 +124,7 @@ def _is_another_key(path: Path, here: Path, content: bytes) -> bool:
     if path != NODE.etc / PIN_KEY:
         return False
     try:
-        return fingerprints_in(here.read_bytes()) != fingerprints_in(content)  # Either file may be wrapped.
+        return pin_fingerprints_in(here.read_bytes()) != pin_fingerprints_in(content)  # Either file may be wrapped.
     except ValueError:
         return True
 

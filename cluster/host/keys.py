@@ -1,23 +1,116 @@
-"""Implements `kibubu host keys`, `pin-key`, `master-key` and `rotate-master-key`, which compare and add keys."""
+"""Compares, adds and rotates a cluster's keys, and reads from their metrics which keys the running processes use."""
 
 from __future__ import annotations
 
+import re
 import secrets
+import time
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass, field
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-from cluster.host.keys_in_use import KeysInUse, read_keys_in_use, require
+from cluster.host.certificate_signing import read_certificates
 from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record
 from cluster.host.services import HostError
-from cluster.host.signing_requests import read_certificates
 from kibubu_client.certificates import NODE, authority_id, signers_of
 from kibubu_shared.admin.access.certificate_authority import folder_lock, trusted
 from kibubu_shared.admin.access.certificates import PIN_KEY_BYTES, tls_paths
 from kibubu_shared.admin.access.key_wrapping import KeyFolder
 from kibubu_shared.admin.layout import Layout
-from kibubu_shared.process.master_key_file import MASTER_KEY_BYTES, master_fingerprints_in
-from kibubu_shared.process.pin_key_file import fingerprint_of, fingerprints_in
-from kibubu_shared.process.wrapped_key_file import KeyKind
+from kibubu_shared.process.key_formats import (
+    MASTER_KEY_BYTES,
+    MASTER_KEY_METRIC,
+    PIN_KEY_METRIC,
+    ROTATING_METRIC,
+    KeyKind,
+    fingerprint_of,
+    master_fingerprints_in,
+    pin_fingerprints_in,
+)
+
+# Reads from their metrics which CAs, PIN keys and master key the running processes use.
+#
+# The files on a host prove nothing, because a process may have refused to load them.
+
+ANSWER_S_MAX, ANSWER_BYTES_MAX = 10.0, 16 << 20
+_POLL_S = 0.3
+
+
+@dataclass(frozen=True, slots=True)
+class KeysInUse:
+    host: str
+    service: str
+    role: str
+    failure: str = ""  # Why the process could not be examined.
+    # For each trusted CA: whether it signed this certificate.
+    authorities: dict[str, bool] = field(default_factory=dict)
+    pin_keys: dict[str, bool] = field(default_factory=dict)  # For each PIN key held: whether it is in force.
+    refused_settings: tuple[str, ...] = ()  # The settings whose files it refused to load.
+    callers: tuple[tuple[str, str], ...] = ()  # Each caller's ID and CA.
+    master_key: str = ""  # The fingerprint of a node's newest master key, if it has one.
+    is_master_key_rotating: bool | None = None  # None if the process cannot rotate a master key.
+
+    def __str__(self) -> str:
+        return f"{self.service} on {self.host}"
+
+    @property
+    def signers(self) -> set[str]:
+        return {authority for authority, has_signed in self.authorities.items() if has_signed}
+
+    @property
+    def trouble(self) -> str:
+        if self.refused_settings:
+            return f"has refused its files of {', '.join(self.refused_settings)}; its log says why"
+        return self.failure
+
+
+def read_keys_in_use(plan: Plan, without: Collection[str] = ()) -> list[KeysInUse]:
+    """Return the keys in use by every process that has a certificate, except on the hosts in `without`."""
+    processes = [(host, one.name, one.role) for host, one in plan.processes() if one.role and host not in without]
+    with ThreadPoolExecutor(len(processes) or 1) as threads:
+        return list(threads.map(lambda one: _of_process(plan, *one), processes))
+
+
+def require_keys_in_use(find_obstacles: Callable[[], list[str]], wait_s: float, advice: str) -> None:
+    """Wait until there are no obstacles, or raise HostError after `wait_s`. Processes take a second to reload files."""
+    end_s = time.monotonic() + wait_s
+    while obstacles := find_obstacles():
+        if time.monotonic() >= end_s:
+            raise HostError("\n  ".join([advice, *obstacles]))
+        time.sleep(_POLL_S)
+
+
+def metrics_at(address: str) -> str:
+    with closing(HTTPConnection(address, timeout=ANSWER_S_MAX)) as connection:
+        connection.request("GET", "/metrics")
+        return connection.getresponse().read(ANSWER_BYTES_MAX).decode(errors="replace")
+
+
+def _of_process(plan: Plan, host: str, service: str, role: str) -> KeysInUse:
+    address = plan.address(host, service, "metrics")
+    try:
+        text = metrics_at(address)
+    except (OSError, HTTPException) as error:
+        return KeysInUse(host, service, role, f"does not answer at {address}: {error}")
+    authorities = {labels["authority"]: is_set for labels, is_set in _samples(text, "kibubu_authority_info")}
+    rotating = re.search(rf"^{ROTATING_METRIC} ([01])", text, re.MULTILINE)
+    return KeysInUse(
+        host, service, role, "" if authorities else "runs an older release: upgrade it", authorities,
+        {labels["key"]: is_set for labels, is_set in _samples(text, PIN_KEY_METRIC)},
+        tuple(labels["setting"] for labels, is_set in _samples(text, "kibubu_file_refused") if is_set),
+        tuple((labels["caller"], labels["authority"]) for labels, _ in _samples(text, "kibubu_caller_info")),
+        next((labels["key"] for labels, _ in _samples(text, MASTER_KEY_METRIC)), ""),
+        rotating[1] == "1" if rotating else None,
+    )  # fmt: skip
+
+
+def _samples(text: str, metric: str) -> Iterator[tuple[dict[str, str], bool]]:
+    for labels, value in re.findall(rf"^{metric}{{(.*)}} ([01])", text, re.MULTILINE):
+        yield dict(re.findall(r'(\w+)="([^"]*)"', labels)), value == "1"
 
 
 def described(one: KeysInUse) -> str:
@@ -54,7 +147,9 @@ def add_pin_key(plan: Plan, wait_s: float) -> str:
             nodes = (one for one in read_keys_in_use(plan) if one.role == NODE)
             return [f"{one} {why}" for one in nodes if (why := one.trouble or _of_pin_key(one, newest))]
 
-        require(obstacles, wait_s, "no new PIN key was made: first every node must use this folder's PIN key")
+        require_keys_in_use(
+            obstacles, wait_s, "no new PIN key was made: first every node must use this folder's PIN key"
+        )
         KeyFolder(plan.folder).add(KeyKind.PIN, successor)
     return fingerprint_of(successor)
 
@@ -95,7 +190,9 @@ def add_master_key(plan: Plan, wait_s: float) -> str:
 
     with folder_lock(plan.master_key_file.parent):
         if not master_key_of(plan):
-            require(obstacles, wait_s, "no master key was created: every node must be running, and have none yet")
+            require_keys_in_use(
+                obstacles, wait_s, "no master key was created: every node must be running, and have none yet"
+            )
             _append_master_key(plan.folder)
         return master_key_of(plan)
 
@@ -119,7 +216,7 @@ def rotate_master_key(plan: Plan, wait_s: float) -> str:
         if any(one.master_key in held[:-1] for one in nodes()):
             return held[-1]
         advice = "no new master key was made: first every node must use this folder's master key"
-        require(lambda: [f"{one} {why}" for one in nodes() if (why := obstacle(one))], wait_s, advice)
+        require_keys_in_use(lambda: [f"{one} {why}" for one in nodes() if (why := obstacle(one))], wait_s, advice)
         return _append_master_key(plan.folder)
 
 
@@ -180,6 +277,6 @@ def _of_pin_key(one: KeysInUse, newest: str) -> str:
 
 def _newest_pin_key(plan: Plan) -> str:
     try:
-        return fingerprints_in(plan.pin_key_file.read_bytes())[-1]
+        return pin_fingerprints_in(plan.pin_key_file.read_bytes())[-1]
     except ValueError as error:
         raise HostError(f"{plan.pin_key_file} {error}") from error

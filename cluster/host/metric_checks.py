@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.host import releases
-from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
+from cluster.host.checking import PROBLEM, WARNING, Finding, or_ok
 
 BACKUP_AGE_S_MAX = 48 * 3_600
 CHECKED_BACKUP_AGE_S_MAX = 3 * 3_600

@@ -1,15 +1,17 @@
-"""Stores a cluster's state in the plan's folder, so that keys are created and the cluster is initialised only once."""
+"""Stores in the plan's folder what must be created only once, and the fraud models that the bundles deliver."""
 
 from __future__ import annotations
 
+import hashlib
+import shutil
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 
-from cluster.host.services import HostError
+from cluster.host.services import SERVICES, HostError
 from kibubu_shared.admin.access.certificate_authority import write_atomically
-from kibubu_shared.admin.layout import Layout
+from kibubu_shared.admin.layout import PORT_BASE_DEFAULT, Layout
 
 RECORD = "record.json"
 INSTALL_BUNDLES_HINT = "run `kibubu host make`, and install the bundles"
@@ -54,3 +56,34 @@ def put(path: Path, content: bytes, mode: int = 0o600) -> bool:
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_atomically(path, content, mode)
     return True
+
+
+_MODEL_FILES = ("model.cbm", "card.json")
+_NAME_DIGITS = 16
+_OFFERED = Path("models/offered")
+
+
+def model_place(model: Path) -> str:
+    """Return the model's path relative to the sidecar's folder on a host."""
+    digest = hashlib.sha256(b"".join((model / name).read_bytes() for name in _MODEL_FILES))
+    return f"models/{digest.hexdigest()[:_NAME_DIGITS]}"
+
+
+def model_in_use(home: Path) -> Path:
+    layout = Layout(home, PORT_BASE_DEFAULT)
+    return layout.own_fraud_model if layout.own_fraud_model.exists() else layout.fraud_model_dir
+
+
+def offer_model(home: Path, model: Path) -> Path:
+    """Include the model in the next bundles, and return the path that it will have on a host."""
+    on_host = SERVICES["fraud"].etc / model_place(model)
+    copy = home / _OFFERED / on_host.name
+    copy.mkdir(parents=True, exist_ok=True)
+    for name in _MODEL_FILES if not copy.samefile(model) else ():
+        shutil.copyfile(model / name, copy / name)
+    return on_host
+
+
+def models_for_bundles(home: Path) -> dict[str, Path]:
+    places = {model_place(model): model for model in (model_in_use(home), *sorted((home / _OFFERED).glob("*")))}
+    return {f"{place}/{name}": model / name for place, model in places.items() for name in _MODEL_FILES}

@@ -1,14 +1,17 @@
-"""Generates each service's folder in /etc/kibubu: its configuration, and only the secrets that it needs."""
+"""Generates the services' files: configuration with only the secrets needed, systemd units, and monitoring files."""
 
 from __future__ import annotations
 
+from collections.abc import Container, Sequence
 from pathlib import Path
 
-from cluster.host import models
+from cluster.host import plan_state
 from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record
-from cluster.host.services import HostError, Service
+from cluster.host.services import DATA, ETC, NODE, PROGRAM, SERVICES, UNITS, HostError, Service
 from cluster.host.settings import Values, explained, is_within, setting_for
+from cluster.setup.config_files import PROMETHEUS_SOURCES
+from cluster.setup.grafana import DASHBOARD
 from kibubu_shared.admin.access.certificates import INDEX_KEY, tls_paths
 from kibubu_shared.admin.layout import LOOPBACK
 
@@ -68,7 +71,7 @@ def _planned(plan: Plan, host: str, service: Service) -> Values:
         case "node":
             return _of_node(plan, host) | {"data_dir": str(service.data)}
         case "fraud":
-            return {"model_dir": models.place_of(models.in_use(plan.folder))}
+            return {"model_dir": plan_state.model_place(plan_state.model_in_use(plan.folder))}
         case "edge":
             has_one_store = len(plan.hosts_of("edge")) == 1 or "sessions.redis_url" in plan.own_settings(host, "edge")
             is_strict = has_one_store and read_record(plan.folder).has_safe_defaults
@@ -128,7 +131,7 @@ def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
         case "edge":
             sources[_SESSION_KEY] = plan.session_key_file
         case "fraud":
-            sources |= models.for_bundles(plan.folder)
+            sources |= plan_state.models_for_bundles(plan.folder)
         case "review":
             keys = plan.pin_key_file.parent
             sources[INDEX_KEY] = keys / INDEX_KEY
@@ -137,3 +140,191 @@ def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
             ]
             sources |= {str(path.relative_to(keys)): path for path in sorted(logins)}
     return sources
+
+
+SYSUSERS = Path("/etc/sysusers.d/kibubu.conf")
+TMPFILES = Path("/etc/tmpfiles.d/kibubu.conf")
+_CONSOLE = SERVICES["review"]
+_UNIT_HEAD = "# Made by `kibubu host make`. Changes of your own belong in a drop-in: `systemctl edit`.\n"
+# Started inside its folder, Python resolves the release's real path. A running service therefore imports nothing from
+# the next release when `host use` moves the link.
+_PYTHON = f"/usr/bin/env -C {PROGRAM} bin/python"
+_SANDBOX = """\
+UMask=0077
+# A core dump would hold PINs and keys.
+LimitCORE=0
+CapabilityBoundingSet=
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=yes
+PrivateTmp=yes
+PrivateDevices=yes
+PrivateUsers=yes
+ProtectClock=yes
+ProtectControlGroups=yes
+ProtectHostname=yes
+ProtectKernelLogs=yes
+ProtectKernelModules=yes
+ProtectKernelTunables=yes
+ProtectProc=invisible
+RemoveIPC=yes
+LockPersonality=yes
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
+RestrictNamespaces=yes
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+SystemCallArchitectures=native
+SystemCallFilter=@system-service
+SystemCallFilter=~@privileged
+SystemCallErrorNumber=EPERM
+# Numba compiles the ledger's rules and the model's trees into memory, and runs them there.
+MemoryDenyWriteExecute=no
+"""
+PRIVILEGED_PORT_MAX = 1_023
+_PRIVILEGED_PORT = """\
+# It listens on a port below 1024, for which no capability counts in a user namespace of its own.
+PrivateUsers=no
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+"""
+_BACKUP_TIMER = f"""{_UNIT_HEAD}[Unit]
+Description=Kibubu backup, every hour
+
+[Timer]
+OnCalendar=hourly
+RandomizedDelaySec=10min
+Persistent=yes
+
+[Install]
+WantedBy=timers.target
+"""
+
+
+def system_files(services: Sequence[Service], on_privileged_ports: Container[Service] = ()) -> dict[Path, str]:
+    files = {
+        UNITS / f"{one.user}.service": _unit(one) + (_PRIVILEGED_PORT if one in on_privileged_ports else "")
+        for one in services
+    }
+    if NODE in services:
+        files |= {UNITS / "kibubu-backup.service": _backup_unit(), UNITS / "kibubu-backup.timer": _BACKUP_TIMER}
+    if _CONSOLE in services:
+        name = "kibubu-console-backup"
+        files |= {UNITS / f"{name}.service": _console_backup_unit(), UNITS / f"{name}.timer": _BACKUP_TIMER}
+    return files | {
+        UNITS / "kibubu.target": _target(services),
+        SYSUSERS: "".join(f'u {one.user} - "Kibubu {one.title}" {one.data}\n' for one in services),
+        TMPFILES: f"d {ETC} 0755 root root\nd {DATA} 0755 root root\n" + "".join(map(_folders, services)),
+    }
+
+
+def _folders(service: Service) -> str:
+    return f"d {service.etc} 0750 root {service.user}\nd {service.data} 0700 {service.user} {service.user}\n"
+
+
+def _identity(service: Service) -> str:
+    return f"""User={service.user}
+Group={service.user}
+CacheDirectory=kibubu/{service.name}
+Environment=KIBUBU_CACHE=/var/cache/kibubu/{service.name} PYTHONUNBUFFERED=1 OPENBLAS_NUM_THREADS=1
+StateDirectoryMode=0700"""
+
+
+def _unit(service: Service) -> str:
+    return f"""{_UNIT_HEAD}[Unit]
+Description=Kibubu {service.title}
+Wants=network-online.target
+After=network-online.target time-sync.target
+PartOf=kibubu.target
+# Units stop in reverse order, so `systemctl stop kibubu.target` returns only when this service has ended.
+After=kibubu.target
+
+[Service]
+Type=exec
+ExecStart={_PYTHON} -m {service.module} --config {service.config_file}
+ExecReload=/bin/kill -HUP $MAINPID
+SyslogIdentifier={service.user}
+Restart=on-failure
+RestartSec=3
+# A reload ends a process that is still importing, and systemd would take that for a clean end.
+RestartForceExitStatus=SIGHUP
+# 70: it has stopped itself, and somebody must read why.
+RestartPreventExitStatus=70
+LimitNOFILE=65536
+StateDirectory=kibubu/{service.name}
+{_identity(service)}
+{_SANDBOX}"""
+
+
+def _backup_unit() -> str:
+    return f"""{_UNIT_HEAD}[Unit]
+Description=Kibubu backup
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+Type=oneshot
+EnvironmentFile={ETC}/backup.env
+ExecStart={_PYTHON} -m node.backups --config {NODE.config_file} --work {DATA}/backup store
+SyslogIdentifier=kibubu-backup
+Nice=10
+ReadWritePaths={NODE.data} -/var/backups/kibubu
+StateDirectory=kibubu/backup
+{_identity(NODE)}
+{_SANDBOX}"""
+
+
+def _console_backup_unit() -> str:
+    """Return the unit. It has its own repository, so that the console's user never holds the key to the ledger's."""
+    return f"""{_UNIT_HEAD}[Unit]
+Description=Kibubu backup of the console
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+Type=oneshot
+EnvironmentFile={ETC}/console-backup.env
+ExecStart={_PYTHON} -m console.maintenance --config {_CONSOLE.config_file} store
+SyslogIdentifier=kibubu-console-backup
+Nice=10
+ReadWritePaths=-/var/backups/kibubu-console
+StateDirectory=kibubu/{_CONSOLE.name}
+{_identity(_CONSOLE)}
+{_SANDBOX}"""
+
+
+def _target(services: Sequence[Service]) -> str:
+    return f"""{_UNIT_HEAD}[Unit]
+Description=Kibubu's services on this host
+Wants={" ".join(f"{service.user}.service" for service in services)}
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+_MONITORING_HEAD = """# Made by `kibubu host make`. Use it as it is, or take its rules and jobs into your own.
+global:
+  scrape_interval: 5s
+  evaluation_interval: 5s
+rule_files:
+  - "*.rules.yml"
+scrape_configs:
+"""
+
+
+def monitoring_files(plan: Plan) -> dict[Path, bytes]:
+    folder = plan.folder / "prometheus"
+    jobs = "".join(_scrape_job(plan, service) for service in SERVICES.values() if plan.hosts_of(service.name))
+    rules = {folder / path.name: path.read_bytes() for path in sorted(PROMETHEUS_SOURCES.glob("*.rules.yml"))}
+    dashboard = {plan.folder / "grafana" / DASHBOARD.name: DASHBOARD.read_bytes()}
+    return {folder / "prometheus.yml": (_MONITORING_HEAD + jobs).encode(), **rules, **dashboard}
+
+
+def _scrape_job(plan: Plan, service: Service) -> str:
+    # Each job has its own interval, so that it keeps it when it is copied into another Prometheus.
+    lines = [f"  - job_name: {service.job}", "    scrape_interval: 5s", "    static_configs:"]
+    for host in plan.hosts_of(service.name):
+        lines.append(f'      - targets: ["{plan.address(host, service.name, "metrics")}"]')
+        if service is NODE:
+            lines.append(f'        labels: {{node: "{host}"}}')
+    return "\n".join(lines) + "\n"

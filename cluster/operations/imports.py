@@ -1,13 +1,15 @@
-"""Imports accounts and fraud labels from a table, after checking them against the ledger.
+"""Reads tables of accounts and of fraud labels, checks them against the ledger, and imports them.
 
 Existing entries are skipped, so an interrupted import can simply be repeated.
 """
 
 from __future__ import annotations
 
+import re
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -21,13 +23,106 @@ from kibubu_shared.admin import progress
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.ids import ID_BYTES, new_id
 from kibubu_shared.admin.status_texts import refusal_text
-from kibubu_shared.admin.tables.accounts import TIER, Customer
-from kibubu_shared.admin.tables.columns import PHONE, refuse_doubles
-from kibubu_shared.admin.tables.labels import PAYMENT, Label
-from kibubu_shared.admin.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
-from kibubu_shared.tables.header import folded
+from kibubu_shared.admin.tables.columns import (
+    CURRENCY,
+    NAME_TITLES,
+    NOTE_TITLES,
+    PHONE,
+    TIER_TITLES,
+    phone,
+    refuse_doubles,
+)
+from kibubu_shared.admin.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, TIER_MAX, AccountKind
+from kibubu_shared.tables import values
+from kibubu_shared.tables.header import Column, folded, spellings
 from kibubu_shared.tables.problems import quoted
-from kibubu_shared.tables.table import Line, Table
+from kibubu_shared.tables.table import AS_FOUND, Line, ReadOptions, Table, read_table
+
+NAME_BYTES_MAX = 64
+_NAME, TIER = Column("name", f"customer name, {NAME_TITLES}", is_needed=True), Column("tier", TIER_TITLES)
+
+
+class Customer(NamedTuple):
+    msisdn: str
+    name: str
+    tier: int
+    currency: str
+
+
+def read_customers(
+    path: Path, currency: str, tier: int | None, saved: ReadOptions = AS_FOUND
+) -> tuple[Table, list[tuple[Line, Customer]]]:
+    """Return the table and its valid lines. `currency` and `tier` are defaults for empty cells. Raises TableError."""
+    table = read_table(path, (PHONE, _NAME, TIER, CURRENCY), saved)
+    read = [(line, _customer(table, line, currency, tier)) for line in table.lines]
+    refuse_doubles(table, PHONE, ((line, (one.msisdn, one.currency)) for line, one in read if one.msisdn))
+    refused = table.refused()
+    return table, [(line, one) for line, one in read if line.number not in refused]
+
+
+def _customer(table: Table, line: Line, currency: str, tier: int | None) -> Customer:
+    currency = table.value(line, CURRENCY, values.currency) or currency
+    msisdn, name = phone(table, line, currency), table.text(line, _NAME)
+    if not 0 < len(name.encode()) <= NAME_BYTES_MAX or not name.isprintable():
+        table.refuse(line, _NAME, f"1 to {NAME_BYTES_MAX} bytes that can be printed, is {quoted(name)}")
+    if table.text(line, TIER):
+        tier = table.value(line, TIER, lambda text: values.whole(text, 0, TIER_MAX))
+    elif tier is None:  # an empty cell must not open an account without limits
+        table.refuse(line, TIER, "missing: write it here, or pass --tier for all lines without one")
+    return Customer(msisdn or "", name, tier or 0, currency)
+
+
+COMMENT_LETTERS_MAX = 500
+PAYMENT = Column(
+    "payment",
+    "payment id, transaction id, receipt, risiti, malipo, reçu, paiement, rasit, rìsíìtì, recibo, pagamento",
+    is_needed=True,
+)
+_LABEL = Column(
+    "label", "verdict, fraud, is fraud, uamuzi, ulaghai, étiquette, fraude, hukunci, ìdájọ́, rótulo", is_needed=True
+)
+_SOURCE, _COMMENT = Column("source", "chanzo, tushe, orísun, fonte"), Column("comment", NOTE_TITLES)
+_LABELS = {
+    "fraud": spellings("yes, true, ulaghai, ndiyo, fraude, oui, vrai, zamba, jìbìtì, sim, verdadeiro"),
+    "honest": spellings(
+        "no, false, not fraud, halali, hapana, honnête, non, faux, halal, olóòótọ́, honesto, não, falso"
+    ),
+}
+_NUMBERED = {"1": "fraud", "1.0": "fraud", "0": "honest", "0.0": "honest"}
+_SOURCES = {
+    "customer_report": spellings("customer"),
+    "confirmed": spellings("analyst, verdict"),
+    "reversal": spellings(""),
+}
+_ID_OR_RECEIPT = re.compile(r"[0-9A-F]{32}|[0-9A-Z]{10}")
+
+
+class Label(NamedTuple):
+    payment: str  # 32 hexadecimal digits, or a receipt
+    label: str
+    source: str
+    comment: str
+
+
+def read_labels(path: Path, saved: ReadOptions = AS_FOUND) -> tuple[Table, list[tuple[Line, Label]]]:
+    """Return the table and its valid lines. Raises TableError."""
+    table = read_table(path, (PAYMENT, _LABEL, _SOURCE, _COMMENT), saved)
+    read = [(line, _label(table, line)) for line in table.lines]
+    refused = table.refused()
+    return table, [(line, one) for line, one in read if line.number not in refused]
+
+
+def _label(table: Table, line: Line) -> Label:
+    named, comment = table.text(line, PAYMENT), table.text(line, _COMMENT)
+    payment = named.upper().replace("-", "").replace(" ", "")
+    if not _ID_OR_RECEIPT.fullmatch(payment):
+        table.refuse(line, PAYMENT, f"must be a receipt or 32 hexadecimal digits, is {quoted(named)}")
+    if len(comment) > COMMENT_LETTERS_MAX or not comment.isprintable():
+        table.refuse(line, _COMMENT, f"at most {COMMENT_LETTERS_MAX} letters that can be printed")
+    label = table.value(line, _LABEL, lambda text: _NUMBERED.get(text) or values.choice(text, _LABELS))
+    source = table.value(line, _SOURCE, lambda text: values.choice(text, _SOURCES))
+    return Label(payment, label or "", source or "customer_report", comment)
+
 
 PAGE_ACCOUNTS = 500
 Customers = Sequence[tuple[Line, Customer]]

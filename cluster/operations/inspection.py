@@ -16,8 +16,7 @@ from kibubu_shared.admin import progress
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.nodes import processes
-from kibubu_shared.admin.nodes.diagnosis import has_not_begun
-from kibubu_shared.admin.nodes.health import node_status
+from kibubu_shared.admin.nodes.health import has_not_begun, node_status
 
 # A node is given about ten times the usual duration to verify its ledger.
 VERIFY_S, VERIFY_ENTRY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 10e-3, 50e-6, 500e-6

@@ -6,23 +6,14 @@ import contextlib
 import shutil
 from collections.abc import Callable, Collection, Mapping
 
-from cluster.operations import console_users, fraud_mode
+from cluster.operations import credentials, documents
 from cluster.operations.profiles import apply_profile, preview_profile
 from cluster.packages import ensure_packages
-from cluster.profile.local import profile_of_home
+from cluster.profile.files import profile_of_home
 from cluster.profile.reading import Profile, ProfileError
-from cluster.setup import (
-    api_edge,
-    demo,
-    demo_products,
-    partners,
-    sandbox,
-    simulator,
-    system_accounts,
-)
+from cluster.setup import demo, edges, initial_data, products, sandbox
 from cluster.setup.config_files import operator_settings, prepare
-from cluster.setup.encryption import wait_until_encrypting
-from cluster.setup.first_documents import has_document
+from cluster.setup.initial_data import has_document, wait_until_encrypting
 from kibubu_client.channels import NODE
 from kibubu_client.errors import InvalidRequestError, KibubuError
 from kibubu_client.operator import current_operator
@@ -45,8 +36,14 @@ from kibubu_shared.admin.layout import (
     Layout,
 )
 from kibubu_shared.admin.nodes import processes
-from kibubu_shared.admin.nodes.diagnosis import wait_for_healthy_nodes
-from kibubu_shared.admin.nodes.health import answers_http, checks, node_status, proves_role, wait_healthy
+from kibubu_shared.admin.nodes.health import (
+    answers_http,
+    checks,
+    node_status,
+    proves_role,
+    wait_for_healthy_nodes,
+    wait_healthy,
+)
 from kibubu_shared.admin.nodes.services import ClusterError, addresses, start_service
 from kibubu_shared.admin.progress import Say
 from kibubu_shared.process import extras
@@ -87,18 +84,18 @@ def up(
     if layout.is_new:
         layout.simulator_secret_file.unlink(missing_ok=True)
         if is_new_demo and with_simulator:
-            simulator.switch_on(layout)
+            edges.switch_on_simulator(layout)
     profile = profile_of_home(layout)
     prepare(layout, say)
     if profile and seed and has_ledger:
         _check_with_ledger(layout, profile, say)
     if layout.has_simulator:
-        simulator.prepare(layout, say)
+        edges.prepare_simulator(layout, say)
     prometheus = with_prometheus and _prometheus_program(say) is not None
     left_out = ({PROMETHEUS} if not prometheus else set()) | ({SMS, REVIEW} if not with_sms else set())
     # Only the ledger records whether it has a sandbox. The edge starts together with the nodes, using a best guess.
     with_api = with_sms if with_api is None else with_api
-    if not (with_api and _prepare_api_edge(layout, say, with_sandbox=is_new_demo or api_edge.has_sandbox(layout))):
+    if not (with_api and _prepare_api_edge(layout, say, with_sandbox=is_new_demo or edges.has_sandbox(layout))):
         left_out.add(API)
     names = [name for name in layout.services if name not in left_out]
     for name in names:
@@ -118,11 +115,11 @@ def up(
         if API in names:
             _finish_api_edge(layout, caller, say, seed=seed)
         if seed and layout.has_simulator and demo.is_there(caller):
-            partners.seed(layout, caller)
+            products.seed_partners(layout, caller)
             if not profile:
-                demo_products.seed_qr_codes(caller, menu_of(layout).poster_keys())
-                demo_products.seed_savings_and_orders(caller)
-                demo_products.seed_overdraft(caller)
+                products.seed_qr_codes(caller, menu_of(layout).poster_keys())
+                products.seed_savings_and_orders(caller)
+                products.seed_overdraft(caller)
         for ailment in wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):
             say(str(ailment))
     _demand_roles_once_proved(layout, say)
@@ -158,12 +155,14 @@ def menu_of(layout: Layout) -> MenuLayout:
 
 def begin_ledger(caller: Caller, *, empty: bool) -> None:
     """Create the initial accounts of a cluster without a profile."""
-    if system_accounts.first_currency(caller) not in ("", CURRENCY) and not system_accounts.are_there(caller, CURRENCY):
+    if initial_data.first_currency(caller) not in ("", CURRENCY) and not initial_data.has_system_accounts(
+        caller, CURRENCY
+    ):
         raise ClusterError(f"this ledger is not in {CURRENCY}, so it needs its profile: `kibubu up --profile FILE`")
     if _begin_as_demo(caller, empty=empty):
         demo.seed(caller)
     else:
-        system_accounts.seed(caller)
+        initial_data.seed_system_accounts(caller)
 
 
 def begin_with_profile(caller: Caller, profile: Profile, say: Say, *, empty: bool) -> None:
@@ -179,7 +178,7 @@ def begin_with_profile(caller: Caller, profile: Profile, say: Say, *, empty: boo
     apply_profile(profile, caller, say, seed=seed)
     if not had_overdraft and has_document(caller, "overdraft") and demo.is_there(caller):
         with contextlib.suppress(InvalidRequestError):  # The terms may begin on a later day.
-            demo_products.give_limits(caller, profile.documents["overdraft"]["limit_max_minor"])
+            products.give_overdraft_limits(caller, profile.documents["overdraft"]["limit_max_minor"])
 
 
 def _begin_as_demo(caller: Caller, *, empty: bool) -> bool:
@@ -188,15 +187,15 @@ def _begin_as_demo(caller: Caller, *, empty: bool) -> bool:
     A ledger that started without demo customers never gets them, because a later `kibubu up` must not add accounts with
     a publicly known PIN to a real ledger.
     """
-    has_begun, has_demo = system_accounts.are_there(caller, current_operator().currency), demo.is_there(caller)
+    has_begun, has_demo = initial_data.has_system_accounts(caller, current_operator().currency), demo.is_there(caller)
     if not has_begun and not has_demo:
-        fraud_mode.change(caller, fraud_mode.WATCH if empty else fraud_mode.DECIDE, OPERATOR)
+        documents.change_fraud_mode(caller, documents.WATCH if empty else documents.DECIDE, OPERATOR)
     return has_demo or not (empty or has_begun)
 
 
 def _begin_demo_logins(layout: Layout, caller: Caller, say: Say) -> None:
     try:
-        console_users.seed_demo(layout, caller)
+        credentials.seed_demo_users(layout, caller)
     except (KibubuError, CertificateError, ConsoleUserError) as error:
         say(f"console: demo logins are left out: {error}")
 
@@ -207,7 +206,7 @@ def _prepare_api_edge(layout: Layout, say: Say, *, with_sandbox: bool) -> bool:
     Return False if no certificate can be issued.
     """
     try:
-        if api_edge.prepare(layout, say, with_sandbox=with_sandbox):
+        if edges.prepare_api_edge(layout, say, with_sandbox=with_sandbox):
             processes.stop(layout.pid_file(API))
     except CertificateError as error:
         say(f"{'sandbox' if with_sandbox else API}: left out, since it has no certificate: {error}")

@@ -14,12 +14,12 @@ from kibubu.customers.v1 import personal_data_pb2 as pb
 from kibubu.customers.v1.personal_data_pb2_grpc import PersonalDataServiceStub
 from kibubu.payments.v1.payments_pb2 import PaymentKind
 
-from cluster.json_fields import enum_name, fields_of, json_line
 from cluster.operations.accounts import find_account
+from cluster.output import enum_name, fields_of, json_line
 from kibubu_client.currencies import CURRENCIES, Currency
 from kibubu_shared.admin import progress
 from kibubu_shared.admin.calls import Caller
-from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement
+from kibubu_shared.admin.reports.customer_statement import CustomerStatement
 
 Export = dict[str, Any]  # as in the JSON output
 _EPOCH_DAY = date(1970, 1, 1)

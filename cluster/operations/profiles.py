@@ -17,11 +17,9 @@ from datetime import UTC, datetime
 import tomli_w
 from kibubu.config.v1 import config_pb2 as pb
 
-from cluster.profile.products import for_products
-from cluster.profile.reading import DATE_FIELDS, Content, Profile
-from cluster.setup import savings, system_accounts
-from cluster.setup.first_accounts import FirstAccount, create_accounts, look_up
-from cluster.setup.first_documents import ask_once_upgraded
+from cluster.profile.reading import DATE_FIELDS, Content, Profile, for_products
+from cluster.setup import initial_data, products
+from cluster.setup.initial_data import FirstAccount, ask_once_upgraded, create_accounts, look_up
 from kibubu_client.country_clock import Clock
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import InvalidRequestError, KibubuError
@@ -61,7 +59,7 @@ def apply_profile(
     _store(profile, caller, tiers, puts.get(tiers.kind), say)
     seed()
     _open_accounts(profile, caller)
-    if "savings" in puts and (proposal_id := savings.open_system_accounts(caller, profile.operator.currency)[1]):
+    if "savings" in puts and (proposal_id := products.open_savings_accounts(caller, profile.operator.currency)[1]):
         say(f"savings: the bank's account needs a second approver: kibubu proposal approve {proposal_id} --as NAME")
     for step in others:
         _store(profile, caller, step, puts.get(step.kind), say)
@@ -86,7 +84,7 @@ def preview_profile(
 
 def _check_ledger(profile: Profile, caller: Caller) -> bool:
     """Refuse a ledger of another country or currency. Return whether the ledger is still without accounts."""
-    currency = system_accounts.first_currency(caller)
+    currency = initial_data.first_currency(caller)
     stamped = _last_stamped(caller, _document(caller, "tiers", "tiers"))
     profile.check_place(_country_in(stamped) if stamped else "", currency)
     return not currency
@@ -221,11 +219,11 @@ def _tax_accounts(profile: Profile) -> list[FirstAccount]:
 
 
 def _open_accounts(profile: Profile, caller: Caller) -> None:
-    if not system_accounts.are_there(caller, profile.operator.currency):
-        system_accounts.seed_currency(caller, profile.operator.currency)
+    if not initial_data.has_system_accounts(caller, profile.operator.currency):
+        initial_data.seed_currency(caller, profile.operator.currency)
     accounts, currency = _tax_accounts(profile), CURRENCIES[profile.operator.currency]
     if "protection" in profile.documents:
-        handle = f"{currency.letters}/{system_accounts.REIMBURSEMENTS}"
+        handle = f"{currency.letters}/{initial_data.REIMBURSEMENTS}"
         accounts.append(
             FirstAccount("Fraud reimbursements", "system", handle, AccountKind.SUSPENSE, ledger=currency.number)
         )

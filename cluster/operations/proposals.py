@@ -7,8 +7,7 @@ from datetime import UTC, datetime
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.json_fields import fields_of
-from cluster.output import Report
+from cluster.output import Report, fields_of
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.command_name import command_name

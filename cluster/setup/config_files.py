@@ -1,20 +1,32 @@
-"""Writes the configuration of every process of a local cluster: TOML for Kibubu's, and YAML for Prometheus."""
+"""Writes a local cluster's configuration files and keys. It keeps the user's edits and never replaces a lost key."""
 
 from __future__ import annotations
 
 import json
+import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
 import tomli_w
 
-from cluster.profile.local import STANDARD_MENU, profile_of_home
-from cluster.setup.generated_files import write_config
-from cluster.setup.keys import ensure_local_master_key, ensure_local_pin_key
-from cluster.setup.localising import is_kenya, local_phone
-from kibubu_shared.admin.access.certificates import ensure_certificates, ensure_index_key, ensure_session_key, tls_paths
+from cluster.profile.files import STANDARD_MENU, link_profile, profile_of_home
+from cluster.profile.reading import ProfileError
+from cluster.setup.demo import is_kenya, local_phone
+from kibubu_shared.admin.access.certificate_authority import CertificateError
+from kibubu_shared.admin.access.certificates import (
+    ensure_certificates,
+    ensure_index_key,
+    ensure_master_key,
+    ensure_pin_key,
+    ensure_session_key,
+    tls_paths,
+)
 from kibubu_shared.admin.access.key_wrapping import HSM_FILE, read_hsm_settings
+from kibubu_shared.admin.atomic_file import atomic_path
 from kibubu_shared.admin.layout import (
     API,
     CLUSTER_ID,
@@ -24,15 +36,132 @@ from kibubu_shared.admin.layout import (
     LOOPBACK,
     NODE_IDS,
     OPERATOR,
+    PROJECT_ROOT,
     PROMETHEUS,
     REVIEW,
     SMS,
     Layout,
 )
 from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.nodes.services import process_environment
 from kibubu_shared.admin.progress import Say
+from kibubu_shared.process.key_formats import MASTER_KEY_SETTING
 from kibubu_shared.process.saved_text import text_of
 from kibubu_shared.process.settings import host_and_port
+
+# Writes a local cluster's configuration files without losing the user's edits.
+#
+# The folder `generated` holds the checksum of what was last written to each file. A file with other content has been
+# edited. It stays, and the generated text goes beside it as NAME.new.
+
+
+def write_config(layout: Layout, name: str, text: str, say: Say = lambda _: None) -> bool:
+    """Write a service's configuration unless the user has edited it. Return whether the file changed."""
+    file, new = layout.config_file(name), text.encode()
+    record, offered = layout.home / "generated" / name, file.with_name(f"{file.name}.new")
+    old = file.read_bytes() if file.exists() else None
+    if old is not None and old != new:
+        if not record.exists():  # Releases up to 0.3.0 kept no checksums, and rewrote the files at every start.
+            _write(copy := file.with_name(f"{file.name}.old"), old)
+            say(f"{file} is from an earlier release and was rewritten; any edits of yours are in {copy.name}")
+        elif _checksum(old) not in record.read_bytes():
+            _write(offered, new)
+            say(f"kept {file}, which you edited; merge {offered.name} into it, or delete it to have it rewritten")
+            return False
+        _write(record, _checksum(old) + _checksum(new))  # An interruption may leave either text.
+    _write(file, new)
+    _write(record, _checksum(new))
+    offered.unlink(missing_ok=True)
+    return old != new
+
+
+@contextmanager
+def restored_on_refusal(layout: Layout) -> Iterator[None]:
+    """Restore an existing home's configuration and its link to the profile if the block raises ProfileError.
+
+    Some mistakes show only in the ledger, and its nodes need their configuration before they can be asked.
+    """
+
+    def files() -> set[Path]:
+        return {file for name in ("config", "generated") for file in layout.home.glob(f"{name}/*") if file.is_file()}
+
+    before = {file: file.read_bytes() for file in files()}
+    linked = layout.profile_link.readlink() if layout.profile_link.is_symlink() else None
+    try:
+        yield
+    except ProfileError:
+        if before:
+            for file, content in before.items():
+                _write(file, content)
+            for file in files() - before.keys():
+                file.unlink()
+            link_profile(layout, linked)
+        raise
+
+
+def _checksum(content: bytes) -> bytes:
+    return f"{sha256(content).hexdigest()}\n".encode()
+
+
+def _write(path: Path, content: bytes) -> None:
+    if not path.exists() or path.read_bytes() != content:
+        path.parent.mkdir(exist_ok=True, mode=0o700)
+        with atomic_path(path) as partial:
+            partial.write_bytes(content)
+
+
+_LEDGERS = ("raft", "ledger", "snapshots")  # The folders of node/storage/data_folder.py. An empty disk has lost+found.
+
+
+def ensure_local_pin_key(layout: Layout) -> None:
+    """Create the PIN key if it is missing.
+
+    Raises CertificateError if a ledger exists, as all its PINs would then fail.
+    """
+    path = layout.pin_key_file
+    if not path.exists() and any(_has_ledger(layout, node_id) for node_id in NODE_IDS):
+        raise CertificateError(
+            f"{path} is missing, and the PINs in the ledger are made with it: bring it back from where copies of keys "
+            f"are kept. If none is left, make another: (umask 277; head -c 32 /dev/urandom > {path}); "
+            "then each customer needs a new PIN"
+        )
+    ensure_pin_key(path)
+
+
+def ensure_local_master_key(layout: Layout) -> None:
+    """Create the master key for a new cluster, or for one that has never had a master key.
+
+    Raises CertificateError if the key is missing and a ledger may be encrypted with it.
+    """
+    path = layout.master_key_file
+    if not path.exists() and any(_has_ledger(layout, one) and _may_be_encrypted(layout, one) for one in NODE_IDS):
+        raise CertificateError(
+            f"{path} is missing, and the personal data in the ledger is encrypted with it. Restore the file from "
+            "your copy of the keys. A new master key cannot decrypt that data, so none was created. If no "
+            "copy is left, see docs/operate/encryption.md"
+        )
+    ensure_master_key(path)
+
+
+def _may_be_encrypted(layout: Layout, node_id: str) -> bool:
+    """Return whether the node has run with a master key, or has a ledger from elsewhere that names one."""
+    config, ledger = layout.config_file(node_id), layout.data_dir(node_id) / "ledger"
+    if config.exists() and f"\n{MASTER_KEY_SETTING} = " in config.read_text(encoding="utf-8"):
+        return True
+    # A running node has no master key, because its configuration names none.
+    if not (ledger / "data.mdb").exists() or processes.find_process(layout.pid_file(node_id)):
+        return False
+    done = subprocess.run(
+        [layout.python, "-m", "node.backup", "master-key", ledger],
+        cwd=PROJECT_ROOT, env=process_environment(), capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    return bool(done.stdout.strip())  # A node reports an unreadable ledger itself, and refuses a wrong key.
+
+
+def _has_ledger(layout: Layout, node_id: str) -> bool:
+    """Return whether the node has a ledger, including a restored one that it has not started with yet."""
+    return any((layout.data_dir(node_id) / name).exists() for name in _LEDGERS)
+
 
 FRAUD_DEADLINE_MS = 250  # Generous, because all processes of a local cluster share one machine.
 SERVICE_CODE = "*384*100#"

@@ -15,10 +15,9 @@ from kibubu.business.v1.common_pb2 import Credential, Party
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.json_fields import name_in
-from cluster.setup.demo import DEMO_PIN
-from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, handles_of, look_up
-from cluster.setup.localising import local_account, local_minor, local_phone
+from cluster.output import name_in
+from cluster.setup.demo import DEMO_PIN, local_account, local_minor, local_phone
+from cluster.setup.initial_data import FirstAccount, SeedError, create_accounts, handles_of, look_up
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import current_operator
 from kibubu_client.records import pack_transfer, replies_from_bytes

@@ -13,11 +13,10 @@ from msgspec import Meta
 from yarl import URL
 
 from connectors.adapter import Adapter, BaseUrl, ListeningTable, MakeAdapter, Result
-from connectors.fspiop import jws
-from connectors.fspiop.endpoints import routes_of
+from connectors.fspiop import link
 from connectors.fspiop.link import VERSIONS, Link, LinkSettings
 from connectors.fspiop.messages import FSP_ID_PATTERN
-from connectors.fspiop.payee import Payee
+from connectors.fspiop.payee import Payee, routes_of
 from connectors.fspiop.payer import Payer
 from connectors.leader_link import LeaderLink
 from connectors.provider_http import Answer, ProviderHttp, Request
@@ -83,9 +82,9 @@ class FspiopTable(ListeningTable, frozen=True, kw_only=True, tag="fspiop"):
         return LinkSettings(
             url=URL(self.url),
             fsp_id=self.fsp_id,
-            signing_key=jws.private_key_in(self.signing_key_file, f"{key}.signing_key_file"),
+            signing_key=link.private_key_in(self.signing_key_file, f"{key}.signing_key_file"),
             partner_fsp_id=self.partner_fsp_id,
-            public_keys={one: jws.public_key_in(files[one], f"{key}.public_key_files.{one}") for one in files},
+            public_keys={one: link.public_key_in(files[one], f"{key}.public_key_files.{one}") for one in files},
             other_connectors=tuple(map(URL, self.other_connectors)),
             verifies_signatures=self.verify_signatures,
             version=self.version,

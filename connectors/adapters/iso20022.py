@@ -21,7 +21,7 @@ from yarl import URL
 from connectors.adapter import Adapter, ListeningTable, MakeAdapter, Result, unknown
 from connectors.iso20022 import reading
 from connectors.iso20022.documents import DOCUMENT_BYTES_MAX, Document, MessageError, parse, text_at
-from connectors.iso20022.notifications import Deposit, hold, read_deposits
+from connectors.iso20022.reading import Deposit, hold, read_deposits
 from connectors.iso20022.writing import Holder, Original, Status, Writer, is_agent_id, new_id, original_of
 from connectors.leader_link import LeaderLink
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request

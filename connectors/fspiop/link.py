@@ -1,5 +1,7 @@
 """Exchanges FSPIOP messages with one partner: signs, authenticates, and pairs each request with its callback.
 
+Signatures are JWS with RS256, and are verified over the bytes that were received.
+
 FSPIOP answers a request with an empty 202, and later with a PUT to the resource or to its `/error`. Every message goes
 to the configured URL, and never to an address from a message.
 """
@@ -13,17 +15,92 @@ import time
 from collections.abc import Callable, Collection, Coroutine, Mapping
 from dataclasses import dataclass
 from email.utils import formatdate, parsedate_to_datetime
+from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
 from aiohttp import web
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
+from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
+from msgspec import Struct, field
 from yarl import URL
 
-from connectors.fspiop import jws
-from connectors.fspiop.messages import Code, Error, ErrorInformation, Message, encode
+from connectors.fspiop.messages import Code, Error, ErrorInformation, Message, base64url, encode, from_base64url
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request, read_json
 from kibubu_client.errors import KibubuError
+from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.settings import secret_in
+
+JWS_ALGORITHM = "RS256"
+KEY_BITS_MIN = 2_048
+
+
+class ProtectedHeader(Struct, frozen=True, omit_defaults=True):
+    """The headers that a signature covers."""
+
+    alg: str
+    method: str = field(name="FSPIOP-HTTP-Method")
+    uri: str = field(name="FSPIOP-URI")
+    source: str = field(name="FSPIOP-Source")
+    destination: str = field(name="FSPIOP-Destination", default="")
+    date: str = field(name="Date", default="")
+
+
+class _Signature(Struct, rename="camel"):
+    protected_header: str
+    signature: str
+
+
+def sign_jws(key: RSAPrivateKey, protected: ProtectedHeader, body: bytes) -> str:
+    """Return the value of the header FSPIOP-Signature."""
+    header = base64url(encode(protected))
+    signature = key.sign(f"{header}.{base64url(body)}".encode(), PKCS1v15(), hashes.SHA256())
+    return encode(_Signature(header, base64url(signature))).decode()
+
+
+def verify_jws(key: RSAPublicKey, header: str, body: bytes) -> ProtectedHeader | None:
+    """Return the signed headers, or None unless `header` is this key's signature of them and of the body."""
+    given = read_json(header.encode(errors="replace"), _Signature)
+    if given is None:
+        return None
+    signed = f"{given.protected_header}.{base64url(body)}".encode()
+    try:
+        key.verify(from_base64url(given.signature) or b"", signed, PKCS1v15(), hashes.SHA256())
+    except InvalidSignature:
+        return None
+    protected = read_json(from_base64url(given.protected_header) or b"", ProtectedHeader)
+    return protected if protected is not None and protected.alg == JWS_ALGORITHM else None
+
+
+def private_key_in(file: Path, key: str) -> RSAPrivateKey:
+    """Return the signing key in the file that the setting `key` names. Raises ConfigError."""
+    try:
+        found = load_pem_private_key(secret_in(file, key), None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        found = None
+    if not isinstance(found, RSAPrivateKey) or found.key_size < KEY_BITS_MIN:
+        raise ConfigError(f"{key}: {file}: must hold an RSA private key of at least 2048 bits, in PEM, unencrypted")
+    return found
+
+
+def public_key_in(file: Path, key: str) -> RSAPublicKey:
+    """Return the public key in the file, which may be a certificate. Raises ConfigError."""
+    try:
+        pem = file.read_bytes()
+        is_certificate = b"BEGIN CERTIFICATE" in pem
+        found = x509.load_pem_x509_certificate(pem).public_key() if is_certificate else load_pem_public_key(pem)
+    except OSError as error:
+        raise ConfigError(f"{key}: {file}: {error.strerror}") from error
+    except (ValueError, UnsupportedAlgorithm):
+        found = None
+    if not isinstance(found, RSAPublicKey) or found.key_size < KEY_BITS_MIN:
+        raise ConfigError(f"{key}: {file}: must hold an RSA public key or certificate of at least 2048 bits, in PEM")
+    return found
+
 
 TASKS_MAX = 2_000  # requests that have got their 202 and not yet their callback
 CALLBACK_PAUSES_S = (0.5, 1.0, 2.0, 4.0)  # before each further attempt to deliver a callback
@@ -129,8 +206,8 @@ class Link:
             headers["FSPIOP-Destination"] = destination
         body = None if message is None else encode(message)
         if body is not None:
-            protected = jws.Protected(jws.ALGORITHM, method, path, self.settings.fsp_id, destination, date)
-            signature = jws.sign(self.settings.signing_key, protected, body)
+            protected = ProtectedHeader(JWS_ALGORITHM, method, path, self.settings.fsp_id, destination, date)
+            signature = sign_jws(self.settings.signing_key, protected, body)
             headers |= {"FSPIOP-HTTP-Method": method, "FSPIOP-URI": path, "FSPIOP-Signature": signature}
         return Request(method, self.settings.url / path[1:], headers, body)
 
@@ -151,7 +228,7 @@ class Link:
             or not self.settings.verifies_signatures
         ):
             return Inbound(source, path, body, 0, version)
-        signed = jws.verify(self.settings.public_keys[source], headers.get("FSPIOP-Signature", ""), body)
+        signed = verify_jws(self.settings.public_keys[source], headers.get("FSPIOP-Signature", ""), body)
         if signed is None:
             raise refusal(Code.INVALID_SIGNATURE, "FSPIOP-Signature must be the source's RS256 signature of the body")
         is_for_us = signed.destination in ("", self.settings.fsp_id)

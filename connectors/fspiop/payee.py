@@ -1,4 +1,7 @@
-"""Answers another provider's requests: party look-ups, quotes, transfers and status queries.
+"""Serves the FSPIOP resources, and answers another provider's look-ups, quotes, transfers and status queries.
+
+Each handler authenticates the message, starts the work and answers without a body. The partner's callbacks are passed
+to the requests that await them.
 
 Every result of a transfer comes from the ledger, which records a credit or a refusal once for each transfer ID. While
 the ledger's result is unknown, no callback is sent, so an error is never given for a transfer that may be credited.
@@ -10,17 +13,22 @@ import asyncio
 import contextlib
 import hashlib
 import hmac
+import inspect
+import logging
 import uuid
 from collections.abc import Callable, Sequence
+from http import HTTPStatus
 from typing import Literal, Protocol
 
+from aiohttp import web
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
-from connectors.fspiop import ilp
-from connectors.fspiop.link import TASKS_MAX, Inbound, Link
+from connectors.fspiop import messages
+from connectors.fspiop.link import RELAYED, TASKS_MAX, Inbound, Link, refusal
 from connectors.fspiop.messages import (
+    ID_PATTERN,
     TEXT_LENGTH_MAX,
     Code,
     Error,
@@ -33,6 +41,7 @@ from connectors.fspiop.messages import (
     Quote,
     QuoteRequest,
     Registration,
+    RegistrationResult,
     Transaction,
     Transfer,
     TransferResult,
@@ -42,6 +51,7 @@ from connectors.fspiop.messages import (
     time_ns_of,
     time_text,
 )
+from connectors.fspiop.payer import result_of
 from connectors.provider_http import ProviderError
 from kibubu_client.errors import KibubuError
 
@@ -50,7 +60,7 @@ CALLBACK_NS = 5 * 10**9  # A transfer is credited only if its result has this lo
 LEDGER_PAUSES_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0)  # before each further attempt to get the ledger's result
 COMMIT_WAITS_S = (20.0, 100.0)  # after RESERVED, when to ask for a result that has not come
 _DIGEST_BYTES = 32
-_NO_SEAL = bytes(ilp.SEAL_BYTES)
+_NO_SEAL = bytes(messages.SEAL_BYTES)
 _SCENARIOS = ("TRANSFER", "PAYMENT", "REFUND")
 _ERRORS = {  # by the ledger's status
     "payee_not_found": Error.of(Code.PARTY_NOT_FOUND, "There is no such customer"),
@@ -144,8 +154,8 @@ class Payee:
             request.transaction_type, time_text(self._link.clock_ns() + QUOTE_NS), request.note,
         )  # fmt: skip
         digits = "".join(filter(str.isdecimal, payee.party_identifier))
-        packet = ilp.pack(amount_minor, f"g.{self._fsp_id}.msisdn.{digits}", terms)
-        condition = ilp.condition_of(ilp.fulfilment_of(ilp.seal_of(self._secret, packet)))
+        packet = messages.pack_ilp(amount_minor, f"g.{self._fsp_id}.msisdn.{digits}", terms)
+        condition = messages.condition_of(messages.fulfilment_of(messages.seal_of(self._secret, packet)))
         return Quote(
             terms.amount, terms.expiration, base64url(packet), condition, self._convert(amount_minor, currency)
         )
@@ -160,7 +170,7 @@ class Payee:
                 asyncio.get_running_loop().call_later(wait_s, self._start_asking, transfer.transfer_id)
         answer: Message
         # The seal changes with the signing key, so only the hash of the request tells whether a repeat differs.
-        if received.digest[ilp.SEAL_BYTES :] != incoming.digest[ilp.SEAL_BYTES :]:
+        if received.digest[messages.SEAL_BYTES :] != incoming.digest[messages.SEAL_BYTES :]:
             answer = _MODIFIED
         elif received.result in _ACCEPTED and not received.is_rejected:
             answer = _fulfilled(received)
@@ -173,10 +183,10 @@ class Payee:
     def _incoming_of(self, source: str, transfer: Transfer) -> pb.Incoming:
         """Return the credit that our own quote describes, or else one that the ledger will record as refused."""
         packet, currency = from_base64url(transfer.ilp_packet) or b"", transfer.amount.currency
-        seal, amount_minor = ilp.seal_of(self._secret, packet), transfer.amount.minor_in(currency)
-        content = hashlib.sha256(encode((source, transfer))).digest()[: _DIGEST_BYTES - ilp.SEAL_BYTES]
-        is_ours = hmac.compare_digest(ilp.condition_of(ilp.fulfilment_of(seal)), transfer.condition)
-        quoted_minor, terms = (is_ours and ilp.unpack(packet)) or (0, None)
+        seal, amount_minor = messages.seal_of(self._secret, packet), transfer.amount.minor_in(currency)
+        content = hashlib.sha256(encode((source, transfer))).digest()[: _DIGEST_BYTES - messages.SEAL_BYTES]
+        is_ours = hmac.compare_digest(messages.condition_of(messages.fulfilment_of(seal)), transfer.condition)
+        quoted_minor, terms = (is_ours and messages.unpack_ilp(packet)) or (0, None)
         if (
             terms is None
             or (quoted_minor, terms.amount.currency) != (amount_minor, currency)
@@ -248,8 +258,63 @@ class Payee:
 
 
 def _fulfilled(received: pb.Received) -> TransferResult:
-    fulfilment = ilp.fulfilment_of(received.digest[: ilp.SEAL_BYTES])
+    fulfilment = messages.fulfilment_of(received.digest[: messages.SEAL_BYTES])
     state: Literal["RESERVED", "COMMITTED"] = (
         "RESERVED" if received.result == pb.INCOMING_RESULT_RESERVED else "COMMITTED"
     )
     return TransferResult(state, fulfilment, time_text(received.receive_time_ns))
+
+
+LEADER_WAIT_S = 10.0
+_NUMBER, _ID = r"MSISDN/{number:(?:\+|%2B)?[0-9]{1,20}}", f"{{id:{ID_PATTERN}}}"
+_log = logging.getLogger("kibubu.connectors")
+
+
+def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
+    def route(method: str, path: str, handle: Callable[[Inbound, web.Request], object]) -> web.RouteDef:
+        async def handler(request: web.Request) -> web.Response:
+            if inspect.iscoroutine(work := handle(await link.authenticate(request), request)):
+                await work
+            return web.Response(status=HTTPStatus.ACCEPTED if method in ("GET", "POST") else HTTPStatus.OK)
+
+        return web.route(method, link.settings.path_prefix + path, handler)
+
+    async def note_transfer(callback: Inbound, request: web.Request) -> None:
+        """Acknowledge a final result only when the leader has it, so that a crash cannot lose it."""
+        if (request.method == "PUT" and link.deliver(callback, request)) or RELAYED in request.headers:
+            return
+        state = result.transfer_state if (result := callback.result(TransferResult)) else str(callback.error)
+        if state == "COMMITTED" or result_of(callback, "").outcome == pb.OUTCOME_FAILED:
+            transfer_id = request.match_info["id"]
+            task = link.start(
+                payee.take_result(callback.source, transfer_id, is_committed=state == "COMMITTED", detail=state)
+            )
+            await asyncio.wait([task], timeout=LEADER_WAIT_S)
+            if not task.done() or task.cancelled() or task.exception():
+                raise refusal(Code.UNAVAILABLE, "The result is not recorded yet", web.HTTPServiceUnavailable)
+
+    def note_registration(callback: Inbound, request: web.Request) -> None:
+        results = [] if callback.error else callback.required(RegistrationResult).party_list
+        errors = [callback.error] if callback.error else [one.error_information for one in results]
+        refusals = [str(error) for error in errors if error]
+        _log.log(
+            logging.WARNING if refusals else logging.INFO, "%s: the request %s registered %d numbers; errors: %r",
+            callback.source, request.match_info["id"], len(errors) - len(refusals), sorted(set(refusals))[:5],
+        )  # fmt: skip
+
+    callbacks: dict[str, Callable[[Inbound, web.Request], object]] = {
+        f"/parties/{_NUMBER}": link.deliver,
+        f"/quotes/{_ID}": link.deliver,
+        f"/transfers/{_ID}": note_transfer,
+        f"/participants/{_ID}": note_registration,
+    }
+    return [
+        route("GET", f"/parties/{_NUMBER}", lambda one, _: link.start(payee.answer_party(one))),
+        route("GET", f"/participants/{_NUMBER}", lambda one, _: link.start(payee.answer_party(one))),
+        route("POST", "/quotes", lambda one, _: link.start(payee.answer_quote(one, one.required(QuoteRequest)))),
+        route("GET", f"/quotes/{_ID}", lambda one, _: link.start(payee.answer_quote_query(one))),
+        route("POST", "/transfers", lambda one, _: link.start(payee.answer_transfer(one, one.required(Transfer)))),
+        route("GET", f"/transfers/{_ID}", lambda one, _: link.start(payee.answer_transfer_query(one))),
+        route("PATCH", f"/transfers/{_ID}", note_transfer),
+        *(route("PUT", path + end, handle) for path, handle in callbacks.items() for end in ("", "/error")),
+    ]

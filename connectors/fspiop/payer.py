@@ -15,7 +15,7 @@ from typing import Protocol
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.adapter import Result, unknown
-from connectors.fspiop import ilp
+from connectors.fspiop import messages
 from connectors.fspiop.link import Inbound, Link, Waiter, described, error_in
 from connectors.fspiop.messages import (
     TEXT_LENGTH_MAX,
@@ -157,7 +157,7 @@ class Payer:
         # and takes our "not found" for a failure.
         states = ("RESERVED", "COMMITTED") if callback.version == "2.0" else ("RESERVED",)
         needs_patch = self._settings.is_direct and found is not None and found.transfer_state in states
-        if not (found and needs_patch and ilp.condition_of(found.fulfilment or "") == condition):
+        if not (found and needs_patch and messages.condition_of(found.fulfilment or "") == condition):
             return result_of(callback, condition)
         settled = Result(pb.OUTCOME_SETTLED, "COMMITTED")
         try:
@@ -243,7 +243,7 @@ def result_of(callback: Inbound, condition: str) -> Result:
         return Result(pb.OUTCOME_FAILED, result.transfer_state)
     if result.transfer_state != "COMMITTED":
         return Result(pb.OUTCOME_ACCEPTED, result.transfer_state)
-    if result.fulfilment is None or ilp.condition_of(result.fulfilment) != condition:
+    if result.fulfilment is None or messages.condition_of(result.fulfilment) != condition:
         return unknown("COMMITTED, but without the fulfilment of the quote's condition")
     return Result(pb.OUTCOME_SETTLED, result.transfer_state)
 

@@ -14,20 +14,17 @@ from typing import Annotated
 
 from yarl import URL
 
-from connectors.adapter import text_secret
-from connectors.partner_tls import OutboundTls
+from connectors.adapter import OutboundTls, text_secret
+from connectors.listeners import serving
 from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request
-from connectors.serving import serving
 from connectors.simulator.airtime import Airtime
 from connectors.simulator.bank import BANK, Bank
 from connectors.simulator.bills import Bills
-from connectors.simulator.host import NOTICE, Provider, host_app
-from connectors.simulator.network import Network
+from connectors.simulator.network import NOTICE, Network, Provider, host_app
 from connectors.simulator.wallets import Wallets, WalletsTable
 from kibubu_shared.process.addresses import is_loopback
 from kibubu_shared.process.config import ConfigError, Table, reading
-from kibubu_shared.process.operator_table import OperatorTable
-from kibubu_shared.process.settings import Address, FilePath, Listen, host_and_port
+from kibubu_shared.process.settings import Address, FilePath, Listen, OperatorTable, host_and_port
 from kibubu_shared.process.start import begin, refuse, until_stopped
 
 STEP_S = 2.0

@@ -12,9 +12,7 @@ from urllib.parse import urlencode
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from connectors.simulator.codes import CODES, code_for
-from connectors.simulator.host import NOTICE, Provider
-from connectors.simulator.network import DeliveryStatus, Fate, Network, Order
+from connectors.simulator.network import CODES, NOTICE, DeliveryStatus, Fate, Network, Order, Provider, code_for
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import currency_of_phone
 

@@ -16,9 +16,7 @@ from connectors.iso20022.documents import Document, MessageError, leaf, parse, s
 from connectors.iso20022.writing import Holder, Status, Writer, new_id, original_of
 from connectors.provider_http import Answer, ProviderError
 from connectors.simulator import network
-from connectors.simulator.codes import code_for
-from connectors.simulator.host import NOTICE, Provider
-from connectors.simulator.network import UNKNOWN_ENDING, Network, Order
+from connectors.simulator.network import NOTICE, UNKNOWN_ENDING, Network, Order, Provider, code_for
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import current_operator
 

@@ -9,9 +9,7 @@ from typing import Any
 
 from aiohttp import web
 
-from connectors.simulator.codes import code_for
-from connectors.simulator.host import Provider
-from connectors.simulator.network import UNKNOWN_ENDING, DeliveryStatus, Network, Order
+from connectors.simulator.network import UNKNOWN_ENDING, DeliveryStatus, Network, Order, Provider, code_for
 
 VTPASS = "vtpass"
 HOLDER = "SIMULATED CUSTOMER"

@@ -17,15 +17,12 @@ from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
 from yarl import URL
 
-from connectors.fspiop import jws
-from connectors.fspiop.endpoints import routes_of
-from connectors.fspiop.link import Link, LinkSettings
+from connectors.fspiop.link import Link, LinkSettings, private_key_in, public_key_in
 from connectors.fspiop.messages import Error, ErrorInformation, Money, Quote, QuoteRequest
-from connectors.fspiop.payee import Payee
+from connectors.fspiop.payee import Payee, routes_of
 from connectors.fspiop.payer import Payer
 from connectors.provider_http import ProviderError, ProviderHttp
-from connectors.simulator.codes import code_for
-from connectors.simulator.host import LISTED_MAX, Provider
+from connectors.simulator.network import LISTED_MAX, Provider, code_for
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import read_phone
@@ -53,8 +50,8 @@ class WalletsTable(Table, frozen=True, forbid_unknown_fields=True):
             raise ConfigError(f"wallets.connector: must be a loopback address, is {self.connector!r}")
         if self.signing_key_file is None or self.connector_key_file is None:
             raise ConfigError("wallets: needs connector, signing_key_file and connector_key_file")
-        signing_key = jws.private_key_in(self.signing_key_file, "wallets.signing_key_file")
-        public_keys = {KIBUBU: jws.public_key_in(self.connector_key_file, "wallets.connector_key_file")}
+        signing_key = private_key_in(self.signing_key_file, "wallets.signing_key_file")
+        public_keys = {KIBUBU: public_key_in(self.connector_key_file, "wallets.connector_key_file")}
         url = URL(f"http://{self.connector}")
         return LinkSettings(url, SWITCH, signing_key, KIBUBU, public_keys, path_prefix=_PREFIX)
 

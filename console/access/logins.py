@@ -1,4 +1,6 @@
-"""This module keeps the login sessions in the database, so that they survive a restart and work at every console.
+"""This module keeps the login sessions, and limits the rate of wrong passwords and codes.
+
+Sessions are in the database, so that they survive a restart and work at every console.
 
 A session holds its user's private key. It is therefore encrypted with a key that is derived from the random session ID,
 which only the browser's cookie holds: a copy of the database gives nobody a key or a login. Each session also has a
@@ -19,11 +21,19 @@ import sqlalchemy as sa
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from console.access.disabled_users import is_disabled
 from console.access.factors import Secrets
-from console.access.roster import Member, Roster
-from console.database.tables.access import logins
-from console.limits import IDLE_S, LOGIN_S, LOGINS_MAX, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
+from console.access.roster import Member, Roster, is_disabled
+from console.database.columns import upsert
+from console.database.tables.access import login_attempts, logins
+from console.limits import (
+    IDLE_S,
+    LOGIN_S,
+    LOGINS_MAX,
+    PERSON_LOGINS_MAX,
+    UNFINISHED_LOGIN_S,
+    WRONG_TRIES_MAX,
+    WRONG_TRIES_S,
+)
 from console.navigation import BY_TOKEN
 from console.records import Records
 from kibubu_shared.admin.calls import Caller
@@ -244,3 +254,35 @@ def _encrypted(session: str, content: object) -> bytes:
 
 def _decrypted(session: str, sealed: bytes) -> bytes:
     return _cipher(session).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)
+
+
+class LoginThrottle:
+    """Counts the login attempts at all consoles.
+
+    An attempt is counted before it is checked, so concurrent attempts cannot exceed the limit. Only known users are
+    counted, which bounds the table's size.
+    """
+
+    def __init__(self, records: Records, time_ns: Callable[[], int]) -> None:
+        self._records, self._time_ns = records, time_ns
+
+    def take(self, name: str, what: str) -> bool:
+        """Count an attempt, or return False if there were too many recently."""
+        with self._records.transaction(f"login attempts {name}") as db:
+            now_ns, earlier = (
+                self._time_ns(),
+                db.scalar(sa.select(login_attempts.c.times_ns).where(_attempts_of(name, what))),
+            )
+            lately = [one for one in earlier or () if now_ns - one < WRONG_TRIES_S * 10**9]
+            if len(lately) >= WRONG_TRIES_MAX:
+                return False
+            upsert(db, login_attempts, {"name": name, "what": what, "times_ns": [*lately, now_ns]})
+            return True
+
+    def was_right(self, name: str, what: str) -> None:
+        with self._records.transaction(f"login attempts {name}") as db:
+            db.execute(login_attempts.delete().where(_attempts_of(name, what)))
+
+
+def _attempts_of(name: str, what: str) -> sa.ColumnElement[bool]:
+    return (login_attempts.c.name == name) & (login_attempts.c.what == what)

@@ -1,4 +1,6 @@
-"""This module reads the users who may log in from the two files that the CLI writes.
+"""This module reads the users who may log in from the two files that the CLI writes, and records who is disabled.
+
+A new invitation enables a disabled user again.
 
 A file is read again whenever it changes.
 """
@@ -10,14 +12,18 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+import sqlalchemy as sa
+
 from console.config import ConsoleConfig
+from console.database.columns import upsert
+from console.database.tables.care import ALL_USERS, disabled_users
 from console.errors import RefusedError
 from console.languages import N_
 from console.limits import LEDGER_DEADLINE_S
+from console.records import Records
 from kibubu_shared.admin.access import console_users
-from kibubu_shared.admin.access.analyst_tokens import read_analysts
 from kibubu_shared.admin.access.certificates import TlsPaths
-from kibubu_shared.admin.access.console_users import ConsoleUser, ConsoleUserError
+from kibubu_shared.admin.access.console_users import ConsoleUser, ConsoleUserError, read_analysts
 from kibubu_shared.admin.calls import Caller
 
 
@@ -104,3 +110,32 @@ def _by_token(path: Path) -> list[Member]:
         Member(name, ConsoleUser(console_users.ANALYST, hashed), path, True)
         for name, hashed in read_analysts(path).items()
     ]
+
+
+# This module records which users are disabled. A new invitation enables a user again.
+#
+# Restored records lack the latest dismissals, so they disable everybody until the users are confirmed on the host.
+
+_c = disabled_users.c
+
+
+def disable_user(records: Records, member: Member) -> None:
+    with records.transaction() as db:
+        upsert(db, disabled_users, {"name": member.name, "invitation_hash": member.person.invitation_hash})
+
+
+def is_disabled(records: Records, member: Member) -> bool:
+    own = (_c.name == member.name) & (_c.invitation_hash == member.person.invitation_hash)
+    with records.reading() as db:
+        return db.scalar(sa.select(_c.name).where(own | (_c.name == ALL_USERS))) is not None
+
+
+def are_users_unconfirmed(records: Records) -> bool:
+    with records.reading() as db:
+        return db.scalar(sa.select(_c.name).where(_c.name == ALL_USERS)) is not None
+
+
+def confirm_users(records: Records) -> None:
+    """Let in the users who are not disabled by name."""
+    with records.transaction() as db:
+        db.execute(disabled_users.delete().where(_c.name == ALL_USERS))

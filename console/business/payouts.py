@@ -1,12 +1,17 @@
-"""This module serves a business's refunds and pay-outs, and their approval. They are submitted as API operations."""
+"""This module serves a business's refunds, pay-outs, bulk payments and settlements to its bank, and their approval.
+
+They are submitted as API operations.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from kibubu.business.v1 import accounts_pb2, keys_pb2
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import Party
+from kibubu.rails.v1 import rails_pb2
 from starlette.responses import Response
 
 from console.access.audit_log import Outcome
@@ -20,15 +25,17 @@ from console.business.accounts import (
     rule_of,
     shortened,
 )
-from console.errors import RefusedError
+from console.errors import RefusedError, not_found
 from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.web import paging
-from console.web.context import RequestContext
+from console.web.context import RequestContext, saved_as, upload_as_file
+from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from kibubu_client.currencies import currency_of
 from kibubu_shared.admin.access.console_users import BUSINESS
-from kibubu_shared.admin.money import money
+from kibubu_shared.admin.money import money, plain
+from kibubu_shared.admin.tables.salaries import CORRECTS, read_salaries
 
 pages = Pages()
 _ROLES, _DIALECT, _REFERENCE_BYTES_MAX = (BUSINESS,), "console", 140
@@ -189,3 +196,161 @@ def _decide(ctx: RequestContext) -> Response:
     if operation.batch.rows:
         return ctx.done(f"/business/pay/batches/{operation.operation_id.hex()}", message)
     return ctx.done("/business/pay", message)
+
+
+# This module serves a business's own bulk payments, such as salaries.
+#
+# A file becomes the same operation as a batch of the API. It is stored in the ledger, and pays nothing until a second
+# user of the business has approved it, so its page is also its preview.
+
+BATCH_ROWS_MAX = 10_000  # the leader's limit for one order
+_BATCH_ROLES, _READ_ROWS = (BUSINESS,), 1_000
+_BATCH_TITLES = (N_("Row"), N_("Phone"), N_("Name"), N_("Reference"), N_("Amount"), N_("Status"), N_("Receipt"))
+
+
+@pages.post("/business/pay/batches/new", _BATCH_ROLES, back=payouts_page, takes_file=True)
+def _upload_batch(ctx: RequestContext) -> Response:
+    account = account_in_form(ctx, own_key(ctx))
+    with upload_as_file(ctx.file()) as path:
+        salaries = read_salaries(path, account.currency, saved_as(ctx), allow_duplicates=bool(ctx.text("doubles")))
+    for line, row in salaries.read:
+        if row.corrects:  # Ignoring the column would lose the guarantee that only one of the two rows is paid.
+            salaries.table.refuse(line, CORRECTS, "only the operator's staff can correct a row of their batch")
+    salaries.table.check()
+    if not 0 < len(salaries.read) <= BATCH_ROWS_MAX:
+        raise RefusedError(N_("A batch must have 1 to {count} rows."), field="file", count=f"{BATCH_ROWS_MAX:,}")
+    rows = (
+        accounts_pb2.BatchRow(
+            payer=party_of(account), payee=Party(kind="msisdn", number=row.payee), amount_minor=row.amount_minor,
+            currency=account.currency, reference=row.reference,
+        )
+        for _, row in salaries.read
+    )  # fmt: skip
+    operation = submit(ctx, pb.Order(submit_batch=accounts_pb2.SubmitBatch(rows=rows)))
+    message = N_("The request is pending approval.")
+    if not operation.batch.accepted_rows:
+        message = N_("There is nothing to pay in this file.")
+    return ctx.done(f"/business/pay/batches/{operation.operation_id.hex()}", message)
+
+
+def _read_batch(
+    ctx: RequestContext, offset: int, limit: int, *, only_rejected: bool
+) -> accounts_pb2.GetPayoutBatchResponse:
+    request = accounts_pb2.GetPayoutBatchRequest(
+        credential=credential_of(ctx), batch_id=ctx.id_in_path().hex(), with_rejected=True,
+        with_paid=not only_rejected, with_waiting=not only_rejected, with_repeats=limit == PAGE_ROWS,
+        window=accounts_pb2.Window(offset=offset, limit=limit),
+    )  # fmt: skip
+    found: accounts_pb2.GetPayoutBatchResponse = accepted(ctx.ask(request))
+    return found
+
+
+def _row_state(row: accounts_pb2.BatchRow) -> tuple[str, str]:
+    state = pb.STATE_FAILED if row.HasField("refusal") else pb.STATE_COMPLETED if row.end_time_ns else pb.STATE_PENDING
+    return STATES[state]
+
+
+@pages.get("/business/pay/batches/{id}", _BATCH_ROLES)
+def _batch(ctx: RequestContext) -> Response:
+    key = own_key(ctx)
+    lookup = pb.Lookup(credential=credential_of(ctx), operation_id=ctx.id_in_path())
+    operation = ctx.ask(pb.GetOperationsRequest(lookups=[lookup])).answers[0].operation
+    if not operation.order.HasField("submit_batch"):
+        raise not_found()
+    account = next((one for one in key.accounts if one.account_number == operation.account_number), key.accounts[0])
+    subject, batch_id = f"/accounts/{account.account_number}", operation.batch.batch_id
+    if ending := ctx.text("as"):
+        response = download(
+            Sheet(f"batch-{batch_id}", batch_id, [*map(ctx.say, _BATCH_TITLES)], _all_rows(ctx)), ending
+        )
+        ctx.record("downloaded", subject, f"Batch {batch_id}")
+        return response
+    offset, only_rejected = min(paging.position(ctx), BATCH_ROWS_MAX), ctx.text("show") == "failed"
+    found = _read_batch(ctx, offset, PAGE_ROWS, only_rejected=only_rejected)
+    return ctx.page(
+        "business/batch.html", key=key, account=account, operation=operation, batch=found.batch, repeats=found.repeats,
+        page=paging.Paged(found.rows, str(offset + PAGE_ROWS) if found.available > offset + PAGE_ROWS else ""),
+        only_rejected=only_rejected, balance=balance_of(ctx, account).balance, state_of=_row_state, rule_of=rule_of,
+        state=state_of(operation), is_pending=operation.wait == pb.WAIT_APPROVAL,
+        may_approve=keys_pb2.RIGHT_APPROVE in key.rights,
+    )  # fmt: skip
+
+
+def _all_rows(ctx: RequestContext) -> Iterator[list[Cell]]:
+    for offset in range(0, BATCH_ROWS_MAX, _READ_ROWS):
+        found = _read_batch(ctx, offset, _READ_ROWS, only_rejected=False)
+        for number, row in enumerate(found.rows, offset + 1):
+            state = f"{ctx.say(_row_state(row)[0])} {rule_of(row.refusal)}".strip()
+            amount = Amount(row.amount_minor, currency_of(found.batch.currency or ctx.currency.letters))
+            yield [number, row.payee.number, row.payee.name, row.reference, amount, state, row.receipt]
+        if found.available <= offset + _READ_ROWS:
+            return
+
+
+# This module serves the settlement of a business's balance to its registered bank account.
+#
+# Only the operator's staff can register that account, with a second approver, so a stolen login cannot redirect money.
+
+_SETTLEMENT_ROLES = (BUSINESS,)
+_QUOTES_MAX = 8  # Each quote is logged.
+
+
+def _bank_account(ctx: RequestContext, account: keys_pb2.KeyAccount) -> rails_pb2.BankAccount:
+    request = rails_pb2.GetBankAccountRequest(account_number=account.account_number, credential=credential_of(ctx))
+    found: rails_pb2.BankAccount = ctx.ask(request).bank_account
+    return found
+
+
+@pages.get("/business/settle", _SETTLEMENT_ROLES)
+def _settlement(ctx: RequestContext) -> Response:
+    key = own_key(ctx)
+    account = account_in_form(ctx, key)
+    return ctx.page(
+        "business/settle.html", key=key, account=account, bank=_bank_account(ctx, account),
+        found=balance_of(ctx, account), may_pay=keys_pb2.RIGHT_PAY_OUT in key.rights,
+    )  # fmt: skip
+
+
+@pages.post("/business/settle", _SETTLEMENT_ROLES, back=_settlement)
+def _settle(ctx: RequestContext) -> Response:
+    account = account_in_form(ctx, own_key(ctx))
+    bank, letters = _bank_account(ctx, account), account.currency
+    if not bank.institution_name:
+        raise RefusedError(N_("No bank account is registered for settlement. Contact the operator."))
+    # The order names the account that the user confirms, so the leader refuses it if the registration changes.
+    pay = pb.Pay(
+        purpose=pb.PURPOSE_SETTLEMENT, payer=party_of(account), currency=letters,
+        payee=Party(kind="bank_account", number=bank.account, institution=bank.institution),
+    )  # fmt: skip
+    if ctx.text("amount"):
+        pay.amount_minor = ctx.amount_minor("amount", currency_of(letters))
+    else:
+        pay.amount_minor = _most_minor(ctx, pay, balance_of(ctx, account).balance.available_minor)
+        if pay.amount_minor <= 0:
+            raise RefusedError(N_("There is nothing to settle."))
+        ctx.form["amount"] = plain(pay.amount_minor, currency_of(letters))  # the confirmed amount stays fixed
+    quote = _quote(ctx, pay)
+    facts = [
+        (N_("Amount"), money(letters, pay.amount_minor)),
+        (N_("Fee"), money(letters, quote.fee_minor)),
+        *((N_("Tax in the fee"), f"{tax.name} {money(letters, tax.amount_minor)}") for tax in quote.taxes),
+        (N_("Pay to"), f"{bank.name}, {bank.institution_name} {bank.account}"),
+    ]
+    ctx.confirm(N_("Confirm this settlement?"), facts, f"/business/settle?account={account.account_number}")
+    operation = submit(ctx, pb.Order(pay=pay))
+    return submitted(ctx, operation, f"/business/pay?account={account.account_number}")
+
+
+def _most_minor(ctx: RequestContext, pay: pb.Pay, available_minor: int) -> int:
+    """Return the balance less the fee, or 0. The fee depends on that amount, so each quote corrects the last."""
+    fees_minor: dict[int, int] = {}
+    pay.amount_minor = available_minor
+    while pay.amount_minor > 0 and pay.amount_minor not in fees_minor and len(fees_minor) < _QUOTES_MAX:
+        fees_minor[pay.amount_minor] = _quote(ctx, pay).fee_minor
+        pay.amount_minor = available_minor - fees_minor[pay.amount_minor]
+    return max((minor for minor, fee_minor in fees_minor.items() if minor + fee_minor <= available_minor), default=0)
+
+
+def _quote(ctx: RequestContext, pay: pb.Pay) -> pb.Transaction:
+    quotation = operation_of(ctx, pb.Order(quotation=pay), f"{ctx.request_id.hex()}-quote-{pay.amount_minor}")
+    return quotation.transaction

@@ -1,4 +1,7 @@
-"""This module serves the page of a customer, business or agent, and customer care's actions on it."""
+"""This module serves the page of a customer, business or agent, and the actions on it.
+
+The actions include court holds, a caller's fraud report, and the release of a waiting payment.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ from typing import Any
 
 from kibubu.config.v1 import config_pb2
 from kibubu.customers.v1 import customers_pb2
+from kibubu.fraud_reports.v1 import fraud_reports_pb2
 from kibubu.fraud_reports.v1.fraud_reports_pb2 import FraudReport, ListFraudReportsRequest
 from kibubu.holdings.v1 import holdings_pb2
 from kibubu.ledger.v1 import ledger_pb2
@@ -18,6 +22,7 @@ from console.care import notes
 from console.errors import RefusedError, not_found, refused_by_ledger
 from console.index import queries
 from console.index.writer import HOLDERS, handle_of
+from console.labels import FRAUD_KINDS
 from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.navigation import READERS
@@ -252,3 +257,97 @@ def _complaints(ctx: RequestContext) -> Response:
     found = notes.complaints(ctx, notes.OPEN if is_open else notes.RESOLVED)
     ctx.record("looked", "/complaints")
     return ctx.page("care/complaints.html", complaints=found, is_open=is_open)
+
+
+_COURT_REFERENCE_BYTES_MAX = 32
+
+
+@pages.post("/accounts/{number}/court-hold", COURT_HOLD_ROLES, back=account_page)
+def _place_court_hold(ctx: RequestContext) -> Response:
+    account, reference = account_in_path(ctx), ctx.needed("court_reference", _COURT_REFERENCE_BYTES_MAX)
+    number, currency = account.account_number, currency_of_ledger(account.ledger)
+    amount_minor, here = ctx.amount_minor("court_amount", currency), f"/accounts/{number}"
+    facts = [
+        (N_("Account"), f"{account.name} {handle_of(account)}"), (N_("Reference"), reference),
+        (N_("Amount"), wanted := money(currency.letters, amount_minor)),
+    ]  # fmt: skip
+    ctx.confirm(N_("Hold money for a court order"), facts, here)
+    request = holdings_pb2.PlaceCourtHoldRequest(
+        request_id=ctx.request_id, account_number=number, reference=reference, amount_minor=amount_minor
+    )
+    held = money(currency.letters, ctx.ask(request).held_minor)
+    ctx.record("held_for_court", here, f"{reference}: {held}")
+    return ctx.done(here, N_("{held} of {amount} is on hold."), held=held, amount=wanted)
+
+
+@pages.post("/accounts/{number}/court-hold/end", COURT_HOLD_ROLES, back=account_page)
+def _end_court_hold(ctx: RequestContext) -> Response:
+    number, reference = account_in_path(ctx).account_number, ctx.needed("hold")
+    request = holdings_pb2.ProposeCourtHoldEndRequest(
+        request_id=ctx.request_id, account_number=number, reference=reference,
+        pays_out=ctx.choice("end", ("release", "pay")) == "pay",
+    )  # fmt: skip
+    proposal = f"/proposals/{ctx.ask(request).proposal_id}"
+    ctx.record("proposed", proposal, reference, about=[number])
+    return ctx.done(proposal, N_("The request is pending approval."))
+
+
+_REPORT_HOURS_MAX = 366 * 24
+_DISPUTED = {
+    "receipt": N_("Receipt"),
+    "payee": N_("All payments to this number"),
+    "hours": N_("All payments of this many hours"),
+}
+_REPORT_REFUSALS = {
+    "reports_not_offered": N_("Fraud reports are turned off. Freeze the account or request a reversal instead."),
+    "nothing_to_report": N_("No such payment can be reported. It may be too old, or already reported."),
+}
+
+
+@pages.post("/accounts/{number}/fraud-report", (CARE,), back=account_page)
+def _take_fraud_report(ctx: RequestContext) -> Response:
+    account = account_in_path(ctx)
+    if len(given := [*filter(ctx.text, _DISPUTED)]) != 1:
+        raise RefusedError(N_("Fill in exactly one of the receipt, the number and the hours."), field="receipt")
+    request = fraud_reports_pb2.ReportFraudRequest(account_number=account.account_number)
+    if (field := given[0]) == "hours":
+        request.since_s = ctx.number(field, low=1, high=_REPORT_HOURS_MAX) * 3_600
+    else:
+        setattr(request, field, ctx.short(field))
+    facts = [(N_("Account"), f"{account.name} {handle_of(account)}"), (_DISPUTED[field], ctx.text(field))]
+    return report_fraud(ctx, request, facts, f"/accounts/{account.account_number}", field)
+
+
+def report_fraud(
+    ctx: RequestContext,
+    request: fraud_reports_pb2.ReportFraudRequest,
+    facts: list[tuple[str, str]],
+    back: str,
+    field: str,
+) -> Response:
+    """Complete the request from the form, and file it once the user has confirmed. A refusal is shown at `field`."""
+    kinds, reason = {str(one): one for one in FRAUD_KINDS}, ctx.needed("reported_fraud_reason")
+    request.request_id, request.kind = ctx.request_id, kinds[ctx.choice("fraud_kind", kinds)]
+    facts = [*facts, (N_("Type"), ctx.say(FRAUD_KINDS[request.kind])), (N_("Reason"), reason)]
+    remark = N_("The disputed money is put on hold now. A takeover also blocks the wallet.")
+    ctx.confirm(N_("Report fraud"), facts, back, remark=remark)
+    answer = ctx.ask(request)
+    if answer.status_name in _REPORT_REFUSALS:
+        raise RefusedError(_REPORT_REFUSALS[answer.status_name], field=field)
+    if answer.status:
+        raise refused_by_ledger(answer.status_name)
+    ctx.record("reported_fraud", there := f"/fraud-reports/{answer.number}", reason, about=[request.account_number])
+    return ctx.done(there, N_("Give the caller the report's number: {number}."), number=answer.number)
+
+
+@pages.post("/accounts/{number}/waits/{id}", COURT_HOLD_ROLES, back=account_page)
+def _propose_release(ctx: RequestContext) -> Response:
+    return propose_release(ctx, ctx.id_in_path(), [account_in_path(ctx).account_number])
+
+
+def propose_release(ctx: RequestContext, payment_id: bytes, accounts: list[int]) -> Response:
+    reason = ctx.needed(f"{payment_id.hex()}_reason")
+    request = holdings_pb2.ProposeWaitReleaseRequest(request_id=ctx.request_id, payment_id=payment_id, reason=reason)
+    proposal = f"/proposals/{ctx.ask(request).proposal_id}"
+    ctx.record("proposed", proposal, reason, about=accounts)
+    return ctx.done(proposal, N_("The request is pending approval."))

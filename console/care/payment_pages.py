@@ -25,7 +25,7 @@ from console.index.tables import place_of, position_and_offset
 from console.index.writer import PAID, RETURNS
 from console.languages import N_, catalogue
 from console.limits import DELIVERY_PAGES_MAX
-from console.monitoring.meters import fetch_all
+from console.monitoring import fetch_all
 from console.navigation import READ_ONLY, READERS
 from console.web.context import RequestContext
 from console.web.routes import Pages

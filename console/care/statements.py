@@ -1,4 +1,4 @@
-"""This module serves an account's statement for a period, as a page and as a download."""
+"""This module serves an account's statement as a page and as a download, and a customer's savings statements."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from kibubu.ledger.v1 import ledger_pb2
+from kibubu.savings.v1 import savings_pb2
 from starlette.responses import Response
 
 from console import labels
@@ -21,7 +22,7 @@ from console.web.paging import Paged
 from console.web.routes import Pages
 from console.web.templates import time_text
 from kibubu_client.currencies import currency_of_ledger
-from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement, Totals
+from kibubu_shared.admin.reports.customer_statement import CustomerStatement, Totals
 
 pages = Pages()
 _TITLES = (
@@ -86,3 +87,20 @@ def _rows(
         ]  # fmt: skip
     for title, minor in ((N_("Opening balance"), totals.opening_minor), (N_("Closing balance"), totals.closing_minor)):
         yield ["", "", ctx.say(title), *[""] * 7, Amount(minor, currency), *[""] * len(totals.taxes_minor)]
+
+
+@pages.get("/accounts/{number}/savings", READERS)
+def _savings(ctx: RequestContext) -> Response:
+    account = account_in_path(ctx)
+    savings = ctx.ask(savings_pb2.GetSavingsRequest(account_number=account.account_number)).savings
+    statements = [
+        (title, statement_page(ctx, number, name, PAGE_ROWS))
+        for title, name, number in (
+            (N_("Savings"), "saved", savings.savings_account),
+            (N_("Locked savings"), "locked", savings.locked_account),
+        )
+        if number
+    ]
+    ctx.record("looked", f"/accounts/{account.account_number}", "savings")
+    letters = currency_of_ledger(account.ledger).letters
+    return ctx.page("care/savings.html", account=account, savings=savings, statements=statements, letters=letters)

@@ -25,8 +25,8 @@ from kibubu_client.leader import LeaderCaller
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.reloading import survive_sighup
-from kibubu_shared.process.small_calls import freeze_startup_objects
 from kibubu_shared.process.start import refuse, until_stopped
+from kibubu_shared.process.tuning import freeze_startup_objects
 
 CHECKS: Sequence[Callable[[Worker], Check]] = (TransactionMonitoring, Screening)
 _NICENESS = 5  # on a busy host, the console's pages come first

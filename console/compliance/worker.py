@@ -21,8 +21,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from sqlalchemy.exc import SQLAlchemyError
 
 from console.database.columns import insert_new
-from console.database.lease import Lease, LeaseLostError
-from console.database.tables.monitoring import compliance_cursor as cursor
+from console.database.engine import Lease, LeaseLostError
+from console.database.tables.compliance import compliance_cursor as cursor
 from console.feed_reading import LeaderMarks, reading_ahead
 from console.limits import LEDGER_DEADLINE_S
 from console.records import Records

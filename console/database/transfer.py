@@ -15,18 +15,19 @@ import sqlalchemy as sa
 from console.database.columns import insert_new
 from console.database.engine import Database, UnusableDatabaseError, is_postgres
 from console.database.schema import migrate
-from console.database.tables import access, care, cases, metadata, monitoring, sanctions
+from console.database.tables import access, care, compliance, metadata
 
 _ROWS_AT_ONCE = 1_000
 _FILES_AT_ONCE = 5  # rows of a table that may hold uploaded files
 _TRANSIENT = (access.logins, access.login_attempts, access.jobs, access.pending_uploads, access.last_backup)
 # A console fills these before anybody has used it.
-_REPLACED = (access.secret, monitoring.compliance_cursor, monitoring.monitoring_state)
+_REPLACED = (access.secret, compliance.compliance_cursor, compliance.monitoring_state)
 # The beginnings of the names of the tables whose sizes would reveal compliance cases.
 _SECRET = ("case", "compliance", "goaml", "monitor", "sanction", "trail_details")
 # The columns that identify a change. Alerts and imports of sanctions lists are in neither audit log.
 _CHANGE_RECORDS = (
-    access.trail.c.hash, cases.compliance_trail.c.hash, cases.case_alerts.c.key, sanctions.sanctions_imports.c.time_ns,
+    access.trail.c.hash, compliance.compliance_trail.c.hash, compliance.case_alerts.c.key,
+    compliance.sanctions_imports.c.time_ns,
 )  # fmt: skip
 Counts = dict[str, int]  # rows, by table, without the secret tables
 

@@ -1,4 +1,7 @@
-"""This module serves the accounting reports: the trial balance, the journal, revenue and agents' commission."""
+"""This module serves the accounting reports: trial balance, journal, revenue, agents' commission and savings.
+
+The page about savings shows the position with the partner bank, and the terms.
+"""
 
 from __future__ import annotations
 
@@ -6,15 +9,24 @@ from collections.abc import Callable, Sequence
 from datetime import date, timedelta
 from typing import NamedTuple
 
+from kibubu.savings.v1 import savings_pb2
 from starlette.responses import Response
 
 from console import labels
 from console.care.search import currencies_in_use
 from console.errors import RefusedError
-from console.finance.balances import account_name, balance_rows, day_number, has_own_row
+from console.finance.balances import (
+    TAX_TITLES,
+    account_name,
+    balance_rows,
+    day_number,
+    has_own_row,
+    obligation_of,
+    tax_rows,
+    tax_wording,
+)
 from console.finance.bank.matching import EPOCH
 from console.finance.bank.scope import Scope
-from console.finance.taxes import TAX_TITLES, tax_rows, tax_wording
 from console.index import queries
 from console.languages import N_
 from console.limits import PAGE_ROWS, REPORT_DAYS_MAX, SHEET_ROWS_MAX
@@ -24,7 +36,7 @@ from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from kibubu_client.currencies import Currency
 from kibubu_shared.admin.access.console_users import FINANCE
-from kibubu_shared.admin.vocabulary import CODE_INTEREST, CODE_OPERATOR, AccountKind
+from kibubu_shared.admin.vocabulary import CODE_INTEREST, CODE_OPERATOR, WITHHOLDING_TAX, AccountKind
 from node.ledger.statuses import TransferCode
 
 pages = Pages()
@@ -241,3 +253,13 @@ def _downloaded(ctx: RequestContext, sheet: Sheet) -> Response | None:
         return None
     ctx.record("downloaded", ctx.request.url.path, sheet.heading)
     return download(sheet, ctx.text("as"))
+
+
+@pages.get("/savings", (FINANCE,))
+def _savings(ctx: RequestContext) -> Response:
+    rows = balance_rows(ctx, ctx.today, ctx.today)
+    return ctx.page(
+        "finance/savings.html", currencies=currencies_in_use(ctx), owed=obligation_of(rows),
+        terms=ctx.ask(savings_pb2.GetSavingsTermsRequest(currency=ctx.currency.letters)),
+        tax_minor=sum(one.closing_minor for one in rows if one.handle == WITHHOLDING_TAX),
+    )  # fmt: skip

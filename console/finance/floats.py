@@ -9,16 +9,15 @@ from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, refused_by_ledger
-from console.finance.balances import TAX_PREFIX
+from console.finance.balances import TAX_PREFIX, tax_accounts
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, REFUSALS, TAKEN, BankEvidence, Evidence, Shown
 from console.finance.bank.matches import Matches
 from console.finance.bank.scope import Scope
-from console.finance.taxes import tax_accounts
+from console.finance.setting_pages import allowances_minor
 from console.index import queries
 from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.web import paging
-from console.web.allowances import allowances_minor
 from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_client.bank_references import normalise

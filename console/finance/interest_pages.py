@@ -20,7 +20,7 @@ from console.errors import RefusedError, not_found
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, BankEvidence, Shown
 from console.finance.bank.scope import Scope
 from console.finance.interest import Shares, Terms, shares_of
-from console.finance.prices import propose_document
+from console.finance.setting_pages import propose_document
 from console.index import queries
 from console.index.search_index import SearchIndex
 from console.jobs import Job

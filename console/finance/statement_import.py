@@ -1,5 +1,7 @@
 """This module serves the import of bank statements, and the preview in which a user describes a bank's table.
 
+It stores each bank account's table layout, and the uploaded tables that await their preview.
+
 A table skips the preview only if nothing about it is in doubt: its layout is the saved one or all of its titles are
 known, and its balances add up.
 """
@@ -8,28 +10,90 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
+from typing import NamedTuple
 
+import sqlalchemy as sa
 from starlette.responses import Response
 
+from console.database.columns import insert_new, upsert
+from console.database.tables.bank import bank_layouts, bank_uploads
 from console.errors import RefusedError
 from console.finance import trust
 from console.finance.bank import layout as roles
-from console.finance.bank import table_store
 from console.finance.bank.files import read_statements
 from console.finance.bank.layout import SIDE_WORDS_MAX, Grid, Layout, guess_layout, read_grid, side_word
 from console.finance.bank.statement import Statement, account_form
 from console.finance.bank.table import Given, TableReader
-from console.finance.bank.table_store import SavedLayout, TableUpload
 from console.languages import N_
-from console.web.context import RequestContext
+from console.records import Records
+from console.web.context import RequestContext, saved_as, upload_as_file
 from console.web.guards import Upload
 from console.web.routes import Pages
-from console.web.uploads import as_file, saved_as
 from kibubu_shared.admin.access.console_users import FINANCE
-from kibubu_shared.tables import cells
+from kibubu_shared.tables import values
 from kibubu_shared.tables.problems import TableError
 from kibubu_shared.tables.table import ReadOptions
+
+UPLOADS_MAX = 5  # for each person; a further upload replaces the oldest
+UPLOAD_KEPT_NS = 24 * 3_600 * 10**9
+
+
+class TableUpload(NamedTuple):
+    id: bytes
+    person: str
+    time_ns: int
+    currency: str
+    bank_account: str
+    file_name: str
+    content: bytes
+
+
+class SavedLayout(NamedTuple):
+    signature: str
+    layout: Layout
+    encoding: str
+    sheet: str
+
+
+def keep_upload(records: Records, upload: TableUpload) -> None:
+    """Store an upload, and delete expired ones. It outlives its import, so that the form can be sent again."""
+    newest = (
+        sa.select(bank_uploads.c.id)
+        .where(bank_uploads.c.person == upload.person, bank_uploads.c.id != upload.id)
+        .order_by(bank_uploads.c.time_ns.desc())
+        .limit(UPLOADS_MAX - 1)
+    )
+    is_replaced = sa.and_(bank_uploads.c.person == upload.person, bank_uploads.c.id.not_in(newest))
+    with records.transaction("bank uploads") as db:
+        db.execute(
+            bank_uploads.delete().where(is_replaced | (bank_uploads.c.time_ns < upload.time_ns - UPLOAD_KEPT_NS))
+        )
+        insert_new(db, bank_uploads, upload._asdict())
+
+
+def find_upload(records: Records, upload_id: bytes, person: str, now_ns: int) -> TableUpload | None:
+    query = bank_uploads.select().filter_by(id=upload_id, person=person)
+    with records.reading() as db:
+        row = db.execute(query.where(bank_uploads.c.time_ns >= now_ns - UPLOAD_KEPT_NS)).first()
+    return None if row is None else TableUpload(*row)
+
+
+def save_layout(records: Records, upload: TableUpload, saved: SavedLayout) -> None:
+    key = {"currency": upload.currency, "bank_account": upload.bank_account}
+    with records.transaction() as db:
+        upsert(db, bank_layouts, key | saved._asdict() | {"layout": asdict(saved.layout)})
+
+
+def saved_layout(records: Records, upload: TableUpload) -> SavedLayout | None:
+    query = bank_layouts.select().filter_by(currency=upload.currency, bank_account=upload.bank_account)
+    with records.reading() as db:
+        row = db.execute(query).first()
+    if row is None:
+        return None
+    layout = Layout(**row.layout | {"roles": tuple(row.layout["roles"])})
+    return SavedLayout(row.signature, layout, row.encoding, row.sheet)
+
 
 pages = Pages()
 _ROLES = (FINANCE,)
@@ -92,13 +156,13 @@ def _upload(ctx: RequestContext) -> Response:
     preview = _read(ctx, upload)
     if preview.is_certain and ctx.text("step") != "preview" and (response := _import(ctx, preview)):
         return response
-    table_store.keep_upload(ctx.parts.records, upload)
+    keep_upload(ctx.parts.records, upload)
     return _page(ctx, preview)
 
 
 @pages.post("/trust/statement/{id}", _ROLES, back=trust.trust_page)
 def _confirm(ctx: RequestContext) -> Response:
-    upload = table_store.find_upload(ctx.parts.records, ctx.id_in_path(), ctx.login.name, ctx.parts.time_ns())
+    upload = find_upload(ctx.parts.records, ctx.id_in_path(), ctx.login.name, ctx.parts.time_ns())
     if upload is None or upload.currency != ctx.currency.letters:
         raise RefusedError(N_("This upload has expired. Choose the file again."), field="file")
     preview = _read(ctx, upload)
@@ -121,7 +185,7 @@ def _import(ctx: RequestContext, preview: _Preview) -> Response | None:
         preview.problem = str(error)
         return None
     saved = SavedLayout(preview.grid.signature, preview.layout, options.encoding, options.sheet)
-    table_store.save_layout(ctx.parts.records, upload, saved)
+    save_layout(ctx.parts.records, upload, saved)
     return _imported(ctx, imported, preview.ignored_titles)
 
 
@@ -133,13 +197,13 @@ def _imported(ctx: RequestContext, imported: trust.ImportedFile, left_out: list[
 
 
 def _read(ctx: RequestContext, upload: TableUpload) -> _Preview:
-    saved = table_store.saved_layout(ctx.parts.records, upload)
+    saved = saved_layout(ctx.parts.records, upload)
     encoding = ctx.text("encoding") if ctx.text("encoding") in _ENCODINGS else ""
     preview = _Preview(upload, replace(saved_as(ctx), encoding=encoding, sheet=ctx.text("sheet")))
     if saved and "encoding" not in ctx.form:
         preview.options = replace(preview.options, encoding=saved.encoding, sheet=saved.sheet)
     try:
-        with as_file(Upload(upload.file_name, upload.content)) as path:
+        with upload_as_file(Upload(upload.file_name, upload.content)) as path:
             preview.grid = grid = read_grid(path, preview.options)
         is_saved = saved is not None and saved.signature == grid.signature
         proposed, preview.is_certain = (saved.layout, True) if saved and is_saved else guess_layout(grid)
@@ -174,7 +238,7 @@ def _chosen_layout(ctx: RequestContext, grid: Grid, proposed: Layout) -> Layout:
 
     layout = Layout(
         tuple(chosen(_role_field(grid, at), _COLUMN_ROLES, role) or role for at, role in enumerate(proposed.roles)),
-        chosen("order", cells.ORDERS, proposed.date_order),
+        chosen("order", values.DATE_ORDERS, proposed.date_order),
         saved_as(ctx).decimal_mark or ("" if is_preview_form else proposed.decimal_mark),
         chosen("positive_means", _SIDES, proposed.positive_means),
     )
@@ -188,7 +252,7 @@ def _given(ctx: RequestContext) -> Given:
         if not (text := ctx.text(name)):
             return None
         try:
-            return cells.signed_minor(text, ctx.currency.letters, "," if ctx.language == "fr" else ".")
+            return values.signed_minor(text, ctx.currency.letters, "," if ctx.language == "fr" else ".")
         except ValueError:  # An invalid signed amount is invalid without its sign too, so this raises the usual error.
             return ctx.amount_minor(name, ctx.currency)
 

@@ -1,14 +1,20 @@
-"""This module computes the geometry of two charts: a balance over time, and a graph of related payments.
-templates/fraud/pictures.html draws them.
+"""This module computes the geometry of three charts: a balance over time, related payments, and reported money.
+
+The payments of a fraud report are grouped into boxes, with one column for each step.
 """
 
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Sequence
+from itertools import count
 from typing import NamedTuple
 
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import FraudReport, PathStep
 from kibubu.review.v1 import review_pb2
+
+from console.web import flows
 
 WIDTH, HEIGHT, MARGIN = 640, 160, 12
 HEAD, FOOT = 18, 24  # margins for the highest balance above and the times below
@@ -95,3 +101,28 @@ def _arrow(link: review_pb2.Link, places: dict[int, tuple[float, float]], most: 
     middle = (x1 + x2) / 2 + (y2 - y1) * bend, (y1 + y2) / 2 - (x2 - x1) * bend
     path = f"M{x1:.0f} {y1:.0f}Q{middle[0]:.0f} {middle[1]:.0f} {x2:.0f} {y2:.0f}"
     return ChartArrow(link, path, width=1 + 4 * link.amount_minor / most)
+
+
+_BOX_HEIGHT = 102  # five lines
+
+
+def money_path_of(report: FraudReport) -> tuple[flows.Picture, dict[flows.Key, list[PathStep]]]:
+    """Return the picture, and the payments into each of its boxes. Cancelled payments moved nothing, and are left out.
+
+    Outside recipients share their partner's account, so their own numbers tell them apart.
+    """
+    parties = defaultdict[tuple[int, str], int](count(1).__next__)
+    victim, steps = (0, parties[report.account_number, ""]), [one for one in report.path if not one.is_cancelled]
+    links = [
+        (
+            (one.depth - 1, parties[one.from_account, ""]),
+            (one.depth, parties[one.to_account, one.to_number if one.is_exit else ""]),
+            one.amount_minor,
+        )
+        for one in steps
+    ]
+    picture = flows.lay_out(links, victim, 1 + max([1, *(one.depth for one in steps)]), _BOX_HEIGHT)
+    received = {(box.column, box.account): list[PathStep]() for box in picture.boxes}
+    for step, (_, target, _) in zip(steps, links, strict=True):
+        received[target if target in received else (step.depth, flows.OTHERS)].append(step)
+    return picture, received

@@ -1,14 +1,23 @@
-"""This module serves the analysts' queue and the page of a held payment, and records their decisions."""
+"""This module serves the analysts' queues and pages of held and waiting payments, and records their decisions.
+
+It also records which analyst is working on a payment, so that two do not call the same customer.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from kibubu.config.v1 import config_pb2
+from kibubu.fraud_reports.v1 import fraud_reports_pb2
 from kibubu.review.v1 import review_pb2
 from starlette.responses import Response
 
 from console.access.audit_log import Outcome
+from console.care import accounts
+from console.database.columns import upsert
+from console.database.tables.care import fraud_cases
 from console.errors import RefusedError
-from console.fraud import cases, charts
+from console.fraud import charts
 from console.fraud.findings import LISTS
 from console.languages import N_
 from console.limits import PAGE_ROWS
@@ -20,6 +29,49 @@ from fraud import words as fraud_words
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin.access.console_users import ANALYST
 from kibubu_shared.admin.money import money
+
+_CASE_KEPT_NS = 7 * 86_400 * 10**9  # far longer than a payment stays on hold
+_c = fraud_cases.c
+
+
+def case_owners(ctx: RequestContext, payment_ids: Iterable[bytes]) -> dict[bytes, str]:
+    with ctx.parts.records.reading() as db:
+        rows = db.execute(fraud_cases.select().where(_c.payment_id.in_([*payment_ids])))
+        return {row.payment_id: row.analyst for row in rows}
+
+
+def require_free_case(ctx: RequestContext, payment_id: bytes, *, but_for: str = "") -> None:
+    """Raise RefusedError if the case belongs to an analyst other than the user and `but_for`."""
+    owner = case_owners(ctx, [payment_id]).get(payment_id, "")
+    if owner not in ("", ctx.login.name, but_for):
+        raise RefusedError(N_("{name} has taken this case. Nothing was changed."), name=owner)
+
+
+def take_or_return_case(ctx: RequestContext, payment_id: bytes, page: str) -> None:
+    """Apply the form with which an analyst takes a case or returns it to the queue."""
+    if ctx.choice("case", ("take", "return")) == "take":
+        take_case(ctx, payment_id, ctx.text("owner"), page)
+    else:
+        require_free_case(ctx, payment_id)
+        release_case(ctx, payment_id)
+        ctx.record("released_case", page)
+
+
+def take_case(ctx: RequestContext, payment_id: bytes, seen_owner: str, page: str) -> None:
+    """Give the case to the user. It is taken from another analyst only if the form showed that analyst's name."""
+    now_ns = ctx.parts.time_ns()
+    with ctx.parts.records.transaction("fraud cases") as db:
+        require_free_case(ctx, payment_id, but_for=seen_owner)
+        db.execute(fraud_cases.delete().where(_c.time_ns < now_ns - _CASE_KEPT_NS))
+        upsert(db, fraud_cases, {"payment_id": payment_id, "analyst": ctx.login.name, "time_ns": now_ns})
+        ctx.record("took_case", page, seen_owner)
+
+
+def release_case(ctx: RequestContext, payment_id: bytes) -> None:
+    """Put the case back into the queue, if it is the user's."""
+    with ctx.parts.records.transaction("fraud cases") as db:
+        db.execute(fraud_cases.delete().where(_c.payment_id == payment_id, _c.analyst == ctx.login.name))
+
 
 pages = Pages()
 ROLES = (ANALYST, BY_TOKEN)
@@ -45,12 +97,12 @@ def queue(ctx: RequestContext) -> Response:
     held = ctx.ask(review_pb2.ListHeldPaymentsRequest(page_size=PAGE_ROWS, skip=paging.skip(ctx)))
     return ctx.page(
         "fraud/queue.html", payments=paging.by_skip(ctx, held.payments, held.waiting_total), total=held.waiting_total,
-        reason_of=reason_of, owners=cases.owners(ctx, (one.payment_id for one in held.payments)),
+        reason_of=reason_of, owners=case_owners(ctx, (one.payment_id for one in held.payments)),
     )  # fmt: skip
 
 
 @pages.get("/payments/{id}", ROLES)
-def _payment(ctx: RequestContext) -> Response:
+def _held_payment(ctx: RequestContext) -> Response:
     request = review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path())
     details = ctx.ask(request)
     if not details.found:
@@ -65,7 +117,7 @@ def page_of(ctx: RequestContext, details: review_pb2.GetHeldPaymentResponse, tem
     return ctx.page(
         template, here=here, details=details, held=held, pictures=charts, reason_of=reason_of, fraud=fraud_words,
         state=STATES.get(held.state, ("?", "")), waits=held.state == review_pb2.REVIEW_STATE_WAITING,
-        RELEASE=review_pb2.VERDICT_RELEASE, owner=cases.owners(ctx, [held.payment_id]).get(held.payment_id, ""),
+        RELEASE=review_pb2.VERDICT_RELEASE, owner=case_owners(ctx, [held.payment_id]).get(held.payment_id, ""),
         listed=_lists_of(ctx, held),
     )  # fmt: skip
 
@@ -77,16 +129,16 @@ def _lists_of(ctx: RequestContext, held: review_pb2.HeldPayment) -> dict[str, tu
     return {one.msisdn: LISTS[one.verdict] for one in ctx.ask(config_pb2.GetFraudListsRequest()).entries}
 
 
-@pages.post("/payments/{id}/case", ROLES, back=_payment)
+@pages.post("/payments/{id}/case", ROLES, back=_held_payment)
 def _take_or_release(ctx: RequestContext) -> Response:
     held = ctx.ask(review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path())).payment
     if held.state != review_pb2.REVIEW_STATE_WAITING:
         raise RefusedError(N_("This has already been decided. Nothing was changed."))
-    cases.take_or_return(ctx, held.payment_id, here := f"/payments/{held.payment_id.hex()}")
+    take_or_return_case(ctx, held.payment_id, here := f"/payments/{held.payment_id.hex()}")
     return ctx.done(here)
 
 
-@pages.post("/payments/{id}", ROLES, back=_payment)
+@pages.post("/payments/{id}", ROLES, back=_held_payment)
 def _decide(ctx: RequestContext) -> Response:
     """Record an analyst's decision, which the node attributes by the analyst's own certificate.
 
@@ -99,12 +151,12 @@ def _decide(ctx: RequestContext) -> Response:
         payment_id=ctx.id_in_path(), verdict=VERDICTS[name], comment=ctx.short("comment")
     )
     held = ctx.ask(review_pb2.GetHeldPaymentRequest(payment_id=request.payment_id)).payment
-    cases.require_free(ctx, held.payment_id)
+    require_free_case(ctx, held.payment_id)
     response = ctx.ask(request)
     if response.status:
         raise RefusedError(N_("This has already been decided. Nothing was changed."), status=200)
     ctx.parts.verdicts.labels(name).inc()
-    cases.release(ctx, held.payment_id)  # a second analyst may have to agree
+    release_case(ctx, held.payment_id)  # a second analyst may have to agree
     detail = f"{money(held.currency, held.amount_minor)}, {held.payer.name} → {held.payee.name}: {request.comment}"
     ctx.record(
         "approved" if name == "release" else "refused",
@@ -118,6 +170,58 @@ def _decide(ctx: RequestContext) -> Response:
     ctx.login.notice = ctx.say(waits if response.analysts_missing else done), ""
     ctx.form = {}
     try:
-        return _payment(ctx)
+        return _held_payment(ctx)
     except KibubuError:  # the error page would wrongly say that nothing was changed
         return ctx.done(f"/payments/{request.payment_id.hex()}")
+
+
+_WAITING = "/waiting-payments"
+
+
+@pages.get(_WAITING, (ANALYST,))
+def _waiting_queue(ctx: RequestContext) -> Response:
+    found = ctx.ask(review_pb2.ListWaitingPaymentsRequest(page_size=PAGE_ROWS, skip=paging.skip(ctx)))
+    return ctx.page(
+        "fraud/waiting_queue.html", payments=paging.by_skip(ctx, found.payments, found.total),
+        owners=case_owners(ctx, (one.payment_id for one in found.payments)),
+    )  # fmt: skip
+
+
+def _waiting_details(ctx: RequestContext) -> review_pb2.GetHeldPaymentResponse:
+    request = review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path(), is_waiting=True)
+    details: review_pb2.GetHeldPaymentResponse = ctx.ask(request)
+    if not details.found:
+        raise RefusedError(
+            N_("This payment is not waiting. It may have been reported, or its wait may have ended."), status=404
+        )
+    return details
+
+
+@pages.get(_WAITING + "/{id}", (ANALYST,))
+def _waiting_payment(ctx: RequestContext) -> Response:
+    return page_of(ctx, _waiting_details(ctx), "fraud/waiting_payment.html", _WAITING)
+
+
+@pages.post(_WAITING + "/{id}/case", (ANALYST,), back=_waiting_payment)
+def _take_or_return_waiting(ctx: RequestContext) -> Response:
+    payment_id = _waiting_details(ctx).payment.payment_id
+    take_or_return_case(ctx, payment_id, here := f"{_WAITING}/{payment_id.hex()}")
+    return ctx.done(here)
+
+
+@pages.post(_WAITING + "/{id}/report", (ANALYST,), back=_waiting_payment)
+def _report_waiting(ctx: RequestContext) -> Response:
+    payment = _waiting_details(ctx).payment
+    require_free_case(ctx, payment.payment_id)
+    request = fraud_reports_pb2.ReportFraudRequest(
+        account_number=payment.payer.account_number, payment_id=payment.payment_id
+    )
+    facts = [(N_("Account"), payment.payer.name), (N_("Amount"), money(payment.currency, payment.amount_minor))]
+    return accounts.report_fraud(ctx, request, facts, f"{_WAITING}/{payment.payment_id.hex()}", "fraud_kind")
+
+
+@pages.post(_WAITING + "/{id}/release", (ANALYST,), back=_waiting_payment)
+def _propose_release(ctx: RequestContext) -> Response:
+    payment = _waiting_details(ctx).payment
+    require_free_case(ctx, payment.payment_id)
+    return accounts.propose_release(ctx, payment.payment_id, accounts_of(payment))

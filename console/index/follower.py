@@ -18,9 +18,9 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from sqlalchemy.exc import SQLAlchemyError
 
-from console.database.lease import LeaseLostError
+from console.database.engine import LeaseLostError
 from console.feed_reading import LeaderMarks, reading_ahead
-from console.index import partitions, tables, writer
+from console.index import tables, writer
 from console.index.search_index import SearchIndex, is_damage
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
@@ -151,7 +151,7 @@ class Follower:
         self._prune_at_s = time.monotonic() + _PRUNE_EVERY_S
         try:
             with self._index.writing() as db:
-                if not partitions.remove_before(db, partitions.month_of(self._as_of_ns) - self._retention_months):
+                if not tables.remove_months_before(db, tables.month_of(self._as_of_ns) - self._retention_months):
                     self._prune_at_s = 0.0
         except SQLAlchemyError as error:
             _log.info("expired payments stay in the search index for now: %s", error)

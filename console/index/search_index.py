@@ -17,11 +17,10 @@ from typing import Any
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
-from console.database.engine import Database, Postgres, UnusableDatabaseError, is_postgres, now_ms, take_lock
-from console.database.lease import Lease
+from console.database.engine import Database, Lease, Postgres, UnusableDatabaseError, is_postgres, now_ms, take_lock
 from console.errors import RefusedError
 from console.index import name_search
-from console.index.name_key import KEYS, NameKey
+from console.index.name_search import KEYS, NameKey
 from console.index.tables import FORMAT, FORMAT_WITH_PLAIN_NAMES, accounts, cursor, erasures, metadata
 from console.languages import N_
 from console.limits import INDEX_LEASE_S, INDEX_READ_S_MAX

@@ -1,4 +1,6 @@
-"""This module declares the search index's tables.
+"""This module declares the search index's tables, and manages the monthly partitions of its payments.
+
+Only PostgreSQL has partitions. Months are in UTC, and expired months are removed.
 
 They have no migrations: after a change, raise FORMAT, and the index is rebuilt from the change feed. A day is a local
 day of the currency's country, counted from 1 January 1970.
@@ -6,13 +8,15 @@ day of the currency's country, counted from 1 January 1970.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
 
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2
 
 from console.database.columns import Int64, Text
-from console.index.name_key import EncryptedName
+from console.database.engine import is_postgres
+from console.index.name_search import EncryptedName
 
 FORMAT = 4
 FORMAT_WITH_PLAIN_NAMES = 3  # of release 0.3.0; only its accounts are rebuilt
@@ -63,7 +67,7 @@ accounts = sa.Table(
 )
 # When each account was opened. `owner` is the wallet of a savings or debt account, and otherwise the account itself.
 openings = _totals("openings", ["number"], ["day", "owner"])
-# On PostgreSQL, this table has one partition for each month (see partitions.py).
+# On PostgreSQL, this table has one partition for each month (see tables.py).
 payments = sa.Table(
     "payments",
     metadata,
@@ -150,3 +154,55 @@ postings = _totals(
 # All payments by the period in which they began, which is an hour counted from 1970 or a day, and their current state.
 hourly = _totals("hourly", ["ledger", "period", "kind", "state", "status"], ["payments", "amount_minor"])
 daily = _totals("daily", ["ledger", "period", "kind", "state", "status"], ["payments", "amount_minor"])
+
+
+DELETED_ROWS_MAX = 20_000  # in one transaction on SQLite, which has no partitions
+_EXISTING_PARTITIONS = sa.text(
+    "SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = 'payments'::regclass"
+)
+
+
+def month_of(time_ns: int) -> int:
+    """Return a time's month, counted from the year 0."""
+    moment = datetime.fromtimestamp(time_ns // 10**9, UTC)
+    return moment.year * 12 + moment.month - 1
+
+
+def month_start_ns(month: int) -> int:
+    return int(datetime(month // 12, month % 12 + 1, 1, tzinfo=UTC).timestamp()) * 10**9
+
+
+def partition_name(month: int) -> str:
+    return f"payments_{month // 12:04}_{month % 12 + 1:02}"
+
+
+def ensure_partitions(db: sa.Connection, months: Iterable[int]) -> None:
+    """Create the missing partitions. Unlike CREATE TABLE ... PARTITION OF, attaching a table blocks no reader."""
+    if not is_postgres(db):
+        return
+    existing = set(db.scalars(_EXISTING_PARTITIONS))
+    for month in months:
+        if partition_name(month) not in existing:
+            create_partition(db, month)
+            attach_partition(db, month)
+
+
+def create_partition(db: sa.Connection, month: int) -> None:
+    db.exec_driver_sql(f"CREATE TABLE {partition_name(month)} (LIKE payments)")
+
+
+def attach_partition(db: sa.Connection, month: int) -> None:
+    bounds = f"FROM ({month_start_ns(month)}) TO ({month_start_ns(month + 1)})"
+    db.exec_driver_sql(f"ALTER TABLE payments ATTACH PARTITION {partition_name(month)} FOR VALUES {bounds}")
+
+
+def remove_months_before(db: sa.Connection, month: int) -> bool:
+    """Remove payments that are older than this month, and return whether none is left."""
+    if not is_postgres(db):
+        oldest = sa.select(payments.c.place).where(payments.c.time_ns < month_start_ns(month)).limit(DELETED_ROWS_MAX)
+        return db.execute(payments.delete().where(payments.c.place.in_(oldest))).rowcount < DELETED_ROWS_MAX
+    db.exec_driver_sql("SET LOCAL lock_timeout = '500ms'")  # searches queue behind this lock
+    for name in db.scalars(_EXISTING_PARTITIONS).all():
+        if name < partition_name(month):
+            db.exec_driver_sql(f"DROP TABLE {name}")
+    return True

@@ -1,4 +1,4 @@
-"""This module turns pages of the change feed into index rows.
+"""This module turns pages of the change feed into index rows, and writes many rows at once.
 
 Pages and their cursor are written in one transaction, so nothing is counted twice.
 """
@@ -6,7 +6,7 @@ Pages and their cursor are written in one transaction, so nothing is counted twi
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache
 from typing import Any, NamedTuple
 
@@ -16,14 +16,63 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_OVERDRAFT_REPAYMENT
 
 from console.database.columns import among, storable, upsert
-from console.index import bulk, name_search, partitions, tables
-from console.index.name_key import KEYS
+from console.database.engine import is_postgres
+from console.index import name_search, tables
+from console.index.name_search import KEYS, EncryptedName
 from console.index.tables import HOUR_NS, accounts, payments, place_of
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import clock_of_ledger, currency_of
 from kibubu_shared.admin.vocabulary import CODE_INTEREST, AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
+
+# This module writes many rows to the index at once. It passes tuples to the driver, which is several times as fast as
+# SQLAlchemy's own inserts.
+
+# Any other column holds text.
+_COPY_TYPES = {
+    sa.BigInteger: "int8",
+    sa.Integer: "int4",
+    sa.LargeBinary: "bytea",
+    EncryptedName: "bytea",
+    sa.Boolean: "bool",
+}
+
+
+def bulk_insert(db: sa.Connection, table: sa.Table, rows: Sequence[Sequence[Any]]) -> None:
+    """Insert rows that have a value for each column, with names already encrypted. PostgreSQL receives them by COPY."""
+    if not rows:
+        return
+    if not is_postgres(db):
+        db.exec_driver_sql(f"INSERT INTO {table.name} VALUES ({', '.join('?' * len(table.c))})", [*map(tuple, rows)])
+        return
+    statement, driver_error = f"COPY {table.name} FROM STDIN (FORMAT BINARY)", db.dialect.loaded_dbapi.Error
+    connection: Any = db.connection.driver_connection
+    try:
+        with connection.cursor() as cursor, cursor.copy(statement) as copy:
+            copy.set_types([_COPY_TYPES.get(type(column.type), "text") for column in table.c])
+            for row in rows:
+                copy.write_row(row)
+    except driver_error as error:
+        raise sa.exc.DBAPIError(statement, None, error) from error
+
+
+def bulk_merge(db: sa.Connection, table: sa.Table, rows: Mapping[Any, Sequence[int]], *, adds: bool = True) -> None:
+    """Add to a table of integers, or replace its values. `rows` maps a primary key to the other columns."""
+    if not rows:
+        return
+    keys = table.primary_key.columns.keys()
+    others = [column.name for column in table.c if column.name not in keys]
+    changes = ", ".join(f"{name} = {f'{table.name}.{name} + ' * adds}excluded.{name}" for name in others)
+    conflict = f"ON CONFLICT ({', '.join(keys)}) DO UPDATE SET {changes}"
+    whole = [(*key, *values) for key, values in rows.items()]
+    if is_postgres(db):
+        arrays = tuple(f"{{{','.join(map(str, column))}}}" for column in zip(*whole, strict=True))
+        source = f"SELECT * FROM unnest({', '.join(['%s::bigint[]'] * len(arrays))})"
+        db.exec_driver_sql(f"INSERT INTO {table.name} {source} {conflict}", arrays)
+    else:
+        db.exec_driver_sql(f"INSERT INTO {table.name} VALUES ({', '.join('?' * len(table.c))}) {conflict}", whole)
+
 
 HOLDERS = (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
 SAVINGS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS)
@@ -87,8 +136,8 @@ def take_accounts(db: sa.Connection, found: Iterable[ledger_pb2.Account]) -> Non
     if rows:
         _forget(db, among(db, accounts.c.number, rows))
         encrypt = KEYS[db.dialect].encrypt
-        bulk.insert(db, accounts, [(*numbers, encrypt(name), handle) for *numbers, name, handle in rows.values()])
-        bulk.merge(db, tables.openings, {(number,): _opening_of(by_number[number]) for number in rows}, adds=False)
+        bulk_insert(db, accounts, [(*numbers, encrypt(name), handle) for *numbers, name, handle in rows.values()])
+        bulk_merge(db, tables.openings, {(number,): _opening_of(by_number[number]) for number in rows}, adds=False)
         name_search.add(db, {number: name for number, _, _, name, _ in rows.values()})
         upsert(db, tables.ledgers, [{"ledger": ledger} for ledger in {row[1] for row in rows.values()}])
 
@@ -281,11 +330,11 @@ class Batch:
     def write(self, db: sa.Connection, as_of_ns: int) -> None:
         db.execute(tables.cursor.update(), {"position": self.end[0], "offset": self.end[1], "as_of_ns": as_of_ns})
         self._write_payments(db)
-        bulk.insert(db, tables.copies, self._copies)
+        bulk_insert(db, tables.copies, self._copies)
         if self.erasures:
-            bulk.insert(db, tables.erasures, self.erasures)
+            bulk_insert(db, tables.erasures, self.erasures)
             _remove_names(db, [account for account, _, _ in self.erasures])
-        bulk.merge(db, tables.balances, self._balances, adds=False)
+        bulk_merge(db, tables.balances, self._balances, adds=False)
         upsert(db, tables.issues, list(self._issues.values()), adding=["amount_minor"], keeping=["place"])
         hourly, daily = _sums(2), _sums(2)
         for (ledger, time_ns, *rest), (count, amount_minor) in self._activity.items():
@@ -297,7 +346,7 @@ class Batch:
             (tables.postings, self._postings), (tables.hourly, hourly), (tables.daily, daily),
             (tables.uses, self._uses), (tables.deductions, self._deductions),
         ):  # fmt: skip
-            bulk.merge(db, table, rows)
+            bulk_merge(db, table, rows)
 
     def _write_payments(self, db: sa.Connection) -> None:
         """Insert the new payments. A held payment that has ended is deleted and inserted again with its final state."""
@@ -315,8 +364,8 @@ class Batch:
         for row in rows:
             self._count(row, 1)
         if rows:
-            partitions.ensure(db, set(map(partitions.month_of, {row.time_ns for row in rows})))
-            bulk.insert(db, payments, rows)
+            tables.ensure_partitions(db, set(map(tables.month_of, {row.time_ns for row in rows})))
+            bulk_insert(db, payments, rows)
 
     def _count(self, row: _Payment, sign: int) -> None:
         sums = self._activity[row.ledger, row.time_ns, row.kind, row.state, row.status]

@@ -1,4 +1,4 @@
-"""This module serves the login pages: a password, then a second factor.
+"""This module serves the login with a password and a second factor, and a user's own password and passkeys.
 
 At the first login, an invitation lets the user choose both.
 """
@@ -12,9 +12,8 @@ import pyotp
 import segno
 from starlette.responses import Response
 
-from console.access.disabled_users import are_unconfirmed, is_disabled
 from console.access.factors import Secrets
-from console.access.roster import Member
+from console.access.roster import Member, are_users_unconfirmed, is_disabled
 from console.errors import RefusedError
 from console.languages import LANGUAGES, N_
 from console.limits import PASSWORD_CHARACTERS_MAX, PASSWORD_CHARACTERS_MIN
@@ -68,7 +67,7 @@ def _log_in(ctx: RequestContext) -> Response:
 
 
 def require_confirmed_users(ctx: RequestContext) -> None:
-    if are_unconfirmed(ctx.parts.records):
+    if are_users_unconfirmed(ctx.parts.records):
         raise RefusedError(N_("The console was restored. An administrator must confirm its users first."), status=403)
 
 
@@ -236,3 +235,42 @@ def _choose_language(ctx: RequestContext) -> Response:
     if language in LANGUAGES:
         response.set_cookie(LANGUAGE_COOKIE, language, max_age=_YEAR_S, httponly=True)
     return response
+
+
+@pages.get("/me", EVERYBODY)
+def _me(ctx: RequestContext) -> Response:
+    return ctx.page(
+        "access/me.html", has_password=ctx.parts.factors.has_password(ctx.login.member),
+        passkeys=len(passkeys.own(ctx)), passkey=passkeys.options_to_make(ctx),
+    )  # fmt: skip
+
+
+@pages.post("/me/password", EVERYBODY, back=_me)
+def _change_password(ctx: RequestContext) -> Response:
+    password = new_password(ctx)
+    ctx.parts.factors.change_password(ctx.login.member, _proved(ctx, "password"), password)
+    ctx.parts.logins.end_others(ctx.login)
+    ctx.request.session["login"] = ctx.login.session
+    ctx.record("changed_password")
+    return with_device_mark(ctx, ctx.done("/me", N_("Your password was changed.")))
+
+
+@pages.post("/me/passkey", EVERYBODY, back=_me)
+def _add_passkey(ctx: RequestContext) -> Response:
+    _proved(ctx, "proof")
+    passkeys.keep(ctx, passkeys.made(ctx))
+    ctx.record("added_passkey")
+    return ctx.done("/me", N_("The passkey was added."))
+
+
+def _proved(ctx: RequestContext, field: str) -> Secrets:
+    """Check the password again, so that somebody at an unattended desk cannot take over the login."""
+    member, tries = ctx.login.member, ctx.parts.tries
+    may_try = tries.take(member.name, "at the desk")
+    held = ctx.parts.factors.opened_by(member, ctx.form.get(field, "")) if may_try else None
+    if held is None:
+        if may_try:
+            ctx.record("wrong_password")
+        raise RefusedError(N_("Wrong password, or too many attempts."), field=field)
+    tries.was_right(member.name, "at the desk")
+    return held

@@ -10,17 +10,17 @@ from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, not_found, refused_by_ledger
+from console.finance.setting_pages import allowances_minor
 from console.jobs import Job
 from console.languages import N_
 from console.web import paging
-from console.web.allowances import allowances_minor
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
 from kibubu_client.currencies import currency_of
+from kibubu_shared.admin import batches
 from kibubu_shared.admin.access.console_users import FINANCE, OPERATIONS
-from kibubu_shared.admin.bulk import batches
-from kibubu_shared.admin.bulk.preview import BatchPreview, Payee, payer_of, review_of
+from kibubu_shared.admin.batches import BatchPreview, Payee, payer_of, review_of
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.money import money
 

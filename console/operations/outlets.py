@@ -1,4 +1,6 @@
-"""This module lists the agents, tills and paybills with their float, and serves the form that proposes one.
+"""This module lists the agents, tills and paybills with their float, proposes new ones, and prints their posters.
+
+A business prints its own posters, and operations staff print any.
 
 A new account opens after approval, and customer care issues its first PIN.
 """
@@ -7,9 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import segno
+from kibubu.business.v1.common_pb2 import REASON_CURRENCY_NOT_SUPPORTED, REASON_NOT_FOUND, Party
 from kibubu.ledger.v1 import ledger_pb2
+from kibubu.qr.v1.qr_pb2 import GetQrCodeRequest
 from starlette.responses import Response
 
+from console.business.accounts import accepted, account_in_form, credential_of, own_key, party_of
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, refused_by_ledger
 from console.finance.floats import OUTLETS
@@ -21,7 +27,7 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from kibubu_shared.admin.access.console_users import FINANCE, OPERATIONS
+from kibubu_shared.admin.access.console_users import BUSINESS, FINANCE, OPERATIONS
 from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from node.ledger.columns import AccountFlag
 
@@ -99,3 +105,28 @@ def _propose(ctx: RequestContext) -> Response:
         raise refused_by_ledger(result.status_name)
     ctx.record("proposed", f"/proposals/{result.proposal_id}", ctx.reason)
     return ctx.done(f"/proposals/{result.proposal_id}", N_("The request is pending approval."))
+
+
+@pages.get("/business/poster", (BUSINESS,))
+def _own_poster(ctx: RequestContext) -> Response:
+    key = own_key(ctx)
+    account = account_in_form(ctx, key)
+    request = GetQrCodeRequest(credential=credential_of(ctx), account=party_of(account), currency=account.currency)
+    return _poster(ctx, request, key=key, account=account)
+
+
+@pages.get("/outlets/poster", (OPERATIONS,))
+def _outlet_poster(ctx: RequestContext) -> Response:
+    outlet = Party(kind=ctx.text("kind"), number=ctx.needed("number", 32))
+    return _poster(ctx, GetQrCodeRequest(account=outlet, currency=ctx.currency.letters), key=None)
+
+
+def _poster(ctx: RequestContext, request: GetQrCodeRequest, **fields: object) -> Response:
+    made = ctx.ask(request)
+    if made.refusal.reason == REASON_NOT_FOUND:
+        raise RefusedError(N_("There is no such account in {currency}."), status=404, currency=request.currency)
+    if made.refusal.reason == REASON_CURRENCY_NOT_SUPPORTED:
+        return ctx.page("business/poster.html", made=None, **fields)
+    symbol = segno.make_qr(accepted(made).code, error="q")  # A poster gets scratched, so it has more redundancy.
+    ctx.record("looked", f"/accounts/{made.payee.account_number}", "QR poster")
+    return ctx.page("business/poster.html", made=made, picture=symbol.png_data_uri(scale=20), **fields)

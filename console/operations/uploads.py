@@ -19,15 +19,14 @@ from console.languages import N_
 from console.limits import LEDGER_DEADLINE_S, UPLOAD_KEPT_S
 from console.operations import batches
 from console.pending_uploads import PendingUpload
-from console.web.context import RequestContext
+from console.web.context import RequestContext, saved_as, upload_as_file
 from console.web.downloads import attachment
 from console.web.guards import Upload
 from console.web.paging import by_offset
 from console.web.routes import Pages
-from console.web.uploads import as_file, saved_as
 from kibubu_client.currencies import currency_of
 from kibubu_shared.admin.access.console_users import FINANCE, OPERATIONS
-from kibubu_shared.admin.bulk.submission import Submission
+from kibubu_shared.admin.batches import Submission
 from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.tables.columns import PHONE
 from kibubu_shared.admin.tables.salaries import AMOUNT, CORRECTS, read_salaries
@@ -77,7 +76,7 @@ def _read(
     caller: Caller, job: Job,
 ) -> Draft:  # fmt: skip
     letters = named[2]
-    with as_file(upload) as path:
+    with upload_as_file(upload) as path:
         salaries = read_salaries(path, letters, saved, allow_duplicates=allow_duplicates)
     submission = Submission(caller, *named, salaries)
     submission.validate()

@@ -1,5 +1,6 @@
-"""This module defines a page's view of one request: the user, the language, the form's fields, and the ways to
-respond.
+"""This module defines a page's view of one request: the user, the language, the form, its upload and the responses.
+
+An uploaded table is saved as a temporary file, because the table readers take a path.
 """
 
 from __future__ import annotations
@@ -7,10 +8,13 @@ from __future__ import annotations
 import hashlib
 import hmac
 import re
+import tempfile
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from datetime import date, timedelta
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from starlette.requests import Request
@@ -33,6 +37,7 @@ from kibubu_client.phones import normalised
 from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.ids import new_id
 from kibubu_shared.tables import values
+from kibubu_shared.tables.table import ReadOptions
 
 LANGUAGE_COOKIE = "kibubu_language"
 _CONTROLS = re.compile("[\x00-\x1f\x7f-\x9f]")
@@ -299,3 +304,19 @@ def _from_hex(text: str) -> bytes:
         return bytes.fromhex(text)
     except ValueError:
         return b""
+
+
+@contextmanager
+def upload_as_file(upload: Upload) -> Iterator[Path]:
+    """Yield the upload as a temporary file.
+
+    It keeps its name, which appears in messages and whose extension gives the format.
+    """
+    with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
+        path = Path(folder) / (re.sub(r"[^0-9A-Za-z._-]", "_", upload.name)[-80:].lstrip(".") or "file")
+        path.write_bytes(upload.content)
+        yield path
+
+
+def saved_as(ctx: RequestContext) -> ReadOptions:
+    return ReadOptions(decimal_mark={"point": ".", "comma": ","}.get(ctx.text("decimal_mark"), ""), names_flags=False)

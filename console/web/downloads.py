@@ -208,8 +208,7 @@ def _pdf(sheet: Sheet, rows: Rows) -> bytes:
     from fpdf.enums import TableCellFillMode  # slow to import, and an optional dependency
     from fpdf.fonts import FontFace
 
-    from kibubu_shared.admin.reports.customer_statement.pdf import PdfDocument
-    from kibubu_shared.admin.reports.statement_pdf import FONT
+    from kibubu_shared.admin.reports.statement_pdf import FONT, PdfDocument
 
     pdf = PdfDocument(sheet.heading)
     pdf.set_creator(current_operator().brand)

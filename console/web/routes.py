@@ -1,4 +1,4 @@
-"""This module routes requests to pages.
+"""This module routes requests to pages, and counts the pending work that each page's menu shows.
 
 A page is a function of a RequestContext, and declares the roles that may open it, so that no guard can be forgotten.
 Likewise, a page that writes no entry to the audit log, or that fails, gets one here.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hmac
 import logging
+import time
 import traceback
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -15,6 +16,11 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import sqlalchemy as sa
+from kibubu.business.v1 import operations_pb2
+from kibubu.business.v1.common_pb2 import Credential
+from kibubu.config.v1 import config_pb2
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import ListFraudReportsRequest
 from sqlalchemy.exc import SQLAlchemyError
 from starlette.concurrency import run_in_threadpool
 from starlette.requests import Request
@@ -22,17 +28,94 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
 from console.access.audit_log import Outcome
+from console.database.tables.bank import bank_adjustments
+from console.database.tables.care import account_notes, user_requests
+from console.database.tables.compliance import cases
 from console.errors import RefusedError
 from console.languages import N_
-from console.limits import NOTE_BYTES_MAX
+from console.limits import ADJUSTMENT_DAYS_MAX, COUNT_DEADLINE_S, COUNT_FRESH_S, NOTE_BYTES_MAX, USER_REQUEST_DAYS
+from console.navigation import READ_ONLY
 from console.state import AppState
 from console.web import guards
 from console.web.context import ConfirmationRequiredError, RequestContext
-from console.web.menu_counts import menu_counts
 from kibubu_client import reason
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
-from kibubu_shared.admin.access.console_users import COMPLIANCE, ConsoleUserError
+from kibubu_shared.admin.access.console_users import (
+    ANALYST,
+    BUSINESS,
+    CARE,
+    COMPLIANCE,
+    FINANCE,
+    OPERATIONS,
+    ConsoleUserError,
+    secret_of,
+)
+from kibubu_shared.admin.calls import UnknownCallError, method_for
 from kibubu_shared.tables.problems import TableError
+
+# This module counts the pending work that the menu shows beside its items.
+#
+# The ledger's count is cached for a few seconds and shared by the users of a role, so that most pages make no call for
+# it. The cache holds nothing that another console would need.
+
+_COUNTED_PAGES = {"fraud": "/payments"}  # by approval policy; the others are listed under /approvals
+
+
+def menu_counts(ctx: RequestContext) -> dict[str, int]:
+    """Return the counts by the path of their menu item. Those of the ledger are missing if it does not respond."""
+    if ctx.role in ("", *READ_ONLY):
+        return _in_database(ctx)
+    cache, key = ctx.parts.menu_counts, f"{ctx.role} {ctx.login.member.person.key_id}"
+    until_s, counts = cache.get(key, (0.0, {}))
+    if until_s <= time.monotonic():
+        cache[key] = time.monotonic() + COUNT_FRESH_S, counts  # so that other requests do not ask meanwhile
+        counts = {}
+        with suppress(KibubuError, RefusedError):
+            counts = _of_business(ctx) if ctx.role == BUSINESS else _of_staff(ctx)
+        cache[key] = time.monotonic() + COUNT_FRESH_S, counts
+    counts = counts | _in_database(ctx)
+    if ctx.role in (FINANCE, OPERATIONS) and (adjustments := _bank_adjustments(ctx)):
+        counts["/approvals"] = counts.get("/approvals", 0) + adjustments
+    return counts
+
+
+def _bank_adjustments(ctx: RequestContext) -> int:
+    since_ns, c = ctx.parts.time_ns() - ADJUSTMENT_DAYS_MAX * 86_400 * 10**9, bank_adjustments.c
+    with ctx.parts.records.reading() as db:
+        return db.execute(sa.select(sa.func.count()).where(c.state == "pending", c.time_ns > since_ns)).scalar_one()
+
+
+def _of_staff(ctx: RequestContext) -> dict[str, int]:
+    request, counts = config_pb2.ListApprovalsRequest(count_only=True), dict[str, int]()
+    for policy, count in ctx.caller.leader(method_for(request), request, COUNT_DEADLINE_S).counts.items():
+        path = _COUNTED_PAGES.get(policy, "/approvals")
+        counts[path] = counts.get(path, 0) + count
+    if ctx.role == ANALYST:
+        reports = ListFraudReportsRequest(page_size=1)
+        with suppress(UnknownCallError):
+            counts["/fraud-reports"] = ctx.caller.leader(method_for(reports), reports, COUNT_DEADLINE_S).total
+    return counts
+
+
+def _of_business(ctx: RequestContext) -> dict[str, int]:
+    credential = Credential(key_id=ctx.login.member.person.key_id, secret=secret_of(ctx.login.key))
+    request = operations_pb2.ListOperationsRequest(credential=credential, only_awaiting_approval=True)
+    return {"/business/pay": len(ctx.caller.leader(method_for(request), request, COUNT_DEADLINE_S).operations)}
+
+
+def _in_database(ctx: RequestContext) -> dict[str, int]:
+    if ctx.role == CARE:
+        path, wanted = "/complaints", account_notes.c.status == "open"
+    elif ctx.role == COMPLIANCE:
+        path, wanted = "/compliance/cases", cases.c.status.in_(("open", "reporting"))
+    elif ctx.role in (OPERATIONS, FINANCE):
+        since_ns = ctx.parts.time_ns() - USER_REQUEST_DAYS * 86_400 * 10**9
+        path, wanted = "/users", (user_requests.c.status == "pending") & (user_requests.c.time_ns > since_ns)
+    else:
+        return {}
+    with ctx.parts.records.reading() as db:
+        return {path: db.execute(sa.select(sa.func.count()).where(wanted)).scalar_one()}
+
 
 Page = Callable[[RequestContext], Response]
 ANYBODY = None

@@ -1,20 +1,28 @@
-"""Reports which honest customers and payments the fraud check stopped, or would have stopped in watch-only mode."""
+"""Reports how models do on a ledger's payments: whom the fraud check stopped, and whether a new model is better.
+
+In watch-only mode, the report covers the stops that would have happened. A new model is compared with the active one
+on the newest labelled payments that it was not trained on.
+"""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 
-from fraud.ledger.labelling import ids_of
-from fraud.ledger.store import DAY_NS, HistoryFolder
+from fraud.evaluate import average_precision
+from fraud.ledger.store import DAY_NS, FRAUDS_MIN, HistoryFolder, ids_of
+from fraud.paysim.errors import DataError
+from fraud.simulate import SimulatedHistory
+from fraud.train import CALIBRATED
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.columns import AccountKind
+from node.ledger.overlay import WatchOnlyDecision
 from node.ledger.records import Records
-from node.ledger.scoring_context import WatchOnlyDecision
 from node.ledger.statuses import FraudDecision
 
 NEW_ACCOUNT_H, NEW_PIN_H, SELDOM_IN_7D = 30 * 24, 24, 3
@@ -93,3 +101,50 @@ def _payments(paid: Records, labels: Mapping[bytes, bool]) -> Iterator[dict[str,
 def _line(payment: Mapping[str, Any]) -> list[str]:
     amount = f"{payment['currency']} {CURRENCIES[payment['currency']].plain(payment['amount_minor'])}"
     return [payment["payment_id"], amount, f"{payment['score_ppm'] / 1e6:.3f}", payment["decision"], payment["label"]]
+
+
+ALERT_RATE = 0.005
+Scorer = Callable[[npt.NDArray[np.float32]], npt.NDArray[Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class ModelComparison:
+    lines: list[str]
+    is_better: bool
+
+
+def compare_models(
+    history: SimulatedHistory,
+    unseen_from_ns: int,
+    in_use: Scorer,
+    new: Scorer,
+    in_use_rows: npt.NDArray[np.float32] | None = None,
+) -> ModelComparison:
+    """Score the payments from `unseen_from_ns` on with both models, and report whether the new one has a higher AUPRC.
+    0 means that the new model was trained on none of the history; the newest part is then used.
+
+    `in_use_rows` replaces the features for a model in use that reads other units. Raises DataError if there are too few
+    frauds.
+    """
+    newest_ns = unseen_from_ns or int(history.times_ns[int(len(history.times_ns) * CALIBRATED)])
+    newest = history.only(history.times_ns >= newest_ns)
+    frauds, least = int(newest.fraud.sum()), FRAUDS_MIN["comparison"]
+    if frauds < least:
+        raise DataError(f"too few labelled frauds among the newest payments to compare: {frauds}; {least} are needed")
+    lines = [
+        f"on the newest {newest.row_weights.sum():,.0f} payments, with {frauds:,} frauds:",
+        f"{'':8}{'AUPRC':>8}   stolen money in the riskiest {ALERT_RATE:.1%} of payments",
+    ]
+    precisions = []
+    old_rows = newest.features if in_use_rows is None else in_use_rows[history.times_ns >= newest_ns]
+    for name, scorer, rows in (("in use", in_use, old_rows), ("new", new, newest.features)):
+        scores = scorer(rows).astype(np.float32)
+        precisions.append(average_precision(newest.fraud, scores, newest.row_weights))
+        lines.append(f"{name:8}{precisions[-1]:8.4f}   {_money_found(newest, scores):.1%}")
+    return ModelComparison(lines, precisions[1] > precisions[0])
+
+
+def _money_found(history: SimulatedHistory, scores: npt.NDArray[Any]) -> float:
+    order, stolen = np.argsort(-scores, kind="stable"), history.amounts_minor * history.fraud
+    passed = np.cumsum(history.row_weights[order])
+    return float(stolen[order[passed <= ALERT_RATE * passed[-1]]].sum() / stolen.sum())

@@ -19,7 +19,7 @@ from fraud.compiled import njit
 from fraud.ledger.rounds import RecentPast
 from kibubu_client.country_clock import home_clock
 from node.ledger import features as f
-from node.ledger import fraud_stops, ruleset, scoring_context
+from node.ledger import fraud_stops, overlay, ruleset
 from node.ledger.columns import COLUMN_COUNT, AccountKind
 from node.ledger.entry import Entry, decode_entry
 from node.ledger.generation import may_follow
@@ -162,7 +162,7 @@ class Replay:
         Returns a mask of the rows that still differ from the leader's checksum.
         """
         noted, differs = np.flatnonzero(scored["sight"]), np.zeros(len(scored), np.bool_)
-        for part in np.split(noted, np.flatnonzero(scored["sight"][noted] & scoring_context.BEGINS_ROUND))[1:]:
+        for part in np.split(noted, np.flatnonzero(scored["sight"][noted] & overlay.BEGINS_ROUND))[1:]:
             rows[part], is_same = self.recent.features(
                 self.columns, scored[part], payments[part], self.position, entry.timestamp_ns
             )
@@ -278,7 +278,7 @@ def _paid(wanted: Records, timestamp_ns: int) -> Records:
         paid[name] = wanted[source]
     paid["time_ns"] = timestamp_ns
     paid["held"] = ~np.isin(wanted["decision"], _NOT_HELD)
-    paid["watched"] = wanted["sight"] >> scoring_context.WATCHED_SHIFT
+    paid["watched"] = wanted["sight"] >> overlay.WATCHED_SHIFT
     for name, half in zip(("id_lo", "id_hi"), split_id(answered_id(0)), strict=True):
         paid[name][wanted["answer"] != 0] ^= np.uint64(half)
     return paid

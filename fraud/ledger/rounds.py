@@ -2,7 +2,7 @@
 
 The leader scores a batch a few entries before the log contains it, while earlier batches are still in flight. The
 replay keeps enough history to rewind to that point, and then calls the leader's own function
-(node/ledger/scoring_context.py).
+(node/ledger/overlay.py).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from node.ledger import scoring_context
+from node.ledger import overlay
 from node.ledger.columns import COLUMN_COUNT
 from node.ledger.overlay import FIELDS, PAYEE, PAYER, Payments
 from node.ledger.records import Records
@@ -27,22 +27,22 @@ class RecentPast:
     def __init__(self) -> None:
         self._changes: deque[tuple[int, Ints, Ints]] = deque()  # position, accounts, their rows before that position
         self._rows_kept = 0
-        self._rounds: deque[Payments] = deque(maxlen=scoring_context.ROUNDS_MAX)
+        self._rounds: deque[Payments] = deque(maxlen=overlay.ROUNDS_MAX)
 
     def keep(self, position: int, accounts: Ints, rows: Ints) -> None:
         """Save these accounts' rows before the entry at `position` changes them."""
         self._changes.append((position, accounts, rows))
         self._rows_kept += len(accounts)
-        while self._changes[0][0] < position - scoring_context.POSITIONS or self._rows_kept > ROWS_KEPT_MAX:
+        while self._changes[0][0] < position - overlay.POSITIONS or self._rows_kept > ROWS_KEPT_MAX:
             self._rows_kept -= len(self._changes.popleft()[1])
 
     def features(
         self, columns: Ints, records: Records, payments: Payments, position: int, proposed_ns: int
-    ) -> tuple[scoring_context.Rows, npt.NDArray[np.bool_]]:
+    ) -> tuple[overlay.Rows, npt.NDArray[np.bool_]]:
         """Return the next batch's features as the leader saw them, and whether each row matches the leader's
         checksum.
         """
-        now_ns, seen, rounds = scoring_context.decode_context(int(records["sight"][0]), position, proposed_ns)
+        now_ns, seen, rounds = overlay.decode_context(int(records["sight"][0]), position, proposed_ns)
         in_flight = np.concatenate([payments[:0], *(list(self._rounds)[-rounds:] if rounds else ())])
         named = np.unique(payments[:, [PAYER, PAYEE]])
         today = columns[named]
@@ -51,12 +51,12 @@ class RecentPast:
                 break
             wanted = np.isin(accounts, named)
             columns[accounts[wanted]] = before[wanted]
-        rows, sights = scoring_context.features_and_context(
+        rows, sights = overlay.features_and_context(
             columns, seen, in_flight, rounds, payments, records["answer"].tobytes(), now_ns
         )
         columns[named] = today
         self._rounds.append(payments)
-        return rows, (sights ^ records["sight"]) & scoring_context.CHECKSUM == 0
+        return rows, (sights ^ records["sight"]) & overlay.CHECKSUM == 0
 
     def arrays(self) -> dict[str, Any]:
         """Export the state as arrays for `restore`.

@@ -1,4 +1,4 @@
-"""Streams the cells of a PaySim file in chunks.
+"""Streams the cells of a PaySim file in chunks, after converting the file into a form that Polars can stream.
 
 The table reader detects the header, the separator and the decimal mark from the start of the file. Polars streams the
 rest, and only cells that it cannot parse take the slower path.
@@ -6,7 +6,13 @@ rest, and only cells that it cannot parse take the slower path.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import csv
+import gzip
+import shutil
+import tempfile
+import zlib
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -16,7 +22,8 @@ import numpy.typing as npt
 import polars as pl
 
 from fraud.paysim.errors import DataError
-from kibubu_shared.tables import text_files, values
+from kibubu_shared.process.saved_text import unicode_encoding
+from kibubu_shared.tables import text_files, values, workbooks
 from kibubu_shared.tables.header import Column, Header, best_header
 from kibubu_shared.tables.problems import TableError
 from kibubu_shared.tables.table import says_total
@@ -152,3 +159,60 @@ def _places(header: Header) -> dict[str, int]:
         there = "".join(filter(str.isprintable, ", ".join(header.titles)[:400]))
         raise TableError(f"line {header.line}: missing columns: {', '.join(missing)}; there are: {there}")
     return {column.name: header.place_of(column, own_name_wins=True) for column in header.places}
+
+
+# Converts a PaySim file into a form that Polars can stream.
+#
+# Polars would otherwise decompress or decode it in memory.
+
+_GZIP = b"\x1f\x8b"
+_PIECE = 1 << 20
+
+
+@contextmanager
+def readable(path: Path) -> Iterator[Path]:
+    """Yield the path if Polars can stream it, or else a temporary converted copy.
+
+    Raises DataError if conversion fails.
+    """
+    with ExitStack() as copies:
+        if begins_with(path, _GZIP):
+            path = copies.enter_context(_copied(path, _gunzip, "unpacked"))
+        head = head_of(path)
+        is_plain = unicode_encoding(head) == "utf-8-sig" and (b"\n" in head or b"\r" not in head)
+        if workbooks.is_workbook(head):
+            path = copies.enter_context(_copied(path, _of_sheet, "read"))
+        elif not is_plain and not head.startswith(PARQUET):
+            path = copies.enter_context(_copied(path, _as_utf8, "decoded"))
+        yield path
+
+
+@contextmanager
+def _copied(path: Path, copy: Callable[[Path, Path], None], done: str) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="kibubu-train-") as folder:
+        target = Path(folder) / path.name.removesuffix(".gz")
+        try:
+            copy(path, target)
+        except (OSError, EOFError, zlib.error, UnicodeError, TableError) as error:
+            raise DataError(f"{path}: cannot be {done}: {error}") from error
+        yield target
+
+
+def _gunzip(path: Path, target: Path) -> None:
+    with path.open("rb") as packed, gzip.open(packed) as source, target.open("wb") as file:
+        while piece := source.read(_PIECE):
+            file.write(piece)
+            if workbooks.is_bomb(packed.tell(), file.tell()):
+                raise TableError(
+                    "it expands far more than a payment log would; if it is a payment log, unpack it first"
+                )
+
+
+def _of_sheet(path: Path, target: Path) -> None:
+    with target.open("w", encoding="utf-8", newline="") as file:
+        csv.writer(file).writerows(cells for _, cells in workbooks.sheet_lines(path.read_bytes(), path.name, COLUMNS))
+
+
+def _as_utf8(path: Path, target: Path) -> None:
+    with path.open(encoding=unicode_encoding(head_of(path))) as source, target.open("w", encoding="utf-8") as file:
+        shutil.copyfileobj(source, file, _PIECE)

@@ -1,5 +1,7 @@
 """Computes the features of a PaySim file row by row in time order: the nodes' features, then the PaySim-only ones.
 
+Accounts, pairs and amounts are kept in fixed-size, 8-way set-associative caches, so any file fits in memory.
+
 One step is one hour. The rows of a step share a timestamp, and fraud/paysim/reading.py determines their order.
 """
 
@@ -14,12 +16,61 @@ import numpy.typing as npt
 
 from fraud.compiled import njit
 from fraud.paysim import features as extra
-from fraud.paysim.cache import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, WAYS, find, peek
 from fraud.paysim.reading import CASH_IN, TRANSFER, Block
 from kibubu_client.country_clock import HOME
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind, Column
 from node.ledger.statuses import TransferCode
+
+# Implements a fixed-size, 8-way set-associative cache for accounts, pairs and amounts, so any file fits in memory.
+#
+# A full set evicts its least recently seen entry. An entry that is seen again gets a bonus, so that senders who appear
+# only once do not evict the receivers who recur.
+
+CACHE_WAYS = 8
+ACCOUNT_SETS_MAX = 1 << 17  # a million accounts, 590 MB when all are in use
+PAIR_SETS_MAX = 1 << 18  # two million pairs and amounts, 56 MB
+SETS_MIN = 1 << 10
+BACK_AGAIN = 4_000_000  # the bonus in ticks for a recurring key; each row takes two ticks
+
+
+def sets_for(entries: int, most: int) -> int:
+    """Return the number of sets for twice as many entries: a power of two from SETS_MIN to `most`."""
+    sets = SETS_MIN
+    while sets * CACHE_WAYS < 2 * entries and sets < most:
+        sets *= 2
+    return sets
+
+
+@njit
+def find_in_cache(keys: Any, seen: Any, key: int, now: int) -> int:
+    """Return the slot of `key`. If the key is new, evict an entry for it and return ~slot, which is negative."""
+    sets = keys.shape[0] // CACHE_WAYS
+    mixed = np.uint64(key) * np.uint64(0x9E3779B97F4A7C15)
+    first = np.int64((mixed >> np.uint64(20)) & np.uint64(sets - 1)) * CACHE_WAYS
+    oldest: Any = first
+    for at in range(first, first + CACHE_WAYS):
+        if keys[at] == key and seen[at] != 0:
+            seen[at] = now + BACK_AGAIN
+            return at
+        if seen[at] < seen[oldest]:
+            oldest = at
+    keys[oldest] = key
+    seen[oldest] = now
+    return ~oldest
+
+
+@njit
+def peek_in_cache(keys: Any, seen: Any, key: int) -> int:
+    """Return the slot of `key`, or -1 if it is not cached. Changes nothing."""
+    sets = keys.shape[0] // CACHE_WAYS
+    mixed = np.uint64(key) * np.uint64(0x9E3779B97F4A7C15)
+    first = np.int64((mixed >> np.uint64(20)) & np.uint64(sets - 1)) * CACHE_WAYS
+    for at in range(first, first + CACHE_WAYS):
+        if keys[at] == key and seen[at] != 0:
+            return at
+    return -1
+
 
 START_NS = HOME.start_ns(date(2026, 1, 1))  # so that the nodes' code sees step 0 as midnight
 FEATURE_NAMES = f.FEATURE_NAMES[: f.FIRST_FEATURE_COUNT] + extra.NAMES  # pair features come from `extra` here
@@ -67,7 +118,7 @@ class History:
         frauds = min(labels.frauds_max, CONFIRMED_MAX)
         self._found, self._found_at = np.zeros((frauds, 2), np.uint64), np.zeros(frauds, np.int64)
         self._counts = np.zeros(3, np.int64)  # frauds recorded, frauds confirmed, label dates passed
-        accounts, pairs = account_sets * WAYS, pair_sets * WAYS
+        accounts, pairs = account_sets * CACHE_WAYS, pair_sets * CACHE_WAYS
         self._accounts = (
             np.zeros(accounts, np.uint64), np.zeros(accounts, np.int64), np.zeros((accounts, KEPT), np.int64),
             np.zeros((accounts, extra.WIDTH), np.float32), np.zeros((accounts, extra.HOURS_WIDTH), np.uint16),
@@ -98,7 +149,7 @@ class History:
 @njit
 def _account(accounts: Any, key: int, tick: int, now_ns: int) -> int:
     keys, seen, kept, rows, hours = accounts
-    at = find(keys, seen, key, tick)
+    at = find_in_cache(keys, seen, key, tick)
     if at >= 0:
         return at
     at = ~at
@@ -111,7 +162,7 @@ def _account(accounts: Any, key: int, tick: int, now_ns: int) -> int:
 
 @njit
 def _pair(keys: Any, seen: Any, pairs: Any, key: int, tick: int) -> int:
-    at = find(keys, seen, key, tick)
+    at = find_in_cache(keys, seen, key, tick)
     if at >= 0:
         return at
     pairs[~at] = 0
@@ -125,7 +176,7 @@ def _confirm(keys: Any, seen: Any, rows: Any, until_step: int, found: Any, found
     `counts[1]` is how many were already counted.
     """
     while counts[1] < counts[0] and found_at[counts[1]] <= until_step:
-        payer, payee = peek(keys, seen, found[counts[1], 0]), peek(keys, seen, found[counts[1], 1])
+        payer, payee = peek_in_cache(keys, seen, found[counts[1], 0]), peek_in_cache(keys, seen, found[counts[1], 1])
         if payer >= 0:
             rows[payer, extra.CONFIRMED_OUT] += 1.0
         if payee >= 0:
@@ -177,9 +228,11 @@ def _read(
         _lay_out(o, kept[payer], CUSTOMER, balance)
         _lay_out(d, kept[payee], TILL if merchants[i] else CUSTOMER, payee_balances[i])
         to = o if payer == payee else d
-        at_same = peek(pair_keys, pair_seen, np.uint64(amount) * odd)  # transfers of exactly this amount, by anybody
+        at_same = peek_in_cache(
+            pair_keys, pair_seen, np.uint64(amount) * odd
+        )  # transfers of exactly this amount, by anybody
         if wanted[i]:
-            at_back = peek(pair_keys, pair_seen, destinations[i] * odd + origins[i])
+            at_back = peek_in_cache(pair_keys, pair_seen, destinations[i] * odd + origins[i])
             back = pairs[at_back] if at_back >= 0 else stranger
             same = pairs[at_same] if at_same >= 0 else stranger
             row = out[filled]

@@ -1,13 +1,16 @@
-"""Implements `kibubu fraud train --format paysim`: trains on the first 70 % of a file's time and evaluates on the rest.
+"""Implements `kibubu fraud train --format paysim`: trains on the first 70 % of a file's time and tests on the rest.
+
+The quality of the scores is measured in constant memory, with a histogram over the log-odds.
 
 The file is streamed twice: once to validate every line, and once to train and evaluate. Large numbers of honest and
 fraudulent training rows are each sampled, and weighted so that probabilities match the file. Every later row is
-evaluated. Memory use does not grow with the file (cache.py, histogram.py).
+evaluated. Memory use does not grow with the file (history.py, train.py).
 """
 
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import chain
@@ -17,17 +20,102 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud.evaluate import platt
+from fraud.evaluate import LEAK_AUPRC_MAX, leaky_features, platt
 from fraud.fitting import Budget, Fitted, file_of, fit, log_odds
-from fraud.leaks import AUPRC_MAX, leaky_features
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE, MODEL_FILE, sha256_of
-from fraud.paysim.cache import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, sets_for
 from fraud.paysim.errors import DataError, LeakError
-from fraud.paysim.histogram import ScoreHistogram
-from fraud.paysim.history import FEATURE_NAMES, LABEL_DATES, Floats, History, Labels
-from fraud.paysim.progress import Progress
+from fraud.paysim.frames import readable
+from fraud.paysim.history import (
+    ACCOUNT_SETS_MAX,
+    FEATURE_NAMES,
+    LABEL_DATES,
+    PAIR_SETS_MAX,
+    Floats,
+    History,
+    Labels,
+    sets_for,
+)
 from fraud.paysim.reading import TYPES, Block, Summary, blocks, summarise
-from fraud.paysim.unpacking import readable
+
+# Measures the quality of scores in constant memory, with a histogram over the log-odds.
+#
+# Its resolution of one part in 8,000 keeps the error below the last printed digit.
+
+HISTOGRAM_BITS = 23  # sign, exponent and 14 bits of a float32
+_SHIFT = np.uint32(32 - HISTOGRAM_BITS)
+_SIGN = np.uint32(0x80000000)
+CALIBRATION_BINS = 20
+
+
+class ScoreHistogram:
+    def __init__(self) -> None:
+        self._honest, self._frauds = np.zeros(1 << HISTOGRAM_BITS, np.int64), np.zeros(1 << HISTOGRAM_BITS, np.int64)
+        self._probability = np.zeros(1 << HISTOGRAM_BITS, np.float64)  # the sum of the probabilities in each bin
+
+    def add(self, log_odds: npt.NDArray[Any], probabilities: npt.NDArray[Any], labels: npt.NDArray[Any]) -> None:
+        bits = np.ascontiguousarray(log_odds, dtype=np.float32).view(np.uint32)
+        # Map floats to unsigned integers of the same order: invert negative ones, and set the sign bit of the others.
+        at = (np.where(bits & _SIGN, ~bits, bits | _SIGN) >> _SHIFT).astype(np.int64)
+        np.add.at(self._honest, at[labels == 0], 1)
+        np.add.at(self._frauds, at[labels != 0], 1)
+        np.add.at(self._probability, at, probabilities)
+
+    @property
+    def rows(self) -> int:
+        return int(self._honest.sum()) + self.frauds
+
+    @property
+    def frauds(self) -> int:
+        return int(self._frauds.sum())
+
+    def _ranked(self) -> tuple[npt.NDArray[Any], npt.NDArray[Any], npt.NDArray[Any]]:
+        """Return the honest count, fraud count and probability sum of each non-empty bin, highest score first."""
+        used = np.flatnonzero(self._honest + self._frauds)[::-1]
+        return self._honest[used], self._frauds[used], self._probability[used]
+
+    def average_precision(self) -> float:
+        """Return the AUPRC, as fraud.evaluate.average_precision does. Raises ValueError if there is no fraud."""
+        honest, frauds, _ = self._ranked()
+        if not frauds.sum():
+            raise ValueError("no fraud in the data: AUPRC is not defined")
+        found, alerts = np.cumsum(frauds), np.cumsum(honest + frauds)
+        return float(np.sum(frauds * (found / alerts)) / found[-1])
+
+    def recall_at_false_positives(self, share: float) -> float:
+        """Return the recall at the threshold where the false-positive rate is at most `share`."""
+        honest, frauds, _ = self._ranked()
+        below = np.searchsorted(np.cumsum(honest), int(honest.sum() * share), side="right")
+        return float(frauds[:below].sum() / max(1, frauds.sum()))
+
+    def calibration_error(self) -> float:
+        """Return the expected calibration error, over bins with about equal numbers of rows."""
+        honest, frauds, sums = self._ranked()
+        rows = honest + frauds
+        bins = np.minimum((np.cumsum(rows) - rows) * CALIBRATION_BINS // rows.sum(), CALIBRATION_BINS - 1)
+        expected = np.bincount(bins, weights=sums, minlength=CALIBRATION_BINS)
+        happened = np.bincount(bins, weights=frauds, minlength=CALIBRATION_BINS)
+        return float(np.abs(expected - happened).sum() / rows.sum())
+
+
+PROGRESS_EVERY_S = 30.0
+
+
+class Progress:
+    """A progress reporter. Call it with the number of rows just processed; it prints at most every EVERY_S seconds."""
+
+    def __init__(
+        self, echo: Callable[[str], None], what: str, total: int = 0, monotonic: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._echo, self._what, self._monotonic = echo, what, monotonic
+        self._of = f" of {total:,}" if total else ""
+        self._done, self._last_line_s = 0, monotonic()
+
+    def __call__(self, rows: int) -> None:
+        self._done += rows
+        if self._monotonic() - self._last_line_s >= PROGRESS_EVERY_S:
+            self._echo(f"{self._what} {self._done:,}{self._of} rows")
+            self._last_line_s = self._monotonic()
+
 
 TRAINED = LABEL_DATES[-1]  # the share of the time span used for training
 STEPS_MIN = 10
@@ -72,7 +160,7 @@ def _train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, a
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(
-            f"{path}: one feature alone passes AUPRC {AUPRC_MAX}: {named}. A model would learn how the "
+            f"{path}: one feature alone passes AUPRC {LEAK_AUPRC_MAX}: {named}. A model would learn how the "
             "data was generated instead of fraud; --allow-leaky trains anyway, and the card will say so"
         )
     fitted = fit(
@@ -231,7 +319,9 @@ def _write(
 def _card_text(card: Card) -> str:
     data, report, training = card["data"], card["report"], card["training"]
     leaky = ", ".join(f"`{name}` ({auprc:.3f})" for name, auprc in data["leaky_features"].items())
-    warning = f"\n**The data leaks: one feature alone passes AUPRC {AUPRC_MAX}: {leaky}. Do not use this model.**\n"
+    warning = (
+        f"\n**The data leaks: one feature alone passes AUPRC {LEAK_AUPRC_MAX}: {leaky}. Do not use this model.**\n"
+    )
     lines = [
         f"# Fraud model {card['model_sha256'][:8]} (PaySim format)",
         warning if leaky else "",

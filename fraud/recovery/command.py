@@ -12,11 +12,9 @@ from msgspec.structs import asdict, replace
 
 from fraud.model import SHIPPED, Model, load_model
 from fraud.recovery.behaviour import SCAM, TAKEOVER
-from fraud.recovery.controls import protected
-from fraud.recovery.defences import Defend
+from fraud.recovery.defences import Defend, protected
 from fraud.recovery.measure import BASELINE, CUSTOMERS, SEEDS, RecoveryTrial, released, summarise
-from fraud.trial import Figures
-from fraud.trial_tables import Table, in_words
+from fraud.trial import Figures, Table, in_words
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.default_amounts import KES_REFERENCE_MINOR, reference_minor
 from node.protection_settings import Protection, protection_from

@@ -1,11 +1,14 @@
-"""Runs the measured month of the recovery trial, and applies people's reactions to the obstacles that they meet."""
+"""Runs the measured month of the recovery trial: people's reactions, and each victim's report and recovery."""
 
 from __future__ import annotations
 
+from collections import Counter
+from dataclasses import dataclass
+
 import numpy as np
 
-from fraud.recovery.behaviour import Behaviour
-from fraud.recovery.defences import Defences
+from fraud.recovery.behaviour import TAKEOVER, Behaviour, Crime, awake_ns, delay_ns
+from fraud.recovery.defences import Complaint, Defences, Recipient
 from fraud.simulate import ledger
 from fraud.simulate.check import ASSUMED, Row
 from fraud.simulate.incident import Actor, Result, Script
@@ -109,3 +112,121 @@ class TrialMonth(SimulationRun):
         if not obstacles.challenges and not ledger.needs_a_decision(defences.pre_filter, self.columns, payment, row):
             return Result.PAID
         return defences.meet(self.columns, payment, row, actor, luck, must_prove=obstacles.challenges)
+
+
+# Follows one victim's money, and simulates the report and the recovery.
+#
+# Only stolen money is recovered. A mule who knows the rules keeps no money of their own within reach.
+
+RETURNED, KEPT = "returned", "kept"
+
+
+@dataclass(slots=True, eq=False)
+class Loot:
+    """What is left of one payment of stolen money."""
+
+    account: int  # 0 while the payment waits to go to a partner
+    left_minor: int
+    step: int  # 1 at the first recipient; a waiting payment has the step of its payer
+    is_saved: bool = False
+    was_saved: bool = False
+    locks: int = 0
+
+
+class VictimCase:
+    def __init__(self, month: TrialMonth, crime: Crime, seed: int, reported: set[Recipient]) -> None:
+        """Draw all of the victim's chances now, so that they are the same under any defences."""
+        self._month, self._crime, self._reported = month, crime, reported
+        self.loot: list[Loot] = []
+        self.ends_minor = Counter[str]()  # by exit, RETURNED or KEPT
+        self.recipients: dict[Recipient, int] = {}  # with the time of the last payment
+        self.taken_minor, self.is_over, self._is_aware = 0, False, False
+        rng, behaviour = np.random.default_rng([seed, 2]), month.behaviour
+        self._report_luck, self._menu_luck, self._verdict_luck = rng.random(3)
+        hours = (crime.notice_h * behaviour.notice_factor, behaviour.menu_h, behaviour.care_h, behaviour.analyst_h)
+        self._notice_ns, self._menu_ns, self._care_ns, self._analyst_ns = (delay_ns(rng, one) for one in hours)
+        self._began_ns = 0
+
+    def end(self, loot: Loot, how: str, amount_minor: int) -> None:
+        loot.left_minor -= amount_minor
+        self.ends_minor[how] += amount_minor
+
+    def lock(self, loot: Loot) -> None:
+        if loot.account and not loot.locks:
+            self.end(loot, KEPT, loot.left_minor - self._month.reserve(loot.account, loot.left_minor))
+        loot.locks += 1
+
+    def unlock(self, loot: Loot) -> None:
+        loot.locks -= 1
+        if loot.account and not loot.locks:
+            self._month.release(loot.account, loot.left_minor)
+
+    def give_back(self, loot: Loot) -> None:
+        self.lock(loot)
+        if loot.account:
+            self._month.release(loot.account, loot.left_minor)
+            self._month.columns[loot.account, f.D_POSTED] += loot.left_minor
+        self.end(loot, RETURNED, loot.left_minor)
+
+    def alert(self, victim: int, *, at_once: bool = False) -> None:
+        """Start the time after which the victim notices."""
+        month = self._month
+        if month.defences and (at_once or not self._began_ns):
+            self._began_ns = self._began_ns or month.now_ns
+            wait_ns = 0 if at_once else awake_ns(month.now_ns, self._notice_ns)
+            month.start(self._react(month.defences, victim), month.now_ns + wait_ns)
+
+    def review(self, loot: Loot, wait_ns: int) -> Script:
+        """Have an analyst examine the victim's waiting payment, as promptly and as accurately as a report."""
+        month = self._month
+        month.cases += 1
+        yield (review_ns := awake_ns(month.now_ns, self._analyst_ns))
+        if review_ns < wait_ns and self._verdict_luck < month.behaviour.upheld_share:
+            self.is_over = True
+            self.give_back(loot)
+
+    def _react(self, defences: Defences, victim: int) -> Script:
+        if self._is_aware:
+            return
+        month, behaviour = self._month, self._month.behaviour
+        self._is_aware = True
+        self.is_over |= self._crime.group != TAKEOVER
+        for by_menu, wait_ns in ((True, self._menu_ns), (False, self._care_ns)):
+            yield wait_ns
+            if not by_menu or self._menu_luck < behaviour.menu_share:
+                self._report(defences, victim, by_menu)
+        if not self._disputes():
+            return
+        month.cases += 1
+        yield awake_ns(month.now_ns, self._analyst_ns)
+        if self._verdict_luck < behaviour.upheld_share:
+            month.burnt_mules.update(loot.account for loot in self.loot)
+            month.burnt_mules.update(to - month.population.customers for _, to in self.recipients if to)
+            for loot in self.loot:
+                self.give_back(loot)
+        else:
+            defences.reject(victim, tuple(self.recipients), month.now_ns)
+
+    def _disputes(self) -> bool:
+        shares = self._month.behaviour.report_shares
+        return any(self.taken_minor > from_minor and self._report_luck < share for from_minor, share in shares)
+
+    def _report(self, defences: Defences, victim: int, by_menu: bool) -> None:
+        """Every victim secures the wallet, but not every victim disputes the payments."""
+        month, recipients = self._month, tuple(self.recipients) if self._disputes() else ()
+        has_line, paid_ns = not self._crime.takes_line, max(self.recipients.values(), default=0)
+        knows_pin = has_line or month.columns.item(victim, f.PIN_SET) < self._began_ns
+        reach = defences.report(Complaint(victim, month.now_ns, paid_ns, recipients, by_menu, has_line, knows_pin))
+        self.is_over |= reach.secures
+        self._reported.update(recipients)
+        for loot in self.loot:
+            if not loot.step:
+                if reach.secures and self._report_luck < month.behaviour.cancels_share:
+                    self.give_back(loot)
+            elif recipients and loot.step <= reach.steps and (reach.includes_savings or not loot.is_saved):
+                month.start(self.hold(loot, reach.hold_ns), month.now_ns)
+
+    def hold(self, loot: Loot, hold_ns: int) -> Script:
+        self.lock(loot)
+        yield hold_ns
+        self.unlock(loot)

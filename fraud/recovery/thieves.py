@@ -9,8 +9,7 @@ import numpy as np
 
 from fraud.recovery.behaviour import AGENTS, CRIMES, TAKEOVER, Behaviour, Tactic
 from fraud.recovery.defences import Defences, Recipient
-from fraud.recovery.month import TrialMonth
-from fraud.recovery.victims import Loot, VictimCase
+from fraud.recovery.month import Loot, TrialMonth, VictimCase
 from fraud.simulate import incident as base
 from fraud.simulate import ledger
 from fraud.simulate import population as p

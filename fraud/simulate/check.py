@@ -1,5 +1,7 @@
 """Applies a node's fraud check inside the simulation, and models how people answer its challenges.
 
+It also determines whether a payer can be given a challenge that only the owner can answer.
+
 The model, the costs and the ledger's record of earlier stops use the product's own code. The steps run in the same
 order as in node/service/payments/stages/risk.py.
 """
@@ -7,6 +9,7 @@ order as in node/service/payments/stages/risk.py.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import Enum, auto
 
 import numpy as np
 import numpy.typing as npt
@@ -20,6 +23,7 @@ from fraud.simulate.population import (
     BILL,
     COOL_DOWN_FROM_MINOR,
     COOL_DOWN_NS,
+    DAY_NS,
     DESTINATION,
     HOUR_NS,
     IS_KNOWN,
@@ -33,8 +37,8 @@ from fraud.simulate.population import (
     TILL,
     TIME,
     Ints,
+    Population,
 )
-from fraud.simulate.proofs import Proof, Proofs
 from fraud.simulate.replay import SimulatedHistory
 from node.ledger import features as f
 from node.ledger import fraud_stops, relations
@@ -44,6 +48,44 @@ from node.ledger.fraud_stops import ChallengeState
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
 from node.ledger.usage import SIM_SHIFT, TIER
+
+# Determines whether a simulated payer can be given a challenge that only the owner can answer.
+#
+# The usual challenge asks for digits of the ID number. After a recent PIN reset, the thief may know the ID. The
+# challenge then needs a long-known payee whose number no screen shows.
+
+FRESH_NS = 7 * DAY_NS  # how long a PIN reset or a payee counts as recent
+SHOWN_PAYEES = 3
+
+
+class Proof(Enum):
+    SECRET = auto()
+    SPENT_ID = auto()  # only the ID is left, which a thief knows after a PIN reset; it cannot replace a hold
+
+
+class Proofs:
+    def __init__(self, population: Population, events: Ints) -> None:
+        """Index the planned payments between customers. A few of them will fail for lack of money, which is ignored."""
+        self._to_people = events[
+            (events[:, KIND] == SEND) & (events[:, [PAYER, PAYEE]] <= population.customers).all(axis=1)
+        ]
+        self._to_people = self._to_people[self._to_people[:, PAYER].argsort(kind="stable")]
+        self._payers = self._to_people[:, PAYER].copy()
+
+    def of(self, payer: Ints, payment: Ints) -> Proof:
+        now_ns = payment[TIME]
+        if payer[f.PIN_SET] <= max(payer[f.CREATED] + f.FIRST_PIN_NS, now_ns - FRESH_NS):
+            return Proof.SECRET
+        paid = self._to_people[slice(*self._payers.searchsorted([payment[PAYER], payment[PAYER] + 1]))]
+        old, until_now = paid[paid[:, TIME] <= now_ns - FRESH_NS], paid[paid[:, TIME] < now_ns]
+        shown = {payment[PAYEE], *until_now[len(old) :, PAYEE], *_last_payees(old), *_last_payees(until_now)}
+        least_minor = relations.usual_minor(payer, relations.OUT_WORD) // 2
+        return Proof.SPENT_ID if shown.issuperset(old[old[:, AMOUNT] >= least_minor, PAYEE]) else Proof.SECRET
+
+
+def _last_payees(payments: Ints) -> list[int]:
+    return list(dict.fromkeys(payments[::-1, PAYEE].tolist()))[:SHOWN_PAYEES]
+
 
 SPARES_H, SPARES_ANYBODY_H = 24, 1
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD

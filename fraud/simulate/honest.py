@@ -1,5 +1,7 @@
 """Generates the honest payments of the whole simulated population.
 
+They include the use of banks, other wallets, outside billers and airtime for other numbers.
+
 Each kind of fraud has an honest look-alike, so that no single rule separates the two. Honest customers also empty their
 accounts, pay strangers large amounts, withdraw money that has just arrived, change their PIN, return a mistaken
 transfer, deposit twice and buy airtime for a family.
@@ -11,26 +13,105 @@ from typing import Any
 
 import numpy as np
 
-from fraud.simulate import bursts, life_events, rails
+from fraud.simulate import look_alikes
 from fraud.simulate.population import (
     AIRTIME,
+    AMOUNT,
+    BANK,
     BILL,
     DAY_NS,
+    DESTINATION,
+    EXACT,
     FIRST_MIDNIGHT_NS,
     FUNDING,
     HOUR_NS,
+    KIND,
     MINUTE_NS,
+    MODE,
     OF_LAST_IN,
+    OWN,
+    PAYEE,
+    PAYER,
     PIN_RESET,
     SECOND_NS,
     SEND,
     SHARE,
     START_NS,
     TILL,
+    TIME,
+    UTILITY,
+    WALLET,
     Ints,
     Population,
     rounded,  # fmt: skip
 )
+
+# Simulates the honest use of banks, other wallets, outside billers and airtime for other numbers.
+#
+# The payments to people that the other modules plan are moved to these rails by pair of payer and payee. Every honest
+# look-alike of a theft therefore occurs on the rails too. The shares here are assumptions, not measurements.
+
+WALLET_SHARE, BANK_SHARE = 0.10, 0.05  # of the people whom a customer pays
+UTILITY_SHARE = 0.4  # of the billers that a customer pays
+FAMILY_AIRTIME_SHARE, STRANGER_AIRTIME_SHARE = 0.22, 0.08  # the rest is for the customer's own phone
+FAMILY_NUMBERS = 3
+BANKED_SHARE = 0.3  # of customers
+SAVINGS_MONTHLY = 0.7  # how often a banked customer moves money to the bank, and how often back
+
+
+def add_rails(population: Population) -> None:
+    """Move some of the planned payments to the rails, and add transfers to and from customers' own bank accounts."""
+    rows = population.merged()
+    _choose_phones(population, rows)
+    _move_payees(population, rows)
+    _save_at_banks(population)
+
+
+def _choose_phones(population: Population, rows: Ints) -> None:
+    rng, at = population.rng, np.flatnonzero((rows[:, KIND] == AIRTIME) & (rows[:, DESTINATION] == OWN))
+    family = population.friends[rows[at, PAYER], rng.integers(0, FAMILY_NUMBERS, len(at))]
+    strangers, what = rng.integers(1, population.customers + 1, len(at)), rng.random(len(at))
+    rows[at, DESTINATION] = np.select(
+        [what < FAMILY_AIRTIME_SHARE, what > 1 - STRANGER_AIRTIME_SHARE], [family, strangers], OWN
+    )
+
+
+def _move_payees(population: Population, rows: Ints) -> None:
+    """Move payees to other providers. Fixed amounts also arrive from there, so that customers receive as before."""
+    pairs, pair_of_row = np.unique(rows[:, PAYER] << 32 | rows[:, PAYEE], return_inverse=True)
+    where = population.rng.random(len(pairs))[pair_of_row]
+    is_to_person = (rows[:, KIND] == SEND) & (rows[:, [PAYER, PAYEE]] <= population.customers).all(axis=1)
+    for kind, moved in (
+        (WALLET, is_to_person & (where < WALLET_SHARE)),
+        (BANK, is_to_person & (where > 1 - BANK_SHARE)),
+        (UTILITY, (rows[:, KIND] == BILL) & (where < UTILITY_SHARE)),
+    ):
+        partner, arriving = population.partner(kind), rows[moved & is_to_person & (rows[:, MODE] == EXACT)]
+        population.add_many(arriving[:, TIME], partner, arriving[:, PAYEE], FUNDING, arriving[:, AMOUNT])
+        rows[moved, DESTINATION] = rows[moved, PAYEE]
+        rows[moved, PAYEE], rows[moved, KIND] = partner, kind
+
+
+def _save_at_banks(population: Population) -> None:
+    """Let banked customers move up to their whole balance to their own account, and fetch money from it.
+
+    One in five opens the bank account during the simulation, so that first transfers occur in every month.
+    """
+    rng, partner = population.rng, population.partner(BANK)
+    banked = np.flatnonzero(rng.random(population.customers) < BANKED_SHARE) + 1
+    opened_ns = np.where(rng.random(len(banked)) < 0.2, rng.integers(START_NS, population.end_ns, len(banked)), 0)
+    for kind in (BANK, FUNDING):
+        at = np.repeat(np.arange(len(banked)), rng.poisson(SAVINGS_MONTHLY * population.days / 30, len(banked)))
+        at_ns = population.local_ns(rng.integers(0, population.days, len(at)), 8) + rng.integers(
+            0, 15 * HOUR_NS, len(at)
+        )
+        who, at_ns = banked[at][at_ns > opened_ns[at]], at_ns[at_ns > opened_ns[at]]
+        if kind == BANK:
+            population.add_many(at_ns, who, partner, BANK, rng.integers(100_000, 950_000, len(who)), SHARE)
+        else:
+            amounts = rounded(rng, population.typical[who] * rng.uniform(2, 20, len(who)))
+            population.add_many(at_ns, partner, who, FUNDING, amounts)
+
 
 PAYMENTS_PER_DAY = 17.5 / 30  # per account (GSMA 2024)
 ONE_BY_ONE, TRIPS = 0.76, 0.04  # single payments, and trips of several payments, as fractions of that rate
@@ -38,17 +119,17 @@ TOP_UPS = np.repeat([2_000, 5_000, 10_000, 25_000, 50_000, 100_000, 200_000], [2
 
 
 def add_honest_events(population: Population) -> None:
-    bursts.found_villages(population)
+    look_alikes.found_villages(population)
     _fund(population, _households(population))
     who, at_ns = _occasions(population, PAYMENTS_PER_DAY * ONE_BY_ONE)
-    pay(population, who, at_ns, bursts.USUAL)
-    bursts.run(population, pay, PAYMENTS_PER_DAY * TRIPS)
+    pay(population, who, at_ns, look_alikes.USUAL)
+    look_alikes.add_bursts(population, pay, PAYMENTS_PER_DAY * TRIPS)
     _deposit(population)
     _pay_days(population)
     _merchants(population)
     _look_alikes(population)
-    life_events.add_life_events(population, pay)
-    rails.add_rails(population)
+    look_alikes.add_life_events(population, pay)
+    add_rails(population)
 
 
 def _occasions(population: Population, per_day: float, spread: float = 0.8) -> tuple[Ints, Ints]:
@@ -89,7 +170,7 @@ def _fund(population: Population, households: Ints) -> None:
     amounts = rounded(rng, population.typical[1:] * rng.uniform(2, 20, population.customers))
     population.add_many(first_ns, population.home[everybody, 0], everybody, SEND, amounts)
     _use_at_once(population, everybody, first_ns, 0.4)
-    bursts.try_things_out(population, everybody, first_ns, pay)
+    look_alikes.try_things_out(population, everybody, first_ns, pay)
     payers, payees = households[:, 0], households[:, 1]
     at_ns = np.maximum(first_ns[payers - 1], population.joined_ns[payees])
     at_ns = at_ns + (rng.lognormal(np.log(90), 1.2, len(households)) * SECOND_NS).astype(np.int64)
@@ -103,7 +184,7 @@ def _use_at_once(population: Population, who: Ints, at_ns: Ints, share: float) -
     rng = population.rng
     uses = rng.random(len(who)) < share
     later_ns = at_ns[uses] + (rng.lognormal(np.log(60), 1.2, uses.sum()) * SECOND_NS).astype(np.int64)
-    pay(population, who[uses], later_ns, bursts.USUAL)
+    pay(population, who[uses], later_ns, look_alikes.USUAL)
 
 
 def _households(population: Population) -> Ints:
@@ -118,7 +199,7 @@ def _households(population: Population) -> Ints:
     return pairs
 
 
-def pay(population: Population, who: Ints, at_ns: Ints, mix: bursts.Mix) -> None:
+def pay(population: Population, who: Ints, at_ns: Ints, mix: look_alikes.Mix) -> None:
     """Add one payment for each customer and time: to a friend, a stranger, a shop, a biller, an agent or for
     airtime.
     """

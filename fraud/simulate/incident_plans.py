@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from fraud.simulate import scams, takeovers
+from fraud.simulate import scripts
 from fraud.simulate.incident import Incident, Scene, Script, recruit, resident
 from fraud.simulate.population import AIRTIME, BANK, DAY_NS, UTILITY, WALLET, Population, Typology
 
@@ -31,21 +31,21 @@ class FraudKind:
 
 
 FRAUD_KINDS = {
-    Typology.TAKE_OVER: FraudKind(takeovers.at_once, 0.13, rails=THEFT_RAILS),
-    Typology.PRIMED: FraudKind(takeovers.primed, 0.11, rails=THEFT_RAILS),
-    Typology.DAY_BY_DAY: FraudKind(takeovers.day_by_day, 0.11, rails=THEFT_RAILS),
-    Typology.AFTER_RESET: FraudKind(takeovers.after_reset, 0.09, rails=THEFT_RAILS),
-    Typology.USUAL_AGENT: FraudKind(takeovers.usual_agent, 0.11),
-    Typology.CUT_UP: FraudKind(takeovers.cut_up, 0.04, rails=THEFT_RAILS),
-    Typology.AIRTIME_DRAIN: FraudKind(takeovers.airtime_drain, 0.04, rails={AIRTIME: 1.0}),
-    Typology.CUSTOMER_CARE: FraudKind(scams.customer_care, 0.06, 2, rails=SCAM_RAILS),
-    Typology.SOCIAL: FraudKind(scams.social, 0.09, 5, rails=SCAM_RAILS),
-    Typology.FAKE_REVERSAL: FraudKind(scams.fake_reversal, 0.06, 5, rails=SCAM_RAILS),
-    Typology.REAL_REVERSAL: FraudKind(scams.real_reversal, 0.03, rails=SCAM_RAILS),
-    Typology.FAKE_TILL: FraudKind(scams.fake_till, 0.06, 4),
-    Typology.FLOAT_DRAIN: FraudKind(scams.float_drain, 0.02),
-    Typology.SPLIT_DEPOSITS: FraudKind(scams.split_deposits, 0.03),
-    Typology.DIRECT_DEPOSIT: FraudKind(scams.direct_deposit, 0.02),
+    Typology.TAKE_OVER: FraudKind(scripts.at_once, 0.13, rails=THEFT_RAILS),
+    Typology.PRIMED: FraudKind(scripts.primed, 0.11, rails=THEFT_RAILS),
+    Typology.DAY_BY_DAY: FraudKind(scripts.day_by_day, 0.11, rails=THEFT_RAILS),
+    Typology.AFTER_RESET: FraudKind(scripts.after_reset, 0.09, rails=THEFT_RAILS),
+    Typology.USUAL_AGENT: FraudKind(scripts.usual_agent, 0.11),
+    Typology.CUT_UP: FraudKind(scripts.cut_up, 0.04, rails=THEFT_RAILS),
+    Typology.AIRTIME_DRAIN: FraudKind(scripts.airtime_drain, 0.04, rails={AIRTIME: 1.0}),
+    Typology.CUSTOMER_CARE: FraudKind(scripts.customer_care, 0.06, 2, rails=SCAM_RAILS),
+    Typology.SOCIAL: FraudKind(scripts.social, 0.09, 5, rails=SCAM_RAILS),
+    Typology.FAKE_REVERSAL: FraudKind(scripts.fake_reversal, 0.06, 5, rails=SCAM_RAILS),
+    Typology.REAL_REVERSAL: FraudKind(scripts.real_reversal, 0.03, rails=SCAM_RAILS),
+    Typology.FAKE_TILL: FraudKind(scripts.fake_till, 0.06, 4),
+    Typology.FLOAT_DRAIN: FraudKind(scripts.float_drain, 0.02),
+    Typology.SPLIT_DEPOSITS: FraudKind(scripts.split_deposits, 0.03),
+    Typology.DIRECT_DEPOSIT: FraudKind(scripts.direct_deposit, 0.02),
 }
 
 

@@ -174,7 +174,7 @@ def _destination(payment: Any) -> int:
 
 @njit
 def is_known(payer: Any, payment: Any) -> bool:
-    """Return whether the destination is known for this amount, by the rule in node/service/payments/destinations.py."""
+    """Return whether the destination is known for this amount, as in node/service/payments/payer_history.py."""
     is_own_phone = payment[EVENT_KIND] == AIRTIME and payment[DESTINATION] == OWN
     largest_minor = relations.usual_minor(payer, relations.OUT_WORD) if is_own_phone else 0
     recent_minor = payment[AMOUNT]

@@ -1,4 +1,4 @@
-"""Tracks the progress of long-running work. cluster/progress_line.py draws it as a bar on a terminal.
+"""Tracks the progress of long-running work. cluster/command_tree.py draws it as a bar on a terminal.
 
 Every command has a bar with its own name. Work that can name or count its steps opens another bar, which is shown
 instead.

@@ -14,8 +14,7 @@ from msgspec import Meta
 
 from kibubu_shared.admin.layout import PORT_BASE_DEFAULT, Layout, LayoutError, needs_local_processes
 from kibubu_shared.process.config import ConfigError, Table, reading
-from kibubu_shared.process.operator_table import OperatorTable
-from kibubu_shared.process.settings import IS_CURRENCY, Address, FilePath, OptionalPath
+from kibubu_shared.process.settings import IS_CURRENCY, Address, FilePath, OperatorTable, OptionalPath
 
 Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,19}\Z", title="1 to 20 lowercase letters, digits and -")]
 _RoleAndName = Annotated[str, Meta(pattern=r"\A[a-z]+/[a-z0-9-]+\Z", title="ROLE/NAME")]

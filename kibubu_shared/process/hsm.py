@@ -18,9 +18,8 @@ from typing import Annotated, Any
 from msgspec import Meta, field
 
 from kibubu_shared.process.config import Table
-from kibubu_shared.process.pin_key_file import fingerprint_of
+from kibubu_shared.process.key_formats import WrappedKey, WrappedKeys, fingerprint_of
 from kibubu_shared.process.settings import FilePath, Text
-from kibubu_shared.process.wrapped_key_file import WrappedKey, WrappedKeys
 
 _BLOCK_BYTES = 8
 _WRAPPING_KEY_BITS = 256

@@ -1,7 +1,11 @@
-"""Defines the setting types and tables that the configuration files of several processes share."""
+"""Defines the setting types and tables that several processes share, and the digest by which a node reports one.
+
+Every process's configuration file and the command's cluster.toml accept the `[operator]` table.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import ipaddress
 import re
 import stat
@@ -9,11 +13,11 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, field
 
 from kibubu_client.currencies import CURRENCIES
-from kibubu_client.operator import CURRENCY_RULE
-from kibubu_shared.process.config import ConfigError, Table
+from kibubu_client.operator import CURRENCY_RULE, OperatorError, operator_of, use_operator
+from kibubu_shared.process.config import ConfigError, Table, reading
 
 PORT_MAX = 65_535
 TRACED_ONE_IN_MAX = 1_000_000
@@ -103,3 +107,43 @@ class Traces(Table, frozen=True, forbid_unknown_fields=True):
     one_in: Annotated[
         int, between(1, TRACED_ONE_IN_MAX), "Trace one in this many payments. Use the same value everywhere."
     ] = 100
+
+
+class OperatorTable(Table, frozen=True, forbid_unknown_fields=True):
+    brand: Annotated[str, "The name that customers and staff see. The default is Kibubu."] = ""
+    country: Annotated[
+        str, "The ISO 3166 code of the country whose phone numbers and number format apply. By default, the currency's."
+    ] = ""
+    currency: Annotated[str, "The ISO 4217 code of the home currency. By default, the country's."] = ""
+    time_zone: Annotated[
+        str, "A zone without daylight saving time, or an offset such as `UTC+02:00`. By default, the country's."
+    ] = ""
+    reference_amounts: Annotated[
+        dict[str, int],
+        "For each currency, the whole units that are worth about USD 8, as in `{ETB = 1200}`. All default amounts are"
+        " scaled by it.",
+    ] = field(default_factory=dict)
+
+    def apply(self) -> None:
+        """Make this the operator of the process, unless the table is empty. Raise ConfigError if it is invalid."""
+        try:
+            if self != OperatorTable():
+                use_operator(
+                    operator_of(self.brand, self.country, self.currency, self.time_zone, self.reference_amounts)
+                )
+        except OperatorError as error:
+            raise ConfigError(f"operator.{error}") from None
+
+
+class _AnyFile(Table, frozen=True):
+    operator: OperatorTable = OperatorTable()
+
+
+def apply_operator_in(path: Path) -> None:
+    """Apply the `[operator]` table of another process's configuration file. Raise ConfigError if it is invalid."""
+    with reading(path, _AnyFile) as file:
+        file.operator.apply()
+
+
+def setting_digest(value: object) -> str:
+    return hashlib.blake2b(repr(value).encode(), digest_size=4).hexdigest()

@@ -1,5 +1,7 @@
 """Starts and stops a process: parses --config, sets up logging and serves /metrics.
 
+The collectors of /metrics run on the HTTP server's threads, and some of them read the ledger.
+
 A start-up error prints one line and exits with code 2.
 """
 
@@ -8,15 +10,18 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import logging
 import math
 import os
 import signal
 import sys
-from collections.abc import Callable, Coroutine, Mapping
+import threading
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, NoReturn, Protocol, TypeVar, cast
 from wsgiref.simple_server import WSGIServer
+from wsgiref.types import StartResponse, WSGIEnvironment
 
 from prometheus_client import (
     GC_COLLECTOR,
@@ -24,17 +29,58 @@ from prometheus_client import (
     PROCESS_COLLECTOR,
     CollectorRegistry,
     Gauge,
+    make_wsgi_app,
     start_http_server,
 )
 
-from kibubu_shared.process.certificates import TlsSource, note_certificate
+from kibubu_shared.process.certificates import ServerContext, TlsSource, note_certificate
 from kibubu_shared.process.config import ConfigError
-from kibubu_shared.process.https import ServerContext
 from kibubu_shared.process.logs import log_refusal
-from kibubu_shared.process.metrics_page import NO_PAGES, MetricsPage, Pages
 from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.reloading import Reloader, survive_sighup
-from kibubu_shared.process.small_calls import freeze_startup_objects
+from kibubu_shared.process.tuning import freeze_startup_objects
+
+_log = logging.getLogger("kibubu.process")
+Pages = Mapping[str, Callable[[str], bytes]]  # path -> function from a query string to JSON; may raise ValueError
+NO_PAGES: Pages = MappingProxyType({})
+
+
+class MetricsPage:
+    def __init__(self, registry: CollectorRegistry, others: Pages = NO_PAGES) -> None:
+        self._others = others
+        self._page = make_wsgi_app(registry)
+        self._collecting = threading.Lock()
+        self._is_closed = False
+
+    def __call__(self, request: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        with self._collecting:
+            if self._is_closed:
+                start_response("503 Service Unavailable", [])
+                return [b"this process stops"]
+            try:
+                if other := self._others.get(request.get("PATH_INFO", "")):
+                    return _answered(other, request.get("QUERY_STRING", ""), start_response)
+                return list(self._page(request, start_response))
+            except Exception:  # Otherwise the server prints a multi-line traceback that bypasses the log.
+                _log.exception("the metrics could not be collected")
+                start_response("500 Internal Server Error", [])
+                return [b"the metrics could not be collected"]
+
+    def close(self) -> None:
+        """Stop serving metrics. No collector is running once this returns."""
+        with self._collecting:
+            self._is_closed = True
+
+
+def _answered(page: Callable[[str], bytes], query: str, start_response: StartResponse) -> list[bytes]:
+    try:
+        body = page(query)
+    except ValueError:
+        start_response("400 Bad Request", [])
+        return [b"this query has no answer"]
+    start_response("200 OK", [("Content-Type", "application/json")])
+    return [body]
+
 
 REFUSED = 2  # the exit code of a process that cannot start
 METRICS_CALL_S_MAX = 5.0  # the time allowed for a scraper's request to arrive

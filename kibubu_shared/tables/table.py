@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple, TextIO, TypeVar
 
 from kibubu_client.amounts import currencies_named
-from kibubu_shared.tables import limits, text_files, values, workbooks, xls_files
+from kibubu_shared.tables import limits, text_files, values, workbooks
 from kibubu_shared.tables.header import Cells, Column, Header, best_header, folded, name_and_unit, spellings
 from kibubu_shared.tables.problems import Problem, TableError, quoted
 
@@ -214,8 +214,8 @@ def _opened(
             content, name, columns, saved.sheet, filled_max, names_flags=saved.names_flags, scale=scale
         )
     text = text_files.decoded(content, saved.encoding, names_flags=saved.names_flags).rstrip()
-    if xls_files.is_markup_table(text):
-        return "\t", xls_files.markup_lines(text)  # Unlike a comma, a tab implies no decimal mark.
+    if workbooks.is_markup_table(text):
+        return "\t", workbooks.markup_lines(text)  # Unlike a comma, a tab implies no decimal mark.
     if max(text.count("\n"), text.count("\r")) >= limits.LINES_MAX:
         raise TableError(f"{name}: at most {limits.LINES_MAX:,} lines")
     head = text[: text_files.HEAD_BYTES]

@@ -22,14 +22,23 @@ from kibubu_shared.process.logs import log_refusal
 from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.restic import BackupError, Restic, ResticError, is_append_only
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
-from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
+from node.backups.maintenance import (
+    CHECK_HOURS,
+    KEEP_ALL_DAYS,
+    Protection,
+    check_store,
+    is_check_due,
+    prune,
+    record_arrivals,
+    repair_store,
+    report_damage,
+)
 from node.backups.node_store import FAILURES, store_config
-from node.backups.pruning import KEEP_ALL_DAYS, Protection, prune, record_arrivals
 from node.backups.restoring import age_of, plan_restore, restore_copy
 from node.backups.storing import BackupSite, remove_outdated, store_copy
 from node.service.config import load_config
 from node.storage.books.ledger_store import StoreConfig
-from node.storage.ledger_end import BACKUP_FAILED
+from node.storage.manifest import BACKUP_FAILED
 
 _PRUNING = ("prune", "prune-repair", "arrivals")
 _log = logging.getLogger("kibubu.backup")

@@ -16,7 +16,7 @@ import msgspec
 from kibubu_shared.process.restic import UNREADABLE, BackupError, Snapshot
 from node.ledger.generation import Generation, parse_generation
 from node.storage.backup import CLOCK_BEHIND_S_MAX
-from node.storage.ledger_end import LedgerEnd
+from node.storage.manifest import LedgerEnd
 
 FORMAT = 1
 LATEST = "latest"

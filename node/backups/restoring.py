@@ -22,7 +22,7 @@ from node.storage.backup import is_running, restore
 from node.storage.data_folder import RESTORING
 from node.storage.disk.files import sync_path
 from node.storage.erasure_list import ERASURES, erasures_in, read_erasures
-from node.storage.ledger_end import LedgerEnd, end_of
+from node.storage.manifest import LedgerEnd, end_of
 
 BEFORE, PREPARED = "before-restore", "restored.partial"  # inside the data folder, which may be a separate disk
 _STAYS = (BEFORE, PREPARED, RESTORING, "compiled", "lost+found")

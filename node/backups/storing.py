@@ -18,8 +18,7 @@ from node.storage.backup import is_running, restore, take
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.data_folder import open_data_folder
 from node.storage.disk.host import own_folder
-from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, write_mark
-from node.storage.manifest import Manifest
+from node.storage.manifest import LAST_BACKUP, LAST_CHECKED_BACKUP, Manifest, write_mark
 
 
 @dataclass(frozen=True, slots=True)

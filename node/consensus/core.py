@@ -16,19 +16,13 @@ import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from node.consensus.adapters import check_disks, check_members
-from node.consensus.applying import Applier
 from node.consensus.clocks import Clocks
-from node.consensus.compaction import Compactor
 from node.consensus.contract import Clock, ReadCallback, StateMachine
-from node.consensus.deferred_acks import DeferredAcks
-from node.consensus.disk_health import DiskHealth
-from node.consensus.election import Elections
+from node.consensus.election import Elections, Handovers
 from node.consensus.follower import Follower
-from node.consensus.handover import Handovers
 from node.consensus.interfaces import ConsensusConfig, RaftLog, Randomness, Snapshots
-from node.consensus.joining import Joining
-from node.consensus.leader import Leader
+from node.consensus.leader import Joining, Leader, ReadRounds
+from node.consensus.log_sync import DeferredAcks, DiskHealth, SyncCounts
 from node.consensus.messages import (
     Append,
     AppendReply,
@@ -48,13 +42,11 @@ from node.consensus.messages import (
     Vote,
     WallClock,
 )
-from node.consensus.proposals import Proposal, Proposals
-from node.consensus.raft_state import Hooks, RaftState
-from node.consensus.reads import ReadRounds
+from node.consensus.proposals import Applier, Proposal, Proposals
+from node.consensus.raft_state import Hooks, RaftState, check_disks, check_members
 from node.consensus.replication import Replicator
-from node.consensus.snapshots import SnapshotReceiver, SnapshotSender
+from node.consensus.snapshots import Compactor, SnapshotReceiver, SnapshotSender
 from node.consensus.state_comparison import KeptHash, StateComparison
-from node.consensus.sync_counts import SyncCounts
 
 SHORT_ROUNDS_S_MAX = 0.02  # after a full step; the longest that a follower delays applying an entry
 

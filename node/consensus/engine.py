@@ -32,8 +32,7 @@ from node.consensus.contract import (
     StateMachine,
 )
 from node.consensus.core import SafeRaft
-from node.consensus.data_age import DataAge
-from node.consensus.frames import MalformedFrameError, decode, encode
+from node.consensus.handshake import DataAge
 from node.consensus.interfaces import (
     MEBIBYTE,
     ConsensusConfig,
@@ -45,7 +44,7 @@ from node.consensus.interfaces import (
     SpaceLevel,
     room_enough,
 )
-from node.consensus.messages import Message
+from node.consensus.messages import MalformedFrameError, Message, decode, encode
 from node.consensus.proposals import Proposal
 from node.consensus.state_comparison import KeptHash
 from node.ledger import ruleset

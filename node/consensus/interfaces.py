@@ -12,8 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from node.consensus.data_age import DataAge
-from node.consensus.peer_settings import PeerSettings
+from node.consensus.handshake import DataAge, PeerSettings
 from node.storage.disk.free_space import SpaceLevel
 from node.storage.journal.member import Member, PeerRun
 from node.storage.snapshot_files import SnapshotInfo

@@ -1,18 +1,137 @@
-"""Implements the leader's role: it accepts and replicates proposals, counts acknowledgements and confirms reads."""
+"""Implements the leader's role: it accepts and replicates proposals, counts acknowledgements and confirms reads.
+
+Linearizable reads do not write to the log (Raft's ReadIndex). The leader also decides when a node that lost its disk
+may vote again.
+"""
 
 from __future__ import annotations
 
-from node.consensus.contract import Clock, ProposalStatus
-from node.consensus.disk_health import DiskHealth
-from node.consensus.handover import Handovers
+from collections import deque
+from dataclasses import dataclass
+
+from node.consensus.contract import Clock, ProposalStatus, ReadCallback
+from node.consensus.election import Handovers
 from node.consensus.interfaces import ConsensusConfig, RaftLog, SpaceLevel
-from node.consensus.joining import Joining
-from node.consensus.messages import AppendReply, SnapshotRequest
+from node.consensus.log_sync import DiskHealth
+from node.consensus.messages import AppendReply, Promote, Send, SnapshotRequest
 from node.consensus.proposals import Proposal, Proposals
 from node.consensus.raft_state import RaftState
-from node.consensus.reads import ReadRounds
 from node.consensus.replication import LeaderView, Replicator
 from node.consensus.snapshots import SnapshotSender
+
+# Implements linearizable reads without writing to the log (Raft's ReadIndex).
+#
+# One quorum round confirms, for all waiting reads, that this node is still the leader. A read is served at the commit
+# index of its arrival, once a majority has answered a message that was sent after the arrival. It also waits until the
+# leader's own no-op entry is applied, because until then the leader does not know what its predecessors committed.
+
+
+@dataclass(frozen=True, slots=True)
+class _WaitingRead:
+    read_round: int
+    index: int
+    callbacks: list[ReadCallback]
+
+
+class ReadRounds:
+    def __init__(self) -> None:
+        self.round = 0  # never decreases within a process; replies from older terms are dropped anyway
+        self._arrived: list[ReadCallback] = []
+        self._in_flight: deque[_WaitingRead] = deque()
+        self._proven: deque[_WaitingRead] = deque()
+
+    def request(self, callbacks: list[ReadCallback]) -> None:
+        self._arrived.extend(callbacks)
+
+    def are_waiting(self) -> bool:
+        return bool(self._arrived or self._in_flight or self._proven)
+
+    def begin(self, index: int) -> bool:
+        """Start a quorum round for the new reads, unless one is in flight.
+
+        Return True if the peers must be contacted.
+        """
+        if not self._arrived or self._in_flight:
+            return False
+        self.round += 1
+        self._in_flight.append(_WaitingRead(self.round, index, self._arrived))
+        self._arrived = []
+        return True
+
+    def confirm(self, read_round: int) -> None:
+        """Record that a majority, including this node, has answered this quorum round in the current term."""
+        while self._in_flight and self._in_flight[0].read_round <= read_round:
+            self._proven.append(self._in_flight.popleft())
+
+    def release(self, applied_index: int) -> None:
+        while self._proven and self._proven[0].index <= applied_index:
+            waiting = self._proven.popleft()
+            for callback in waiting.callbacks:
+                callback(waiting.index)
+
+    def fail(self) -> None:
+        """Fail all waiting reads, because this node is not the leader."""
+        if not self.are_waiting():
+            return
+        arrived, self._arrived = self._arrived, []
+        waiting = [*self._proven, *self._in_flight]
+        self._proven.clear()
+        self._in_flight.clear()
+        for callback in arrived + [callback for item in waiting for callback in item.callbacks]:
+            callback(None)
+
+
+# Decides, on the leader, when a node that lost its disk may vote again.
+#
+# Such a node has forgotten its votes and acknowledgements, so it does not count until it has every entry that may have
+# been committed before it joined. The leader first waits for a reply from every other node in this term. That proves
+# that the forgotten votes and acknowledgements can no longer elect a leader or commit an entry. The leader then appends
+# an entry that the node must receive.
+
+
+@dataclass(slots=True)
+class Join:
+    read_round: int  # the quorum round to which every other node must have replied
+    target: int = 0  # the position that the node must reach; 0 until the others have replied
+
+
+class Joining:
+    def __init__(self, raft: RaftState, log: RaftLog, send: Send, replicator: Replicator, reads: ReadRounds) -> None:
+        self._raft, self._log, self._send, self._replicator, self._reads = raft, log, send, replicator, reads
+        self._joins: dict[str, Join] = {}
+
+    def lead(self) -> None:
+        self._joins.clear()
+
+    def non_voter_connected(self, peer: str) -> None:
+        """Restart a non-voter's join, because it may have voted, acknowledged and lost its disk again meanwhile."""
+        self._joins.pop(peer, None)
+        self._replicator.forget(peer)
+        self._raft.forget_acknowledgements(peer)
+
+    def on_reply(self, peer: str, noop_index: int, *, voter: bool) -> None:
+        if voter:
+            self._joins.pop(peer, None)
+            return
+        if peer not in self._joins:
+            self._joins[peer] = Join(self._reads.round + 1)
+            self._reads.request([lambda position: None])  # starts that quorum round
+        self._promote(peer, noop_index)
+
+    def _promote(self, peer: str, noop_index: int) -> None:
+        """Make a non-voter a voter once it has a committed entry that was appended after all other nodes replied."""
+        join, raft = self._joins[peer], self._raft
+        if join.target:
+            if min(self._replicator.peers[peer].match_index, raft.commit_index()) >= join.target:
+                self._send(peer, Promote(raft.term(), join.target))
+        elif raft.commit_index() >= noop_index and self._is_proven(peer, join):
+            join.target = self._log.append(raft.term(), b"")
+
+    def _is_proven(self, peer: str, join: Join) -> bool:
+        """Return whether every other node is a voter and has replied since `peer` joined."""
+        others = (progress for other, progress in self._replicator.peers.items() if other != peer)
+        return all(progress.voter and progress.read_round >= join.read_round for progress in others)
+
 
 COMMIT_NOTICE_S = 0.01  # how long a new commit index waits for an Append that would carry it anyway
 

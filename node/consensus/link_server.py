@@ -15,12 +15,10 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
 from kibubu_shared.process.memory import port_options
-from node.consensus.data_age import DataAge, age_in, must_stop, must_wait
 from node.consensus.direct_streams import DirectReceiver
-from node.consensus.frames import FRAME_BYTES_MAX, MalformedFrameError, decode_hello, encode_hello
+from node.consensus.handshake import OPERATOR_SETTING, DataAge, age_in, must_stop, must_wait
 from node.consensus.interfaces import ConsensusConfig, TlsFiles, TransportEvents
-from node.consensus.messages import Hello
-from node.consensus.peer_settings import OPERATOR
+from node.consensus.messages import FRAME_BYTES_MAX, Hello, MalformedFrameError, decode_hello, encode_hello
 from node.ledger import ruleset
 from node.storage.journal.member import PeerRun, ProcessRun
 
@@ -137,7 +135,7 @@ class LinkServer(grpc.GenericRpcHandler):
             hello = decode_hello(next(requests, raft_pb2.LinkFrame()).frame)
             check_hello(hello, certified_id, self._config)
             self._config.settings.record(hello.node_id, context.invocation_metadata())
-            if self._config.settings.compared().get((OPERATOR, hello.node_id)):
+            if self._config.settings.compared().get((OPERATOR_SETTING, hello.node_id)):
                 raise LinkRefusedError(
                     f"operator: node {hello.node_id!r} has another country, currency or time zone than this node"
                 )

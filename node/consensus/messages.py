@@ -1,4 +1,4 @@
-"""Defines the messages that nodes exchange. frames.py encodes them.
+"""Defines the messages that nodes exchange, and encodes them as packed little-endian frames.
 
 Every message carries its term, and every reply identifies its request, so that late, duplicated and unrelated messages
 can be recognised and dropped.
@@ -6,8 +6,14 @@ can be recognised and dropped.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
+from typing import Any
+
+from zlib_ng.zlib_ng import crc32
+
+from node.ledger.entry import ENTRY_BYTES_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,3 +173,200 @@ Message = (
     | SnapshotChunk
 )
 Send = Callable[[str, Message], bool]  # sends to a peer, and returns False if the message was dropped
+
+
+# Encodes and decodes the messages between nodes (messages.py) as packed little-endian frames.
+#
+# Frames contain only fixed structs and raw bytes, so decoding one can never execute code.
+
+PROTOCOL_VERSION = 3
+FRAME_BYTES_MAX = ENTRY_BYTES_MAX + (4 << 20) + 4_096
+ID_BYTES_MAX = 64
+
+
+class MalformedFrameError(Exception):
+    """A peer sent bytes that are not a valid frame of this protocol."""
+
+
+_HELLO, _REQUEST_VOTE, _VOTE, _TERM_HINT, _APPEND, _APPEND_REPLY = range(1, 7)
+_PRE_VOTE, _PRE_VOTE_GRANT, _TIMEOUT_NOW, _PROMOTE = range(7, 11)
+_SNAPSHOT_OFFER, _SNAPSHOT_REQUEST, _SNAPSHOT_CHUNK, _SYNCS, _WALL_CLOCK, _STATE_HASH = range(11, 17)
+_HELLO_FORM = struct.Struct("<BHQQQQ?BBBB")  # followed by the three names and the `began` pairs
+_BEGAN_FORM = struct.Struct("<QQ")
+_PRE_VOTE_FORM = struct.Struct("<BQQQ")
+_REQUEST_VOTE_FORM = struct.Struct("<BQQQ?")
+_TERM_FORM = struct.Struct("<BQ")
+_APPEND_FORM = struct.Struct("<BQQQQQQI")
+_ENTRY_FORM = struct.Struct("<QI")
+# flags: 1 is success, 2 is non-voter; bits 2 and up are the free-space level
+_APPEND_REPLY_FORM = struct.Struct("<BQQQBQI")
+_PROMOTE_FORM = struct.Struct("<BQQ")
+_WALL_CLOCK_FORM = struct.Struct("<BQq")
+_STATE_HASH_FORM = struct.Struct("<BQQ32s")
+_SYNCS_FORM = struct.Struct("<BQB")
+_COUNT_FORM = struct.Struct(
+    "<BQQQ"
+)  # length of the node ID, which follows; `ProcessRun.since`, `ProcessRun.starts`; syncs
+_SNAPSHOT_OFFER_FORM = struct.Struct("<BQQQQ32s")
+_SNAPSHOT_REQUEST_FORM = struct.Struct("<BQ32sQ")
+_SNAPSHOT_CHUNK_FORM = struct.Struct("<BQ32sQI")  # the last field is the CRC-32 of the data that follows
+_PLAIN: dict[int, tuple[Callable[..., Message], struct.Struct]] = {  # messages whose fields are packed in order
+    _REQUEST_VOTE: (RequestVote, _REQUEST_VOTE_FORM),
+    _VOTE: (Vote, _TERM_FORM),
+    _TERM_HINT: (TermHint, _TERM_FORM),
+    _PRE_VOTE: (PreVote, _PRE_VOTE_FORM),
+    _PRE_VOTE_GRANT: (PreVoteGrant, _TERM_FORM),
+    _TIMEOUT_NOW: (TimeoutNow, _TERM_FORM),
+    _PROMOTE: (Promote, _PROMOTE_FORM),
+    _WALL_CLOCK: (WallClock, _WALL_CLOCK_FORM),
+    _STATE_HASH: (StateHash, _STATE_HASH_FORM),
+    _SNAPSHOT_OFFER: (SnapshotOffer, _SNAPSHOT_OFFER_FORM),
+    _SNAPSHOT_REQUEST: (SnapshotRequest, _SNAPSHOT_REQUEST_FORM),
+}
+_PLAIN_KINDS = {message: (form, kind) for kind, (message, form) in _PLAIN.items()}
+
+
+def encode_hello(hello: Hello) -> bytes:
+    names = [name.encode() for name in (hello.cluster_id, hello.node_id, hello.target_id)]
+    if any(not 0 < len(name) <= ID_BYTES_MAX for name in names):
+        raise ValueError(f"cluster and node ids have 1 to {ID_BYTES_MAX} bytes")
+    lengths = [len(name) for name in names]
+    numbers = (hello.incarnation, hello.epoch, hello.since, hello.starts, hello.voter)
+    began = b"".join(_BEGAN_FORM.pack(*one) for one in hello.began)
+    return _HELLO_FORM.pack(_HELLO, PROTOCOL_VERSION, *numbers, len(hello.began), *lengths) + b"".join(names) + began
+
+
+def decode_hello(frame: bytes) -> Hello:
+    kind, version, incarnation, epoch, since, starts, voter, count, *lengths = _unpack(_HELLO_FORM, frame)
+    if kind != _HELLO or version != PROTOCOL_VERSION:
+        raise MalformedFrameError(f"expected a hello of version {PROTOCOL_VERSION}, got kind {kind}, version {version}")
+    if len(frame) != _HELLO_FORM.size + sum(lengths) + count * _BEGAN_FORM.size:
+        raise MalformedFrameError("hello has the wrong length")
+    names, at = [], _HELLO_FORM.size
+    for length in lengths:
+        names.append(_name(frame[at : at + length]))
+        at += length
+    began = tuple(_BEGAN_FORM.iter_unpack(frame[at:]))
+    return Hello(names[0], names[1], names[2], incarnation, epoch, since, starts, voter, began)
+
+
+def encode(message: Message) -> bytes:
+    match message:
+        case Append():
+            return _encode_append(message)
+        case AppendReply():
+            return _encode_append_reply(message)
+        case SnapshotChunk(term, digest, offset, data):
+            return _SNAPSHOT_CHUNK_FORM.pack(_SNAPSHOT_CHUNK, term, digest, offset, crc32(data)) + data
+        case Syncs(term, counts):
+            return _encode_syncs(term, counts)
+    form, kind = _PLAIN_KINDS[type(message)]
+    return form.pack(kind, *(getattr(message, field.name) for field in fields(message)))
+
+
+def decode(frame: bytes) -> Message:
+    kind = frame[0] if frame else 0
+    if kind == _APPEND:
+        return _decode_append(frame)
+    if kind == _APPEND_REPLY:
+        _, term, read_round, prev_index, flags, match_index, sync_us = _unpack_whole(_APPEND_REPLY_FORM, frame)
+        if flags >> 2 > 2:
+            raise MalformedFrameError(f"flags {flags:#x} are unknown in an append reply")
+        return AppendReply(
+            term, read_round, prev_index, bool(flags & 1), match_index, not flags & 2, flags >> 2, sync_us
+        )
+    if kind == _SNAPSHOT_CHUNK:
+        _, term, digest, offset, crc = _unpack(_SNAPSHOT_CHUNK_FORM, frame)
+        data = frame[_SNAPSHOT_CHUNK_FORM.size :]
+        if crc32(data) != crc:
+            raise MalformedFrameError("snapshot chunk does not match its checksum")
+        return SnapshotChunk(term, digest, offset, data)
+    if kind == _SYNCS:
+        return _decode_syncs(frame)
+    plain = _PLAIN.get(kind)
+    if plain is None:
+        raise MalformedFrameError(f"frame kind {kind} is unknown")
+    message, form = plain
+    return message(*_unpack_whole(form, frame)[1:])
+
+
+def _encode_append(message: Append) -> bytes:
+    head = _APPEND_FORM.pack(
+        _APPEND,
+        message.term,
+        message.read_round,
+        message.prev_index,
+        message.prev_term,
+        message.commit_index,
+        message.safe_index,
+        len(message.entries),
+    )
+    parts = [head]
+    for term, data in message.entries:
+        parts.append(_ENTRY_FORM.pack(term, len(data)))
+        parts.append(data)
+    return b"".join(parts)
+
+
+def _encode_append_reply(reply: AppendReply) -> bytes:
+    flags = reply.success | (not reply.voter) << 1 | reply.room << 2
+    return _APPEND_REPLY_FORM.pack(
+        _APPEND_REPLY, reply.term, reply.read_round, reply.prev_index, flags, reply.match_index, reply.sync_us
+    )
+
+
+def _decode_append(frame: bytes) -> Append:
+    _, term, read_round, prev_index, prev_term, commit_index, safe_index, count = _unpack(_APPEND_FORM, frame)
+    entries: list[tuple[int, bytes]] = []
+    at, end = _APPEND_FORM.size, len(frame)
+    for _ in range(count):
+        if at + _ENTRY_FORM.size > end:
+            raise MalformedFrameError("append ends inside an entry's header")
+        entry_term, length = _ENTRY_FORM.unpack_from(frame, at)
+        at += _ENTRY_FORM.size
+        if at + length > end:
+            raise MalformedFrameError("append ends inside an entry")
+        entries.append((entry_term, frame[at : at + length]))
+        at += length
+    if at != end:
+        raise MalformedFrameError("append is longer than its entries")
+    return Append(term, read_round, prev_index, prev_term, commit_index, safe_index, entries)
+
+
+def _encode_syncs(term: int, counts: tuple[tuple[str, int, int, int], ...]) -> bytes:
+    parts = [_SYNCS_FORM.pack(_SYNCS, term, len(counts))]
+    for node, *numbers in counts:
+        parts += [_COUNT_FORM.pack(len(node.encode()), *numbers), node.encode()]
+    return b"".join(parts)
+
+
+def _decode_syncs(frame: bytes) -> Syncs:
+    _, term, count = _unpack(_SYNCS_FORM, frame)
+    counts = []
+    at = _SYNCS_FORM.size
+    for _ in range(count):
+        length, since, starts, syncs = _unpack(_COUNT_FORM, frame[at : at + _COUNT_FORM.size])
+        at += _COUNT_FORM.size + length
+        counts.append((_name(frame[at - length : at]), since, starts, syncs))
+    if at != len(frame):
+        raise MalformedFrameError("sync counts do not match the length of their frame")
+    return Syncs(term, tuple(counts))
+
+
+def _name(data: bytes) -> str:
+    try:
+        return data.decode()
+    except UnicodeDecodeError as error:
+        raise MalformedFrameError("a node's or cluster's id is not UTF-8") from error
+
+
+def _unpack(form: struct.Struct, frame: bytes) -> tuple[Any, ...]:
+    if len(frame) < form.size:
+        raise MalformedFrameError(f"frame of {len(frame)} bytes is shorter than its header")
+    return form.unpack_from(frame)
+
+
+def _unpack_whole(form: struct.Struct, frame: bytes) -> tuple[Any, ...]:
+    if len(frame) != form.size:
+        raise MalformedFrameError(f"frame of {len(frame)} bytes should have {form.size}")
+    return form.unpack(frame)

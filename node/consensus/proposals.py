@@ -1,4 +1,6 @@
-"""Tracks proposals, and gives each exactly one outcome, which states only what is certain.
+"""Tracks proposals, and applies entries to the state machine once they are committed and on this node's disk.
+
+Each proposal gets exactly one outcome, which states only what is certain.
 
 A proposal is DISCARDED only when another entry was applied at its index. Losing leadership proves nothing, so callers
 wait a little longer for a definite outcome and then receive UNKNOWN.
@@ -6,10 +8,12 @@ wait a little longer for a definite outcome and then receive UNKNOWN.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from node.consensus.contract import LogEntry, ProposalCallback, ProposalOutcome, ProposalStatus
+from node.consensus.contract import Clock, LogEntry, ProposalCallback, ProposalOutcome, ProposalStatus, StateMachine
+from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog
+from node.consensus.raft_state import RaftState
 
 
 @dataclass(slots=True)
@@ -93,3 +97,49 @@ class Proposals:
         self.finished_count += 1
         self.finished_bytes += proposal.size
         proposal.finish(status, position, result)
+
+
+APPLY_ENTRIES_MAX = 256
+APPLY_TOGETHER = 32
+APPLY_S_MAX = 0.02  # for each loop iteration: a node that replays hours of log must stay in contact with its peers
+
+
+class Applier:
+    def __init__(
+        self,
+        config: ConsensusConfig,
+        raft: RaftState,
+        log: RaftLog,
+        clock: Clock,
+        state_machine: StateMachine,
+        proposals: Proposals,
+        on_commit: Callable[[], None],
+    ) -> None:
+        self._config, self._raft, self._log, self._clock = config, raft, log, clock
+        self._state_machine, self._proposals, self._on_commit = state_machine, proposals, on_commit
+
+    def backlog(self) -> int:
+        """Return how many entries can be applied now. Zero or less means none."""
+        return min(self._raft.commit_index(), self._log.durable_index) - self._raft.applied_index()
+
+    def apply_committed(self) -> None:
+        count = self.backlog()
+        if count <= 0:
+            return
+        self._on_commit()
+        first = self._raft.applied_index() + 1
+        rows = self._log.read(first, min(count, APPLY_ENTRIES_MAX), self._config.apply_bytes_max)
+        entries = [LogEntry(first + offset, term, data) for offset, (term, data) in enumerate(rows)]
+        until = self._clock.monotonic() + APPLY_S_MAX
+        for at in range(0, len(entries), APPLY_TOGETHER):
+            self._apply(entries[at : at + APPLY_TOGETHER])
+            if self._clock.monotonic() >= until:
+                break
+
+    def _apply(self, entries: list[LogEntry]) -> None:
+        results = self._state_machine.apply(entries)
+        applied = entries[-1].position
+        if len(results) != len(entries) or self._state_machine.applied_position != applied:
+            raise FatalRaftError(f"state machine applied up to {self._state_machine.applied_position}, not {applied}")
+        self._raft.set_applied(applied)
+        self._proposals.applied(entries, results)

@@ -1,4 +1,7 @@
-"""Transfers a state snapshot to a node that is too far behind. The leader offers it, and the follower pulls chunks.
+"""Compacts the Raft log, and transfers a state snapshot to a node that is too far behind for the remaining log.
+
+Compaction removes only entries that are durably applied and, within limits, that no peer needs. The leader offers a
+snapshot, and the follower pulls its chunks.
 
 The follower sets the pace with a window and a rate limit, resumes an interrupted transfer, and drops unexpected chunks.
 The leader reads only what is requested. Both sides are driven only by messages and a clock.
@@ -6,9 +9,11 @@ The leader reads only what is requested. Both sides are driven only by messages 
 
 from __future__ import annotations
 
-from node.consensus.contract import StateMachine
+from node.consensus.contract import Clock, StateMachine
 from node.consensus.interfaces import ConsensusConfig, RaftLog, SnapshotInfo, Snapshots
 from node.consensus.messages import Send, SnapshotChunk, SnapshotOffer, SnapshotRequest
+from node.consensus.raft_state import RaftState
+from node.consensus.replication import Replicator
 
 RENEW_ENTRIES = 100_000  # a snapshot that is this far behind is rebuilt for the next peer that needs one
 WAIT_S = 600.0  # how long to wait for a peer that was sent a snapshot and has not made contact since
@@ -149,3 +154,45 @@ class SnapshotReceiver:
                 return
             self._credit -= config.snapshot_chunk_bytes
             self._requested += config.snapshot_chunk_bytes
+
+
+class Compactor:
+    def __init__(
+        self,
+        config: ConsensusConfig,
+        raft: RaftState,
+        log: RaftLog,
+        clock: Clock,
+        state_machine: StateMachine,
+        replicator: Replicator,
+        snapshots: SnapshotSender | None,
+    ) -> None:
+        self._config, self._raft, self._log, self._clock = config, raft, log, clock
+        self._state_machine, self._replicator, self._snapshots = state_machine, replicator, snapshots
+        self._compact_at = 0.0
+
+    def compact_if_due(self) -> None:
+        now = self._clock.monotonic()
+        if now < self._compact_at:
+            return
+        self._compact_at = now + self._config.compact_every_s
+        upto = min(self._state_machine.durable_position, self._needed_from(now)) - self._trailing_entries()
+        if upto - self._log.base_index >= self._config.compact_entries_min:
+            self._log.compact(upto)
+
+    def _trailing_entries(self) -> int:
+        average_bytes = self._log.bytes_total // max(1, self._log.last_index - self._log.base_index)
+        return min(self._config.log_trailing_entries, self._config.log_trailing_bytes_max // max(1, average_bytes))
+
+    def _needed_from(self, now: float) -> int:
+        """Return the position after which entries must be kept for peers that are offline or receiving a snapshot.
+
+        Those peers are ignored once the log has grown too large.
+        """
+        needed = self._raft.commit_index()
+        if self._snapshots is None or self._log.bytes_total < self._config.log_kept_bytes_max:
+            needed = min(needed, self._replicator.safe_index)
+        floor = self._snapshots.floor(now) if self._snapshots is not None else None
+        if floor is not None and self._log.bytes_total < self._config.log_bytes_max // 2:
+            needed = min(needed, floor)
+        return needed

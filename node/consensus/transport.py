@@ -17,12 +17,11 @@ import grpc
 from kibubu.raft.v1 import raft_pb2, raft_pb2_grpc
 
 from kibubu_client.channels import TO_PEER, TlsIdentity
-from node.consensus.data_age import Metadata, age_in, must_wait
 from node.consensus.direct_streams import DirectSender
-from node.consensus.frames import MalformedFrameError, decode_hello, encode_hello
+from node.consensus.handshake import Metadata, age_in, must_wait
 from node.consensus.interfaces import ConsensusConfig, Randomness, TlsFiles, TransportEvents
 from node.consensus.link_server import OUTDATED, RULES_KNOWN, LinkServer, rules_known
-from node.consensus.messages import Hello
+from node.consensus.messages import Hello, MalformedFrameError, decode_hello, encode_hello
 
 DIRECT_BYTES_MAX = 16 << 10
 RETRY_MIN_S, RETRY_MAX_S = 0.05, 0.5

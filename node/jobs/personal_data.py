@@ -21,7 +21,7 @@ from node.service import sources
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
-from node.service.settings.master_key import ENCRYPTION
+from node.service.settings.key_checks import ENCRYPTION
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import MIGRATION, ROTATION, rotated_to
 from node.storage.erasure_list import append_erasures, read_erasures

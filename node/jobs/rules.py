@@ -16,10 +16,10 @@ from kibubu.raft.v1 import raft_pb2
 from node.consensus.contract import Consensus
 from node.ledger import ruleset
 from node.ledger.statuses import CommandStatus
-from node.payments import keyed_receipts
+from node.payments import receipts
 from node.payments.plan import derived_id
 from node.service.background import repeat
-from node.service.fraud import mode
+from node.service.fraud import thresholds
 from node.service.records.codecs import BYTES, DECIMAL, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
@@ -30,8 +30,8 @@ _log = logging.getLogger("kibubu.service")
 POLL_S = 1.0
 AUTHOR = "kibubu"
 _RULES = RecordType(ruleset.KIND, TEXT_KEY, DECIMAL)
-_RECEIPT_KEY = RecordType(keyed_receipts.KIND, TEXT_KEY, BYTES)
-_FRAUD_MODE = RecordType(mode.KIND, TEXT_KEY, BYTES)  # operators change it through ConfigService
+_RECEIPT_KEY = RecordType(receipts.KIND, TEXT_KEY, BYTES)
+_FRAUD_MODE = RecordType(thresholds.MODE_KIND, TEXT_KEY, BYTES)  # operators change it through ConfigService
 
 
 class RulesRunner:
@@ -61,7 +61,7 @@ class RulesRunner:
         store, version = self._store, self._store.rules + 1
         if not self._consensus.status().ready:
             return False
-        if store.rules >= ruleset.SAFEGUARDS and not _RECEIPT_KEY.version(store, keyed_receipts.KEY):
+        if store.rules >= ruleset.SAFEGUARDS and not _RECEIPT_KEY.version(store, receipts.KEY):
             return await self._write([receipt_key_command(store, self._pin_key())], "the receipt key")
         if version > self._known():
             return False
@@ -95,10 +95,10 @@ def receipt_key_command(store: LedgerStore, pin_key: bytes) -> raft_pb2.Command:
     The key is derived from the PIN key, so a ledger that is restored from an earlier backup gets the same key again.
     """
     key = hmac.digest(pin_key, b"kibubu receipts", "sha256")
-    unkeyed_from = store.position_at(max(store.last_timestamp_ns - keyed_receipts.DATE_LASTS_NS, 0))
-    body = keyed_receipts.key_body(key, unkeyed_from)
+    unkeyed_from = store.position_at(max(store.last_timestamp_ns - receipts.DATE_LASTS_NS, 0))
+    body = receipts.key_body(key, unkeyed_from)
     request_id = hmac.digest(key, body, "sha256")[:16]
-    return _RECEIPT_KEY.put(keyed_receipts.KEY, body, request_id=request_id, author=AUTHOR, replaces_version=0)
+    return _RECEIPT_KEY.put(receipts.KEY, body, request_id=request_id, author=AUTHOR, replaces_version=0)
 
 
 def _begin_by_watching() -> raft_pb2.Command:
@@ -107,4 +107,6 @@ def _begin_by_watching() -> raft_pb2.Command:
     It is used for a ledger without accounts, because the model has not been trained on a new operator's customers.
     """
     request_id = derived_id(1, "fraud mode")
-    return _FRAUD_MODE.put(mode.KEY, mode.WATCH, request_id=request_id, author=AUTHOR, replaces_version=0)
+    return _FRAUD_MODE.put(
+        thresholds.MODE_KEY, thresholds.WATCH_MODE, request_id=request_id, author=AUTHOR, replaces_version=0
+    )

@@ -9,7 +9,7 @@ An entry has four sections:
 - Transfers: packed TRANSFER records.
 
 Applying an entry first expires timed-out pending transfers. It then applies the commands, the payments' PIN verdicts
-and the transfers, in that order. groups.py describes how commands and transfers form atomic groups.
+and the transfers, in that order. entry_commands.py describes how commands and transfers form atomic groups.
 
 The empty entry (b"") is a new leader's no-op, and changes only the position.
 """

@@ -1,4 +1,6 @@
-"""Applies a batch of transfers to the account rows. The kernel uses only integers, and no clock, I/O or randomness.
+"""Applies a batch of transfers to the account rows, and counts them by kind and outcome for the metrics.
+
+The kernel uses only integers, and no clock, I/O or randomness. It counts while the batch is still in the CPU cache.
 
 All arrays are C-contiguous int64. `words` is the batch with shape (n, 16), and `outcomes` has shape (n, 8). `columns`
 is the row pool of rows.py, and `dirty` holds its change marks. `places` maps an account number to its row in the pool,
@@ -18,10 +20,13 @@ from __future__ import annotations
 
 from typing import Any
 
+import numpy as np
+
 from node.ledger.columns import CHANGED
 from node.ledger.compiled import inlined, njit
 from node.ledger.features import note_transfer
 from node.ledger.fraud_stops import note_end
+from node.ledger.history import Int64s
 from node.ledger.layout import (
     ACTIVE,
     AMOUNT,
@@ -76,8 +81,7 @@ from node.ledger.layout import (
     may_expire,
 )
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_item, prefetch_row
-from node.ledger.records import OFFSET_BITS
-from node.ledger.retries import check_ids, copy_first_outcomes
+from node.ledger.records import OFFSET_BITS, OutcomeFlag, TransferFlag
 from node.ledger.row_kernels import place_of
 from node.ledger.rules import (
     FRAUD_REFUSED,
@@ -88,7 +92,7 @@ from node.ledger.rules import (
     is_imposed,
 )
 from node.ledger.ruleset import RELATIONS
-from node.ledger.tables import find_id, find_pending, insert_pending
+from node.ledger.tables import check_ids, copy_first_outcomes, find_id, find_pending, insert_pending
 from node.ledger.usage import B_ACCOUNT, TIER, TIER_MASK, count, give_back, has_rules, is_counted, restore, returned_day
 
 
@@ -289,7 +293,7 @@ def apply_batch(
     entry, and receives the pending table row that each successful pending, post or void transfer changed. The three
     `counts` are increased by the successful transfers, the duplicates and the inserted pending rows. `tiers` comes from
     `Tiers.rows_at` for the entry's time. `usage` is scratch space for `usage.keep`. `frozen` comes from
-    frozen_owners.py.
+    rules.py.
     """
     n = words.shape[0]
     start = fetched = 0
@@ -352,3 +356,41 @@ def expire_pending(columns: Any, places: Any, row: Any, dirty: Any, before: Any)
     _end_pending(columns, debit, credit, row, i64(0), EXPIRED, before)
     dirty[debit] = CHANGED
     dirty[credit] = CHANGED
+
+
+COUNTED_KINDS = ("single", "pending", "post", "void")  # chosen by the transfer's flags
+COUNTED_OUTCOMES = ("ok", "refused", "duplicate")
+_PENDING, _POST, _VOID = int(TransferFlag.PENDING), int(TransferFlag.POST), int(TransferFlag.VOID)
+_DUPLICATE = int(OutcomeFlag.DUPLICATE)
+
+
+def new_counts() -> Int64s:
+    return np.zeros((len(COUNTED_KINDS), len(COUNTED_OUTCOMES)), dtype=np.int64)
+
+
+@njit
+def count_transfers(words: Any, outcomes: Any, counts: Any) -> None:
+    """Add a batch's transfers to `counts[kind, outcome]`."""
+    for i in range(words.shape[0]):
+        flags, outcome = flags_of(words, i), outcomes[i, 0]
+        kind = 0
+        if flags & _PENDING:
+            kind = 1
+        elif flags & _POST:
+            kind = 2
+        elif flags & _VOID:
+            kind = 3
+        if (outcome >> 16) & _DUPLICATE:
+            counts[kind, 2] += 1
+        elif (outcome & 0xFFFF) != 0:
+            counts[kind, 1] += 1
+        else:
+            counts[kind, 0] += 1
+
+
+def by_kind_and_outcome(counts: Int64s) -> dict[tuple[str, str], int]:
+    return {
+        (kind, outcome): int(counts[k, o])
+        for k, kind in enumerate(COUNTED_KINDS)
+        for o, outcome in enumerate(COUNTED_OUTCOMES)
+    }

@@ -112,7 +112,7 @@ PAYMENT = np.dtype(
         ("stop_s", "<u2"),  # seconds in which the payer may cancel it, 0 = paid at once
         ("question", "u1"),  # word 15.5: the challenge (Question) that this record asks or answers
         ("answer", "u1"),  # Answer; unless NONE, this record is the result of the answer (see answered_id)
-        ("sight", "<u4"),  # the scoring context (see scoring_context.py), 0 = not recorded
+        ("sight", "<u4"),  # the scoring context (see overlay.py), 0 = not recorded
     ]
 )
 PAYMENT_WORDS = 16

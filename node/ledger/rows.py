@@ -1,17 +1,21 @@
-"""Holds the table of account rows.
+"""Holds the table of account rows, and gives any thread read access to it by account number.
+
+Address space is reserved for the largest possible table. Memory is used only when a row is written.
 
 Only rows with unstored changes use the process's own memory, in the pool. All others are read from the memory-mapped
 row store. Where a row is has no effect on any result.
 
 Each account also has 40 bytes in memory: its pool index and a head (see row_kernels.py). Sums over all accounts
 therefore read no stored row, and a row read from the row store is checked against the digest that it had when it left
-the pool. One thread changes the table, and other threads read copies of rows (see row_reader.py).
+the pool. One thread changes the table, and other threads read copies of rows (see rows.py).
 """
 
 from __future__ import annotations
 
+import contextlib
+import mmap
 from collections.abc import Callable
-from typing import NoReturn, Protocol
+from typing import Any, NoReturn, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -20,8 +24,47 @@ from node.ledger import row_kernels
 from node.ledger.columns import CHANGED, COLUMN_COUNT, RowMark
 from node.ledger.commands import ACCOUNTS_MAX
 from node.ledger.history import BrokenHistoryError, Int64s
-from node.ledger.row_memory import give_back, mapped, reserved
 from node.ledger.state_digest import rehash_rows
+
+# Reserves address space for the largest possible account table. Memory is used only when a row is written.
+#
+# The table therefore never moves and is never copied. It uses huge pages where the system offers them, because random
+# access to millions of rows would otherwise miss the TLB. The first rows use ordinary pages, so that a small ledger
+# does not wait for megabytes to be zeroed at every start.
+
+_NORESERVE = 0x4000  # from <sys/mman.h> on Linux: do not reserve swap for the mapping
+_SMALL_PAGES_BYTES = 256 << 10  # a few hundred accounts
+_HUGE_PAGE_BYTES = 2 << 20
+_MAP_FLAGS = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _NORESERVE
+
+
+def reserved_memory(shape: tuple[int, ...], dtype: Any) -> npt.NDArray[Any]:
+    """Return a zeroed, lazily allocated array. If the system refuses the size, halve the rows until it accepts."""
+    return mapped_memory(shape, dtype)[1]
+
+
+def give_back_memory(memory: mmap.mmap, kept_bytes: int) -> None:
+    """Release the memory after the first `kept_bytes`, rounded up to a huge page. It reads as zeros afterwards."""
+    first = -(-kept_bytes // _HUGE_PAGE_BYTES) * _HUGE_PAGE_BYTES
+    if first < len(memory):
+        with contextlib.suppress(OSError):  # the memory may be locked
+            memory.madvise(mmap.MADV_DONTNEED, first)
+
+
+def mapped_memory(shape: tuple[int, ...], dtype: Any) -> tuple[mmap.mmap, npt.NDArray[Any]]:
+    """Return an array like `reserved` does, together with its underlying mapping."""
+    rows, *others = shape
+    each = int(np.dtype(dtype).itemsize * np.prod(others, dtype=np.int64))
+    while rows:
+        with contextlib.suppress(OSError):
+            memory = mmap.mmap(-1, rows * each, flags=_MAP_FLAGS)
+            if rows * each > _SMALL_PAGES_BYTES:
+                with contextlib.suppress(OSError):
+                    memory.madvise(mmap.MADV_HUGEPAGE, _SMALL_PAGES_BYTES)
+            return memory, np.frombuffer(memory, dtype=dtype).reshape(rows, *others)
+        rows //= 2
+    raise MemoryError(f"no address space for a table of rows of {each} bytes")
+
 
 ROWS_MAX = ACCOUNTS_MAX + 1
 ASKED_FOR_FROM = 32  # rows are prefetched from this many on; fewer are read one by one
@@ -60,13 +103,13 @@ class _NoRowStore:
 class Rows:
     def __init__(self, row_store: RowStore | None = None) -> None:
         self.row_store: RowStore = row_store or _NoRowStore()
-        self._memory, self.pool = mapped((ROWS_MAX, COLUMN_COUNT), np.int64)
+        self._memory, self.pool = mapped_memory((ROWS_MAX, COLUMN_COUNT), np.int64)
         rows_max = len(self.pool)
-        self.marks: npt.NDArray[np.uint8] = reserved((rows_max,), np.uint8)  # the RowMark of each pool row
-        self.owners: Int32s = reserved((rows_max,), np.int32)  # the account number of each pool row
-        self.heads: Int64s = reserved((rows_max, row_kernels.HEAD_FIELDS), np.int64)
-        self.sorts: Int32s = reserved((rows_max,), np.int32)
-        self._places: Int32s = reserved((rows_max,), np.int32)
+        self.marks: npt.NDArray[np.uint8] = reserved_memory((rows_max,), np.uint8)  # the RowMark of each pool row
+        self.owners: Int32s = reserved_memory((rows_max,), np.int32)  # the account number of each pool row
+        self.heads: Int64s = reserved_memory((rows_max, row_kernels.HEAD_FIELDS), np.int64)
+        self.sorts: Int32s = reserved_memory((rows_max,), np.int32)
+        self._places: Int32s = reserved_memory((rows_max,), np.int32)
         self._rows_max = min(len(self.marks), len(self.owners), len(self.heads), len(self.sorts), len(self._places))
         self.places = self._places[:1]  # its length determines which accounts exist
         self.used = 1  # pool rows in use; the first is row 0, which is all zeros
@@ -180,9 +223,97 @@ class Rows:
     def drop_stored(self) -> None:
         """Evict the stored rows from the pool. Keep memory for the current number of rows, which is likely to recur."""
         if self.used < self._used_most:
-            give_back(self._memory, self.used * row_kernels.ROW_BYTES)
+            give_back_memory(self._memory, self.used * row_kernels.ROW_BYTES)
         self._used_most = self.used
         self.used, difference = row_kernels.drop_stored(
             self.pool, self.places, self.owners, self.marks, self.heads, self.sorts, self.used
         )
         self.digests_sum += difference
+
+
+# Gives any thread read access to the account rows, indexed like a table with one row for each account number.
+#
+# Each read returns a consistent copy, which never shows part of a linked chain. Reading does not load rows into the
+# pool. A number that is not an account reads as zeros. A kernel cannot take the reader itself; pass it
+# `columns[accounts]`.
+
+_ONE = (int, np.integer)
+_ALL = slice(None)
+_IN_BRIEF = {column: which for which, column in enumerate(row_kernels.BRIEF)}
+
+
+class RowReader:
+    __iter__ = None  # iteration would never end, and the rows may not fit in memory
+
+    def __init__(self, rows: Rows) -> None:
+        self._rows = rows
+
+    def __len__(self) -> int:
+        return len(self._rows.places)
+
+    def item(self, account: int, column: int) -> int:
+        rows, which = self._rows, _IN_BRIEF.get(column)
+        if which is not None and 0 < account < len(rows.places):  # This saves copying and verifying the stored row.
+            return int(row_kernels.read_brief(rows.pool, rows.places, rows.heads, rows.sorts, int(account), which))
+        value: int = self._row(account).item(column)
+        return value
+
+    def __getitem__(self, key: Any) -> Any:
+        """Return rows by account number, slice or array of numbers, optionally followed by a numpy column index."""
+        accounts, columns = key if type(key) is tuple else (key, _ALL)
+        if isinstance(accounts, _ONE):
+            row = self._row(accounts)
+            return row if columns is _ALL else row[columns]
+        is_slice = isinstance(accounts, slice)
+        numbers = np.arange(*accounts.indices(len(self))) if is_slice else _numbers_of(accounts)
+        if isinstance(columns, _ONE) and columns in _IN_BRIEF:
+            return self._briefs(numbers.reshape(-1), _IN_BRIEF[int(columns)]).reshape(numbers.shape)
+        rows = self._many(numbers.reshape(-1))
+        if is_slice or isinstance(columns, (*_ONE, slice)):
+            return rows.reshape(*numbers.shape, COLUMN_COUNT)[..., columns]
+        return rows[np.arange(numbers.size).reshape(numbers.shape), columns]
+
+    def _row(self, account: Any) -> Int64s:
+        rows, row_store, known = self._rows, self._rows.row_store, len(self._rows.places)
+        number = int(account) if 0 < account < known else 0
+        if known > LARGE_FROM and not rows.places.item(number):
+            rows.ask_for(np.array([number], np.int64))
+        out: Int64s = np.empty(COLUMN_COUNT, np.int64)
+        if not row_kernels.read_row(
+            rows.pool, rows.places, rows.heads, row_store.addresses, row_store.chunk_rows, number, out
+        ):
+            row_store.complain(number)
+        return out
+
+    def _many(self, numbers: Int64s) -> Int64s:
+        rows, row_store = self._rows, self._rows.row_store
+        rows.ask_for(numbers)
+        out: Int64s = np.empty((len(numbers), COLUMN_COUNT), np.int64)
+        missing = row_kernels.read_rows(
+            rows.pool, rows.places, rows.heads, row_store.addresses, row_store.chunk_rows, numbers, out
+        )
+        if missing:
+            row_store.complain(missing)
+        return out
+
+    def _briefs(self, numbers: Int64s, which: int) -> Int64s:
+        """Return one `BRIEF` column of these accounts.
+
+        It is kept in memory, so a scan of all accounts reads no disk.
+        """
+        rows = self._rows
+        out: Int64s = np.empty(len(numbers), np.int64)
+        row_kernels.read_briefs(rows.pool, rows.places, rows.heads, rows.sorts, numbers, which, out)
+        return out
+
+
+def _numbers_of(accounts: Any) -> Int64s:
+    """Return account numbers as a new C-contiguous int64 array, the only type for which the kernels are compiled."""
+    numbers = np.asarray(accounts)
+    if numbers.size and numbers.dtype.kind not in "iu":
+        raise IndexError(f"accounts are named by whole numbers, not by {numbers.dtype}")
+    return numbers.astype(np.int64, order="C")
+
+
+AnyRows = RowReader | Int64s
+"""Either the ledger's own rows, or a plain array of rows."""

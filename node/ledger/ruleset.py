@@ -24,14 +24,14 @@ SAFEGUARDS = 4
 """Rules version 4, of release 0.3.0.
 
 Each payment gets its own tick of ledger time (see `entry.timestamp_of`). Leaders give new API operations keyed IDs (see
-node/service/operations/operation_ids.py). A wallet can have sub-accounts for savings and debt. Names can be
+node/service/operations/stored.py). A wallet can have sub-accounts for savings and debt. Names can be
 encrypted and erased (see encrypted_text.py).
 """
 ATOMIC_GROUPS = 5
-"""Rules version 5: an entry can have atomic groups (groups.py).
+"""Rules version 5: an entry can have atomic groups (entry_commands.py).
 
 An account for savings or debt cannot have a KYC tier, and a sub-account cannot lose its owner. An overdraft draw has
-its due time in its first leg, and needs no record. A wallet's freeze covers its savings (frozen_owners.py). A court
+its due time in its first leg, and needs no record. A wallet's freeze covers its savings (rules.py). A court
 hold, like all `statuses.IMPOSED_CODES`, passes a freeze and is no activity of the account's owner.
 """
 NEWEST = ATOMIC_GROUPS

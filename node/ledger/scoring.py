@@ -20,7 +20,7 @@ from node.ledger.compiled import inlined, njit
 from node.ledger.history import Int64s
 from node.ledger.overlay import AMOUNT, CODE, FIELDS, KIND, PAYEE, PAYER
 from node.ledger.records import SCORING_PPM_SHIFT, SCORING_REASON_SHIFT, TRANSFER_WORDS, TransferFlag
-from node.ledger.row_reader import AnyRows
+from node.ledger.rows import AnyRows
 from node.ledger.statuses import PaymentKind
 
 SCORED_CODES_MAX = 64

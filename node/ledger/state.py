@@ -13,11 +13,9 @@ import numpy as np
 import numpy.typing as npt
 from blake3 import blake3
 
-from node.ledger import fraud_stops, groups, kernel, layout, retries, ruleset
-from node.ledger.counting import count_transfers, new_counts
+from node.ledger import entry_commands, fraud_stops, kernel, layout, ruleset, tables
 from node.ledger.entry import Entry, decode_entry, timestamp_of
 from node.ledger.entry_commands import EntryCommands
-from node.ledger.frozen_owners import mark_frozen
 from node.ledger.generation import may_follow
 from node.ledger.history import (
     AppliedBatch,
@@ -29,6 +27,7 @@ from node.ledger.history import (
     Int64s,
     Reservation,
 )
+from node.ledger.kernel import count_transfers, new_counts
 from node.ledger.records import (
     BATCH_TRANSFERS_MAX,
     OFFSET_BITS,
@@ -38,8 +37,8 @@ from node.ledger.records import (
     Records,
     TransferFlag,
 )
-from node.ledger.row_reader import RowReader
-from node.ledger.rows import Rows, RowStore
+from node.ledger.rows import RowReader, Rows, RowStore
+from node.ledger.rules import mark_frozen
 from node.ledger.state_digest import StateDigest, digest_in_any_order
 from node.ledger.tables import PENDING_TABLE_MIN, IdTable, copy_pending, find_pending, insert_pending
 from node.ledger.tiers import Tiers
@@ -59,7 +58,7 @@ ApplyVerdicts = Callable[[Int64s, int, Int64s, Int64s, npt.NDArray[np.uint8], In
 class LedgerState:
     """The ledger's state in memory.
 
-    `apply_verdicts` is the PIN rule from node/payments/pin_tries.py. It is passed in because this package may not
+    `apply_verdicts` is the PIN rule from node/payments/pin_kernels.py. It is passed in because this package may not
     import that one.
     """
 
@@ -287,7 +286,7 @@ class LedgerState:
         kernel.accounts_named(words, self.pending_keys, self.pending_rows, named)
         rows.hold(named)
         passed, refused = (commands.passed, commands.refused) if commands is not None else ([], [])
-        grouped = groups.for_kernel(words, passed, refused) if passed or refused else words
+        grouped = entry_commands.groups_for_kernel(words, passed, refused) if passed or refused else words
         frozen = np.zeros(n, dtype=np.int64)
         if self.tiers.rules >= ruleset.ATOMIC_GROUPS:
             mark_frozen(rows, history, grouped, frozen)
@@ -296,7 +295,7 @@ class LedgerState:
             frozen, self.pending_keys, self.pending_rows, pending_at, rows.marks, seen, counts,
             self.tiers.rows_at(batch.timestamp_ns), self._usage,
         )  # fmt: skip
-        groups.name_refusals(outcomes, refused)
+        entry_commands.name_group_refusals(outcomes, refused)
         self.pending_count += int(counts[2])
         for i, first in firsts.items():
             if int(outcomes[i, 0]) >> 16 & _DUPLICATE:
@@ -321,7 +320,7 @@ class LedgerState:
             return same, firsts
         for i in np.flatnonzero((refs != 0) & (refs >> OFFSET_BITS != position)).tolist():
             firsts[i] = first = history.first_seen(int(refs[i]))
-            same[i] = retries.is_same(first.words.reshape(1, -1), 0, int(first.scored), words, i, scored)
+            same[i] = tables.is_same(first.words.reshape(1, -1), 0, int(first.scored), words, i, scored)
         return same, firsts
 
     def _note_pending(self, batch: AppliedBatch, words: Int64s, pending_at: Int64s) -> None:

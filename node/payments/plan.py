@@ -14,8 +14,8 @@ from msgspec import Struct
 
 from node.ledger.records import TransferFlag, leg_id, split_id
 from node.ledger.statuses import TransferCode
+from node.payments.prices import TAX_MARK
 from node.payments.tariffs import Fee
-from node.payments.taxes import TAX_MARK
 
 HOLD_TIMEOUT_S = 24 * 3_600  # a held payment that no analyst decides expires after this time
 _LINKED, _PENDING = int(TransferFlag.LINKED), int(TransferFlag.PENDING)

@@ -1,4 +1,6 @@
-"""Defines the format of receipt codes, and generates the unkeyed receipts of releases 0.1.0 and 0.2.0.
+"""Defines the format of receipt codes, and generates them.
+
+Keyed codes are unique, look random, and are found without an index. Releases 0.1.0 and 0.2.0 issued unkeyed codes.
 
 Like an M-PESA receipt, a receipt has ten letters and digits: the year (N = 2019 ... U = 2026), the month (A..L), the
 day (1..9, A..V) and a code of seven characters. The month has a second set of letters, M..X, for a day on which two
@@ -6,19 +8,26 @@ series of codes must not collide, such as the day of a restore.
 
 An unkeyed code combines the payment's log position, modulo POSITIONS, with its offset, and multiplies them by a public
 constant. Old payments keep these receipts permanently, so nothing here may change. New payments get keyed codes (see
-keyed_receipts.py). Always get a payment's receipt from `LedgerStore.receipts`, which chooses the right scheme.
+receipts.py). Always get a payment's receipt from `LedgerStore.receipts`, which chooses the right scheme.
 """
 
 from __future__ import annotations
 
+import hashlib
+import json
+import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from functools import lru_cache
 from typing import TypeVar
 
-from node.ledger.entry import BATCH_PAYMENTS_MAX
-from node.ledger.generation import FORM_1_POSITIONS_PER_S
-from node.ledger.history import Int64s
+import numpy as np
+
+from kibubu_client.currencies import clock_of_ledger
+from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
+from node.ledger.generation import FORM_1_POSITIONS_PER_S, Generation
+from node.ledger.history import Document, Int64s
 
 LETTERS = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 _PAIRS = [first + second for first in LETTERS for second in LETTERS]
@@ -126,3 +135,182 @@ def parse_receipt(receipt: str) -> ParsedReceipt | None:
     except ValueError:
         return None
     return ParsedReceipt(made, int(text[3:], 36))
+
+
+# Generates keyed receipt codes, which are unique, look random, and are found without an index.
+#
+# A receipt is an identifier, not a secret. The permutation below is not a reviewed cipher, so every call that accepts a
+# receipt must check its caller by other means (tests/service/test_receipts_are_public.py).
+#
+# Every payment has its own tick of ledger time. An entry with n payments is stamped at least n ticks after the previous
+# entry (see node/ledger/entry.py), and the payment at offset i takes the i-th tick before the entry's. A receipt's code
+# is that tick, encrypted. It therefore depends on neither the number nor the positions of log entries, and a restored
+# log, whose time is later, cannot repeat it. There are more codes than there are ticks in one date across all time
+# zones.
+#
+# The cipher is a Feistel network over two halves of 6^7 values each. Its round functions are windows into one table
+# that SHAKE-256 derives from the key, and each date has its own windows. The key is a document in the log, so every
+# node and every backup has it. Payments up to that document's entry keep their unkeyed receipts (see receipts.py).
+
+KIND, KEY = "receipt_key", "key"  # the key's document, which only the leader writes
+# from a date's start in the first country to its end in the last
+DATE_LASTS_NS = (86_400 + DAY_LEAD_S) * 1_000_000_000
+_HALF = math.isqrt(CODES)
+_ROUNDS = 8
+_AS_ARRAYS_FROM = 10  # for fewer receipts, numpy's overhead costs more than a loop
+_ASCII, _PLACES = np.frombuffer(LETTERS.encode(), np.uint8), len(LETTERS) ** np.arange(6, -1, -1)
+
+
+def key_body(key: bytes, unkeyed_from: int) -> bytes:
+    """Return the body of the key's document. `unkeyed_from` is the first position of the last DATE_LASTS_NS."""
+    return json.dumps({"key": key.hex(), "unkeyed_from": unkeyed_from}).encode()
+
+
+@lru_cache(maxsize=2)
+def _table_of(key: bytes) -> Int64s:
+    stream = hashlib.shake_256(b"table" + key).digest(2 * _HALF * 8)
+    return (np.frombuffer(stream, "<u8") % _HALF).astype(np.int64)
+
+
+class _Cipher:
+    """A keyed permutation of the numbers below CODES."""
+
+    def __init__(self, table: Int64s, seed: bytes) -> None:
+        starts = np.frombuffer(hashlib.shake_256(seed).digest(8 * _ROUNDS), "<u8") % _HALF
+        self._windows = [table[start : start + _HALF] for start in starts.tolist()]
+        self._views = [window.data for window in self._windows]  # faster than arrays for single numbers
+
+    def encrypt(self, number: int) -> int:
+        left, right = divmod(number, _HALF)
+        for view in self._views:
+            left, right = right, (left + view[right]) % _HALF
+        return left * _HALF + right
+
+    def encrypt_all(self, numbers: Int64s) -> Int64s:
+        left, right = np.divmod(numbers, _HALF)
+        for window in self._windows:
+            left, right = right, (left + window.take(right)) % _HALF
+        codes: Int64s = left * _HALF + right
+        return codes
+
+    def decrypt(self, code: int) -> int:
+        left, right = divmod(code, _HALF)
+        for view in reversed(self._views):
+            left, right = (right - view[left]) % _HALF, left
+        return left * _HALF + right
+
+
+@dataclass(frozen=True, slots=True)
+class _Day:
+    """The cipher and date letters that the keyed receipts of one date share."""
+
+    cipher: _Cipher
+    letters: tuple[str, str]
+    restored_from: float  # from this position on, a restore on this date makes the second date letters the default
+    # for each form of the date letters, the positions whose unkeyed receipts may have used it
+    unkeyed: tuple[Sequence[range], Sequence[range]]
+
+    def letters_of(self, position: int, code: int) -> str:
+        """Return the three date letters of a receipt.
+
+        On the date when the key was created, a code that could collide with an unkeyed receipt gets the other month
+        letter.
+        """
+        is_second = position >= self.restored_from
+        for used in self.unkeyed[is_second]:
+            if (unkeyed_residue(code) - used.start) % POSITIONS < len(used):
+                return self.letters[not is_second]
+        return self.letters[is_second]
+
+
+class Receipts:
+    """The thread-safe generator of one ledger's receipts. Without the key's document, all receipts are unkeyed."""
+
+    def __init__(self, key: Document | None = None, generations: Sequence[Generation] = ()) -> None:
+        self._keyed_from: float = math.inf
+        if key is None:
+            return
+        fields = json.loads(key.body)
+        self._key, self._generations = bytes.fromhex(fields["key"]), sorted(generations)
+        self._keyed_from, self._keyed_at_ns = key.position + 1, key.timestamp_ns
+        self._unkeyed = _stored_between(fields["unkeyed_from"], key.position, self._generations)
+        self._table = _table_of(self._key)
+        self._day_at = lru_cache(maxsize=256)(self._day_of_quarter)
+
+    def of(self, position: int, offset: int, timestamp_ns: int, ledger: int) -> str:
+        """Return the receipt of the payment at `offset` of an entry. `ledger` is the currency's ISO 4217 number."""
+        if position < self._keyed_from:
+            return unkeyed_receipt(position, offset, timestamp_ns, ledger)
+        day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)
+        code = day.cipher.encrypt((timestamp_ns // PAYMENT_TICK_NS - offset) % CODES)
+        return day.letters_of(position, code) + code_letters(code)
+
+    def of_all(self, position: int, offsets: Int64s, timestamp_ns: int, ledgers: Sequence[int]) -> list[bytes]:
+        """Return the receipts of many payments of one entry, in ASCII."""
+        if len(offsets) < _AS_ARRAYS_FROM:
+            pairs = zip(offsets.tolist(), ledgers, strict=True)
+            return [self.of(position, offset, timestamp_ns, ledger).encode() for offset, ledger in pairs]
+        letters, distinct = np.empty((len(offsets), RECEIPT_LENGTH), np.uint8), set(ledgers)
+        for ledger in distinct:
+            rows = slice(None) if len(distinct) == 1 else np.equal(ledgers, ledger)
+            days, codes = self._days_and_codes(position, offsets[rows], timestamp_ns, ledger)
+            letters[rows, :3] = np.frombuffer(days.encode(), np.uint8).reshape(-1, 3)
+            letters[rows, 3:] = _ASCII[codes[:, None] // _PLACES % len(LETTERS)]
+        made: list[bytes] = letters.view(f"S{RECEIPT_LENGTH}").ravel().tolist()
+        return made
+
+    def of_entries(self, positions: Int64s, offsets: Int64s, times_ns: Int64s, ledgers: Sequence[int]) -> list[bytes]:
+        """Return the receipts of one or more payments, which are in the order of the log, in ASCII."""
+        first, last, first_ns = positions.item(0), positions.item(-1), times_ns.item(0)
+        is_one_date = first_ns // QUARTER_HOUR_NS == times_ns.item(-1) // QUARTER_HOUR_NS
+        if (
+            is_one_date
+            and first >= self._keyed_from
+            and not any(first < one.position <= last for one in self._generations)
+        ):
+            ticks_later = times_ns // PAYMENT_TICK_NS - first_ns // PAYMENT_TICK_NS
+            return self.of_all(first, offsets - ticks_later, first_ns, ledgers)
+        return [one.encode() for one in map(self.of, positions.tolist(), offsets.tolist(), times_ns.tolist(), ledgers)]
+
+    def tick_of(self, place: ParsedReceipt) -> int | None:
+        """Return the tick that a receipt would have if it is keyed, or None if the ledger has no keyed receipts."""
+        if self._keyed_from == math.inf:
+            return None
+        first = place.span_ns[0] // PAYMENT_TICK_NS
+        return first + (self._cipher_of(place.day).decrypt(place.code) - first) % CODES
+
+    def _days_and_codes(self, position: int, offsets: Int64s, timestamp_ns: int, ledger: int) -> tuple[str, Int64s]:
+        """Return the receipts' concatenated date letters and their codes.
+
+        Letters that all share are given only once.
+        """
+        if position < self._keyed_from:
+            return unkeyed_day_letters(position, timestamp_ns, ledger), unkeyed_code(position, offsets)
+        day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)
+        codes = day.cipher.encrypt_all((timestamp_ns // PAYMENT_TICK_NS - offsets) % CODES)
+        deciding = codes if any(day.unkeyed) else codes[:1]
+        return "".join([day.letters_of(position, code) for code in deciding.tolist()]), codes
+
+    def _cipher_of(self, day: date) -> _Cipher:
+        return _Cipher(self._table, day_letters(day)[0].encode() + self._key)
+
+    def _day_of_quarter(self, quarter: int, ledger: int) -> _Day:
+        clock = clock_of_ledger(ledger)
+        day = clock.date_of(quarter * QUARTER_HOUR_NS)
+        begins_s = midnight_s(day) - max(DAY_LEAD_S, clock.offset_s)
+        restored = (one.position for one in self._generations if one.restored_at_s >= begins_s)
+        used = self._unkeyed if begins_s * 1_000_000_000 <= self._keyed_at_ns else []
+        split = unkeyed_restored_from(day)
+        with_first = [part for one in used if (part := range(one.start, min(one.stop, split)))]
+        with_second = [part for one in used if (part := range(max(one.start, split), one.stop))]
+        return _Day(self._cipher_of(day), day_letters(day), next(restored, math.inf), (with_first, with_second))
+
+
+def _stored_between(first: int, last: int, generations: Sequence[Generation]) -> list[range]:
+    """Return the positions from first to last, without those that restores have skipped."""
+    parts = []
+    for generation in generations:
+        if first < generation.position <= last:
+            parts.append(range(first, generation.behind + 1))
+            first = generation.position
+    return [*parts, range(first, last + 1)]

@@ -17,9 +17,8 @@ from kibubu_client.operator import current_operator
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms
-from node.payments.prices import NO_LIMIT, PPM, Price, Table
+from node.payments.prices import NO_LIMIT, PPM, Price, Table, Tax
 from node.payments.tariffs import KIND_NAMES, Tariff
-from node.payments.taxes import Tax
 
 TIMES_UNUSUAL = 10  # the effect of a misplaced decimal point
 _AGENT = int(AccountKind.AGENT)

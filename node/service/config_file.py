@@ -9,13 +9,21 @@ from msgspec import Meta, field
 
 from kibubu_shared.process.config import Table
 from kibubu_shared.process.hsm import HsmSettings
-from kibubu_shared.process.operator_table import OperatorTable
-from kibubu_shared.process.settings import FilePath, Log, OptionalPath, TlsPaths, Traces, between, host_and_port, one_of
+from kibubu_shared.process.settings import (
+    FilePath,
+    Log,
+    OperatorTable,
+    OptionalPath,
+    TlsPaths,
+    Traces,
+    between,
+    host_and_port,
+    one_of,
+)
 from node.consensus.interfaces import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
-from node.service.fraud.amounts import DefaultAmount
-from node.service.fraud.rules import LISTED_MAX, NO_LISTS
+from node.service.fraud.rules import LISTED_MAX, NO_LISTS, DefaultAmount
 from node.service.rpc.edge_limits import EdgeLimits
 from node.storage.disk.free_space import MAP_GIB_DEFAULT
 

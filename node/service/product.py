@@ -15,21 +15,20 @@ from node.payments.kinds import KindTerms
 from node.service.api_keys.keys import Keys
 from node.service.approvals.maker_checker import Policy
 from node.service.config import NodeConfig
-from node.service.operations.account_lookup import Delegation
 from node.service.operations.kinds import OrderKind
 from node.service.operations.operations import Operations
+from node.service.operations.parties import Delegation
 from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder, ReversalFinder
 from node.service.payments.holdings import Holdings
-from node.service.payments.outside import PartyFinder
+from node.service.payments.parties import PartyFinder
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.rules import PaymentRule
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import Permissions
-from node.service.settings.changes import Describer
-from node.service.settings.kinds import Rule
+from node.service.settings.documents import Describer, Rule
 from node.service.supervision import Job
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment

@@ -25,7 +25,7 @@ from node.payments.document_rules import parse_toml
 from node.payments.tariff_changes import Changes
 from node.service import sources
 from node.service.rpc.errors import NotAppliedError, ServiceError
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.damage import STORAGE_FAILURES

@@ -13,7 +13,7 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
 from kibubu_shared.process.memory import spare_bytes
 from node.consensus.contract import Consensus
-from node.jobs.archiving import Archiver
+from node.jobs.storage_maintenance import Archiver
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START
 from node.service import sources
@@ -21,11 +21,11 @@ from node.service.config import NodeConfig
 from node.service.limits import EXPORT_PAGE_BYTES_MAX
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard
-from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import RateMeter
+from node.service.rpc.raft_waits import transfer_leadership
 from node.service.rpc.report_threads import IsOver, OneAtATime, ReportThreads
 from node.service.supervision import Jobs
-from node.storage.archiver.mover import Cutoff
+from node.storage.archiver import Cutoff
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.long_readers import ReaderCancelledError
 from node.storage.books.scrub import Journal, Scrubber

@@ -11,17 +11,17 @@ from msgspec.structs import replace
 
 from node.ledger.ruleset import SAFEGUARDS
 from node.ledger.statuses import CommandStatus
-from node.outputs.callbacks.records import REGISTRATION
-from node.outputs.callbacks.registrations import ONE_URL_FOR_BOTH, has_one_url
-from node.outputs.callbacks.signing import first_salts
+from node.outputs.callbacks.records import ONE_URL_FOR_BOTH, REGISTRATION, first_salts, has_one_url
 from node.payments.kinds import MERCHANT_KEYS
 from node.service.api_keys import changes
-from node.service.api_keys.claims import claims_for
-from node.service.api_keys.keys import Keys
-from node.service.api_keys.limits import KEY_ID_FORM, KEYS_PAGE, TOKEN_LIFETIME_S
-from node.service.api_keys.records import (
+from node.service.api_keys.changes import claims_for
+from node.service.api_keys.keys import (
     API_KEY,
     BUSINESS_ACCOUNT,
+    KEY_ID_FORM,
+    KEYS_PAGE,
+    TOKEN_LIFETIME_S,
+    Keys,
     StoredKey,
 )
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
@@ -30,7 +30,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import BUSINESS, OPERATIONS
 from node.storage.books.ledger_store import LedgerStore
 

@@ -14,13 +14,12 @@ from kibubu.business.v1 import accounts_pb2_grpc
 from kibubu.business.v1.common_pb2 import REASON_INVALID
 from kibubu.business.v1.keys_pb2 import Key
 
-from node.products.bills.reading import Bills
-from node.products.bulk.api_reading import get_batch
-from node.products.business_payments.outside import OutsidePayees, is_outside
-from node.products.customers.api_holders import Holders
-from node.products.customers.registration_state import CustomerStates
-from node.products.mandates.managing import BusinessConsents
-from node.products.mandates.reading import get_consent, list_consents
+from node.products.bills.records import Bills
+from node.products.bulk.api import get_batch
+from node.products.business_payments.orders import OutsidePayees, is_outside
+from node.products.customers.api import Holders
+from node.products.customers.records import CustomerStates
+from node.products.mandates.api import BusinessConsents, get_consent, list_consents
 from node.service.api_keys.keys import Keys
 from node.service.limits import WINDOW_BYTES_MAX
 from node.service.operations import parties
@@ -28,7 +27,7 @@ from node.service.operations.refusals import RefusedError
 from node.service.operations.statement_entries import get_entry, list_entries, list_lines
 from node.service.rpc.auth import role_of
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 
 R = TypeVar("R", bound=Message)
 

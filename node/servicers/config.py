@@ -20,34 +20,31 @@ from node.ledger.records import TRANSFER
 from node.ledger.statuses import CommandStatus, PaymentKind
 from node.ledger.tiers import KIND as TIERS
 from node.ledger.tiers import Tiers, parse_tiers
-from node.payments.prices import NO_LIMIT, Table
+from node.payments.prices import NO_LIMIT, Table, Tax
 from node.payments.tariff_changes import Changes
 from node.payments.tariffs import KIND_NAMES, Tariff
-from node.payments.taxes import Tax
-from node.products.fraud_review import lists
+from node.products.fraud_review.rules import lists
 from node.products.treasury.public import BankReferences, check_interest_approval
 from node.service import sources
+from node.service.accounts.customer_records import check_unapplied_holds
 from node.service.accounts.freezes import check_legal_freezes, legal_refusals
-from node.service.accounts.legal_holds import check_unapplied_holds
 from node.service.approvals import staff_rules
-from node.service.approvals.listing import counted_approvals, find_approval, pending_approvals
-from node.service.approvals.maker_checker import Decision, Policy
+from node.service.approvals.maker_checker import Decision, Policy, counted_approvals, find_approval, pending_approvals
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import BUILT_IN, Proposals
 from node.service.fraud import rules
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX, QUOTED_AMOUNTS_MAX
 from node.service.payments.named_taxes import add_taxes
-from node.service.records.long_reads import long_read
+from node.service.records.record_type import long_read
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import STAFF
-from node.service.settings.changes import DocumentChanges
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import KINDS, DocumentChanges
 from node.service.settings.tariffs import TariffsInForce
 from node.storage.books.ledger_store import LedgerStore
 

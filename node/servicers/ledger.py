@@ -21,11 +21,10 @@ from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
 from node.service import sources
 from node.service.accounts import freezes
-from node.service.accounts.blocks import marks_for
-from node.service.accounts.closings import closing_records
 from node.service.accounts.customer_settings import default_tier
+from node.service.accounts.freezes import takeovers
+from node.service.accounts.status import block_marks_for, closing_records
 from node.service.accounts.sub_accounts import owner_of
-from node.service.accounts.suspensions import takeovers
 from node.service.approvals import staff_rules
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
@@ -40,9 +39,8 @@ from node.service.limits import (
 from node.service.payments.holdings import other_wallets
 from node.service.payments.manual_debits import ManualReceipts
 from node.service.payments.usage import usage_of
-from node.service.rpc.actors import current_actor
 from node.service.rpc.admission import Admission, Applied
-from node.service.rpc.audit_records import MANUAL_CODE
+from node.service.rpc.audit import MANUAL_CODE, current_actor
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import (
     check_count,
@@ -54,17 +52,16 @@ from node.service.rpc.codec import (
 )
 from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.report_threads import IsOver, ReportThreads
 from node.service.rpc.roles import STAFF
 from node.service.settings.key_ring import KeyRing, KeySource
-from node.service.statements.pages import customer_page
+from node.service.statements.customer_statements import customer_page, style_in_force
 from node.service.statements.periods import balance_at, statement_page
-from node.service.statements.style import style_in_force
 from node.service.statements.trial_balance import first_page, next_page, parse_parts
 from node.service.transfers.accounts import changing, creating, for_older_nodes, pin_setting
+from node.service.transfers.checks import ends_reservations
 from node.service.transfers.pipeline import TransferPipeline
-from node.service.transfers.reservation_owners import ends_reservations
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 
 _Page = TypeVar("_Page")
@@ -227,7 +224,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 new += [update, *others]
         # A proposal is checked when it is approved.
         freezes.check_legal_freezes(self._store, commands, self._admission.commands_on_their_way)
-        beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
+        beside = [*block_marks_for(self._store, commands), *takeovers(self._store, commands)]
         beside += closing_records(self._store, commands)
         freeze = freezes.Freeze(role, actor.reason if (actor := current_actor()) is not None else "")
         beside += freezes.freeze_records(self._store, new, person, freeze)

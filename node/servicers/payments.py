@@ -16,9 +16,9 @@ from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.receipts import parse_receipt
 from node.payments.tariffs import KIND_NAMES
-from node.products.customers.new_pin import is_too_easy
+from node.products.customers.rules.pins import is_too_easy
 from node.products.vouchers import orders
-from node.service.accounts import blocks
+from node.service.accounts import status
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.limits import PAYMENTS_IN_CALL_MAX, RECENT_PAYMENTS_MAX
 from node.service.payments import manual_debits, pin_orders, waits
@@ -33,9 +33,9 @@ from node.service.rpc.auth import role_of
 from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import KeyRing, KeySource
-from node.servicers.protection import ChecksServicer
+from node.servicers.self_service import ChecksServicer
 
 
 class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer):
@@ -272,9 +272,9 @@ class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer
             # it.
             store, account = self._view.store, command.block_account.account_number
             is_refused = response.status in (PaymentStatus.PIN_LOCKED, PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
-            if is_refused and blocks.is_locked(store, account) and not blocks.is_blocked(store, account):
-                await self._admission.submit(commands=[blocks.mark_of(store, account)])
-            response.is_locked = blocks.is_locked(store, account)
+            if is_refused and status.is_locked(store, account) and not status.is_blocked(store, account):
+                await self._admission.submit(commands=[status.block_mark(store, account)])
+            response.is_locked = status.is_locked(store, account)
             return response
 
     async def _own_account(

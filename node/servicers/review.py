@@ -9,13 +9,11 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import PaymentStatus, Status
-from node.products.fraud_review.labels import Labels
-from node.products.fraud_review.links import links_around
-from node.products.fraud_review.queue import ReviewQueue
-from node.products.fraud_review.verdicts import REFUSE, RELEASE, Opinion, Verdicts
-from node.products.fraud_review.waiting import WaitingPayments
+from node.products.fraud_review.rules.labels import Labels
+from node.products.fraud_review.rules.queue import ReviewQueue, WaitingPayments, links_around
+from node.products.fraud_review.rules.verdicts import REFUSE, RELEASE, Opinion, Verdicts
 from node.products.reversals.orders import propose_reversal
-from node.products.reversals.review import ReversalDecisions, pending_reversals
+from node.products.reversals.rules import ReversalDecisions, pending_reversals
 from node.service.approvals.maker_checker import Decision
 from node.service.approvals.reservations import check_not_frozen
 from node.service.limits import ANALYST_BYTES_MAX, REVIEW_COMMENT_BYTES_MAX, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX
@@ -28,9 +26,9 @@ from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size, status_name
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
-from node.storage.books.held_chains import HeldChain
+from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_store import StoredPayment
+from node.storage.books.reservations import HeldChain
 
 _DONE = {
     review_pb2.VERDICT_RELEASE: review_pb2.REVIEW_STATE_RELEASED,

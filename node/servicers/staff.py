@@ -18,15 +18,14 @@ from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
-from node.outputs.audit import console_anchors
+from node.outputs import audit_servicer
 from node.outputs.feed.events import FeedReader
-from node.outputs.feed.notices import TEXT_COPY
-from node.products.treasury import interest
+from node.outputs.feed.single_events import TEXT_COPY
+from node.products.treasury import terms
 from node.products.treasury.public import LINES, BankReferences, FloatLine, day_in, line_of
 from node.service.accounts.sub_accounts import owner_of
 from node.service.approvals import staff_rules
-from node.service.approvals.allowances import FLOAT, Allowances, Use
-from node.service.approvals.maker_checker_rules import MakerCheckerRules
+from node.service.approvals.maker_checker_rules import FLOAT, Allowances, MakerCheckerRules, Use
 from node.service.approvals.proposals import Proposals
 from node.service.approvals.summaries import FLOAT_WARNINGS
 from node.service.limits import INTEREST_ATTEMPTS_MAX, TEXT_COPIES_MAX
@@ -35,7 +34,7 @@ from node.service.rpc.auth import AuthContext, person_of, role_of
 from node.service.rpc.codec import id_from_bytes, pack_transfers, status_name
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.transfers.pipeline import TransferPipeline
 from node.storage.books.ledger_store import LedgerStore
 
@@ -157,7 +156,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             agreed, shares = self._agreed(request)
             issuance, response = self._issuance(CURRENCIES[request.key.partition("/")[0]]), pb.PayInterestResponse()
             for attempt in range(INTEREST_ATTEMPTS_MAX):
-                transfers = interest.transfers_of(request.key, agreed, shares, issuance, attempt)
+                transfers = terms.transfers_of(request.key, agreed, shares, issuance, attempt)
                 replies = await self._pipeline.create(transfers.tobytes())
                 statuses = replies["status"]
                 response.paid_minor += int(shares["amount_minor"][statuses == Status.OK].sum())
@@ -170,19 +169,19 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
                     break
             return response
 
-    def _agreed(self, request: pb.PayInterestRequest) -> tuple[interest.Interest, Records]:
-        document = self._store.document(interest.KIND, request.key)
+    def _agreed(self, request: pb.PayInterestRequest) -> tuple[terms.Interest, Records]:
+        document = self._store.document(terms.INTEREST_KIND, request.key)
         if document is None:
             raise InvalidRequestError("key: no approved interest document has this key")
-        agreed = interest.interest_from(document.body)
-        if (other := interest.paying_key(self._store, request.key, agreed)) != request.key:
+        agreed = terms.interest_from(document.body)
+        if (other := terms.paying_key(self._store, request.key, agreed)) != request.key:
             raise InvalidRequestError(f"key: {other} already pays interest for some of these days")
-        count, rest = divmod(len(request.shares), interest.SHARE.itemsize)
+        count, rest = divmod(len(request.shares), terms.SHARE.itemsize)
         if rest or not 0 < count <= BATCH_TRANSFERS_MAX:
             raise InvalidRequestError(f"shares: must be 1 to {BATCH_TRANSFERS_MAX} whole records")
-        shares = np.frombuffer(request.shares, interest.SHARE)
+        shares = np.frombuffer(request.shares, terms.SHARE)
         amounts_minor, accounts = shares["amount_minor"].tolist(), shares["account"]
-        if min(amounts_minor) <= 0 or (interest.digest_of(request.shares), sum(amounts_minor)) not in agreed.pages:
+        if min(amounts_minor) <= 0 or (terms.digest_of(request.shares), sum(amounts_minor)) not in agreed.pages:
             raise InvalidRequestError("shares: do not match any page of the approved interest document")
         is_known = accounts.max() <= self._store.accounts_total and (accounts[1:] > accounts[:-1]).all()
         if (
@@ -196,7 +195,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
 
     async def AnchorAuditLog(self, request: pb.AnchorAuditLogRequest, context: Any) -> pb.AnchorAuditLogResponse:
         async with self._guard.call("AnchorAuditLog", context, leader_only=True):
-            command = console_anchors.command_for(request)
+            command = audit_servicer.anchor_command(request)
             await self._barrier()
             if self._store.remembered(command.request_id) is None:
                 await self._admission.submit(commands=[command])
@@ -207,7 +206,7 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
     ) -> pb.ListAuditLogAnchorsResponse:
         async with self._guard.call("ListAuditLogAnchors", context):
             await self._barrier()
-            return console_anchors.page_of(self._store, request.page_token)
+            return audit_servicer.anchors_page(self._store, request.page_token)
 
     async def TextAgain(self, request: pb.TextAgainRequest, context: Any) -> pb.TextAgainResponse:
         async with self._guard.call("TextAgain", context, leader_only=True):

@@ -24,14 +24,23 @@ from node.storage.archive.copies import copy_archive
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.long_readers import GrowthGuard
-from node.storage.damage import FOLDERS, MARK
+from node.storage.damage import FOLDERS, MARK, divergence_reason
 from node.storage.data_folder import NEW_CLUSTER, RESTORING
-from node.storage.disk.divergence import divergence_reason
 from node.storage.disk.files import make_parents, sync_path
 from node.storage.erasure_list import ERASURES, append_erasures, read_erasures
 from node.storage.journal.raft_log import RaftLog
-from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, LedgerEnd, write_mark
-from node.storage.manifest import DATA, PARTIAL, Manifest, check_backup, digest_of, write_manifest
+from node.storage.manifest import (
+    DATA,
+    LAST_BACKUP,
+    LAST_CHECKED_BACKUP,
+    PARTIAL,
+    LedgerEnd,
+    Manifest,
+    check_backup,
+    digest_of,
+    write_manifest,
+    write_mark,
+)
 from node.storage.snapshot_files import Mark, check_room, mark_to_install
 
 FIRST_TERM = 1  # the term of the entry after which the new journals start

@@ -1,4 +1,8 @@
-"""Handles damaged data. The node stops, and at its next start it sets all data aside and rejoins as an empty node."""
+"""Handles data that is damaged or has diverged. In both cases the node stops and marks its data folder.
+
+At its next start, a damaged node sets all data aside and rejoins as an empty node. A node whose ledger has diverged
+does not start until an operator has investigated.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +13,11 @@ from pathlib import Path
 import lmdb
 
 from node.storage.disk.checksums import DamagedDataError
-from node.storage.disk.files import sync_path, write_durably
-from node.storage.disk.folder import SystemFolder
+from node.storage.disk.files import SystemFolder, sync_path, write_durably
 from node.storage.journal.errors import RaftLogCorruptError
 from node.storage.journal.identity import read_key
 from node.storage.journal.member import decode_member
-from node.storage.journal.segment_scan import has_group_behind, walk
+from node.storage.journal.segment_reads import has_group_behind, walk
 from node.storage.journal.segments import name_of, segments_in
 
 MARK = "damaged"
@@ -88,3 +91,29 @@ def _may_have_voted(journal: Path) -> bool:
         return is_cut_off or decode_member(last.state.member).voter
     except Exception:
         return True
+
+
+# Keeps a node whose ledger has diverged from starting until an operator has investigated.
+#
+# Otherwise it could become the leader, and its wrong ledger would be used.
+
+DIVERGED_MARK = "differs"
+
+
+def mark_diverged(folder: Path, reason: str) -> None:
+    """Durably mark the data folder as diverged, which prevents the node from starting."""
+    write_durably(folder / DIVERGED_MARK, reason.encode())
+
+
+def divergence_reason(folder: Path) -> str:
+    """Return why the node may not start and what to do about it, or "" if it may start."""
+    try:
+        reason = (folder / DIVERGED_MARK).read_text(encoding="utf-8")
+    except FileNotFoundError:
+        return ""
+    return (
+        f"this node has stopped because its ledger differs from the other nodes' ({reason}), and it stays "
+        f"down until an operator has investigated. Move everything in {folder} to another place and keep "
+        "it for the investigation: with an empty folder, the node rejoins and receives the other nodes' "
+        f"ledger. Only if you know that its own ledger is right: remove {folder / DIVERGED_MARK}"
+    )

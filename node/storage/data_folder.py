@@ -27,11 +27,9 @@ from node.ledger import ruleset
 from node.storage.archive.copies import unpack_archive
 from node.storage.books.ledger_db import adopt_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
-from node.storage.damage import DAMAGE, DamagedFolderError, damage_of, mark_damaged, set_aside
+from node.storage.damage import DAMAGE, DamagedFolderError, damage_of, divergence_reason, mark_damaged, set_aside
 from node.storage.disk.checksums import DamagedDataError
-from node.storage.disk.divergence import divergence_reason
-from node.storage.disk.files import sync_path
-from node.storage.disk.folder import SystemFolder
+from node.storage.disk.files import SystemFolder, sync_path
 from node.storage.journal.identity import SINCE_FOURTH_RELEASE, SINCE_SECOND_RELEASE, SINCE_THIRD_RELEASE, raise_format
 from node.storage.journal.raft_log import RaftLog
 from node.storage.manifest import DATA, crashes_its_reader, has_all_pages

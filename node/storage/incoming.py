@@ -17,7 +17,7 @@ from typing import Any
 
 from zlib_ng.zlib_ng import crc32
 
-from node.storage.disk.folder import Folder, content_of, replace_file
+from node.storage.disk.files import Folder, content_of, replace_file
 from node.storage.disk.host import Background, Host
 
 DATA, INFO = "data.mdb", "info.json"

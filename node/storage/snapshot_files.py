@@ -21,11 +21,10 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from node.storage.archive.catalog import ArchiveError
-from node.storage.books.copies import read_through
 from node.storage.books.long_readers import ReaderCancelledError, check_growth
+from node.storage.books.scrub import read_through
 from node.storage.damage import DAMAGE, SET_ASIDE
-from node.storage.disk.files import sync_path
-from node.storage.disk.folder import Folder, replace_file
+from node.storage.disk.files import Folder, replace_file, sync_path
 from node.storage.disk.host import SYSTEM_HOST, Background, Host
 from node.storage.incoming import (
     SYNC_EVERY_BYTES,

@@ -19,19 +19,17 @@ from kibubu.ledger.v1 import ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from api_edge.app import ApiApp, Worker
+from api_edge.app import ApiApp, Worker, build_app
 from api_edge.callback_addresses import AddressRules
-from api_edge.settings import EdgeSettings
-from api_edge.wiring import build_app
+from api_edge.request import EdgeSettings
 from kibubu_client import Client, TlsFiles
 from kibubu_shared.process.http import TimedHttpProtocol
 from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
 from node.products.pay_requests.servicer import PayRequestsServicer
-from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.auth import RoleChecks, load_server_credentials, server_options
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
-from node.service.rpc.tls import load_server_credentials
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.servicers.ledger import LedgerServicer
 from node.servicers.payments import PaymentsServicer

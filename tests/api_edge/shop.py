@@ -13,8 +13,7 @@ from typing import Any, get_args
 
 import httpx
 
-from api_edge.sandbox.phones import Behaviour
-from api_edge.sandbox.sandbox import BUSINESS, Sandbox
+from api_edge.sandbox import BUSINESS, Behaviour, Sandbox
 from kibubu_client import Client
 from node.ledger.columns import AccountKind
 from tests.api_edge.callbacks.receiver import Receiver, receiving

@@ -13,7 +13,7 @@ from kibubu_client.currencies import CURRENCIES
 from kibubu_shared.admin.money import plain
 from kibubu_shared.admin.tables.salaries import read_salaries
 from node.ledger.columns import AccountKind
-from node.products.qr import codes
+from node.products.qr import rules
 from tests.api_edge.dialects.gsma.caller import BASE, payment
 from tests.api_edge.dialects.mtn.test_payments import outcome, post
 from tests.api_edge.running import auth_of
@@ -54,8 +54,8 @@ def test_formats_for_programs_ignore_the_local_number_format(letters, text):
     terms = SimpleNamespace(
         currency=letters, operator_id="acme", scheme="ci.qr", merchant_category="0000", country="CI", city="Abidjan"
     )
-    code = codes.Code(letters, "till", "123456", "", amount_minor=150_025, serial="1", expire_time_s=9, signature="s")
-    assert codes.read(codes.write(code, "Maquis", terms), terms) == code
+    code = rules.Code(letters, "till", "123456", "", amount_minor=150_025, serial="1", expire_time_s=9, signature="s")
+    assert rules.read_code(rules.write_code(code, "Maquis", terms), terms) == code
 
 
 def test_bank_statements_and_bulk_files(tmp_path):

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from api_edge.config import ApiConfig, load_config
-from api_edge.settings import EdgeSettings
+from api_edge.request import EdgeSettings
 from kibubu_shared.process.config import ConfigError
 from tests.consensus.certs import Authority
 

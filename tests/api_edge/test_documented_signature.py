@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from api_edge.callbacks.attempts import signed_headers
+from api_edge.callbacks.courier import signed_headers
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "integrate" / "callbacks.md"
 KEY, OTHER_KEY, BODY = b"k" * 32, b"o" * 32, b'{"status":"SUCCESSFUL"}'

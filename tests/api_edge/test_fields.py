@@ -8,8 +8,7 @@ import pytest
 
 from api_edge.amounts import amount_number, amount_text
 from api_edge.dialect_interface import json_bytes
-from api_edge.fields import Fields, objects_in, time_text
-from api_edge.json_body import read_json
+from api_edge.fields import Fields, objects_in, read_json, time_text
 from api_edge.limits import AMOUNT_MINOR_MAX, LIST_ITEMS_MAX, TEXT_CHARACTERS_MAX
 from api_edge.refusals import RefusedError
 

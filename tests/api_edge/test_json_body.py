@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from api_edge.json_body import read_json
+from api_edge.fields import read_json
 from api_edge.limits import JSON_DEPTH_MAX, JSON_VALUES_MAX
 from api_edge.refusals import RefusedError
 

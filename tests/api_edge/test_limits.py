@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from api_edge.dialects.gsma.formats import MILLISECOND_NS, time_ns_of
 from api_edge.dialects.gsma.resources.batches import BATCH_BYTES_MAX, BATCH_VALUES_MAX
-from api_edge.dialects.gsma.times import MILLISECOND_NS, time_ns_of
-from api_edge.own import approvals, deliveries
+from api_edge.own import approvals, callbacks
 from tests.api_edge.dialects.gsma.caller import BASE
 
 
@@ -15,9 +15,9 @@ from tests.api_edge.dialects.gsma.caller import BASE
     [
         ("/approvals?limit=", "limit", approvals.PAGE_MAX, 200),
         ("/approvals?offset=", "offset", approvals.OFFSET_MAX, 200),
-        ("/deliveries?limit=", "limit", deliveries.PAGE_MAX, 200),
-        ("/deliveries?after=", "after", deliveries.NUMBER_MAX, 200),
-        ("/deliveries/", "number", deliveries.NUMBER_MAX, 404),
+        ("/deliveries?limit=", "limit", callbacks.PAGE_MAX, 200),
+        ("/deliveries?after=", "after", callbacks.NUMBER_MAX, 200),
+        ("/deliveries/", "number", callbacks.NUMBER_MAX, 404),
     ],
 )
 async def test_the_node_takes_the_largest_number_that_the_edge_lets_through(api, path, field, most, status):

@@ -18,8 +18,7 @@ from api_edge.dialect_interface import Dialect, Response, Route, json_response
 from api_edge.own import own_dialect
 from api_edge.pipeline import APPLIED_HEADER
 from api_edge.refusals import status_of
-from api_edge.request import Edge, Request
-from api_edge.settings import EdgeSettings
+from api_edge.request import Edge, EdgeSettings, Request
 from kibubu_client.errors import InvalidRequestError, NotAppliedError, OlderReleaseError, UnknownOutcomeError
 from tests.api_edge.running import started
 from tests.api_edge.scripted import ScriptedClient

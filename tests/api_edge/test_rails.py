@@ -14,7 +14,7 @@ from kibubu.business.v1.operations_pb2 import WAIT_APPROVAL, WAIT_PARTNER
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_UTILITY, MakePaymentRequest, Payment
 from kibubu.rails.v1 import rails_pb2 as pb
 
-from cluster.profile.products import TARIFF_TABLES
+from cluster.profile.reading import TARIFF_TABLES
 from node.ledger.columns import AccountKind
 from node.payments.tariffs import KIND_NAMES
 from tests.api_edge.callbacks.receiver import receiving

@@ -15,7 +15,7 @@ from api_edge import dialects
 from api_edge.app import ApiApp
 from api_edge.own import own_dialect
 from kibubu_client import Client
-from node.service.rpc.tls import load_server_credentials
+from node.service.rpc.auth import load_server_credentials
 from tests.api_edge.running import SETTINGS, Api, auth_of, started
 
 FOURTH = """

@@ -8,8 +8,8 @@ from enum import IntEnum
 from kibubu_client.currencies import CURRENCIES
 from kibubu_shared.admin import status_texts
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
-from node.payments.gsma import GSMA
-from node.service.rpc.customer_statuses import CustomerStatus
+from node.payments.status_categories import GSMA
+from node.service.rpc.codec import CustomerStatus
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.refusals import REFUSED, refused

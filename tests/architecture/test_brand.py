@@ -7,8 +7,8 @@ import ast
 import re
 from pathlib import Path
 
-from node.products.customers.names import is_reserved
-from node.service.statements.style import style_of
+from node.products.customers.rules.registration import is_reserved_name
+from node.service.statements.customer_statements import style_of
 
 ROOT = Path(__file__).parents[2]
 SHOWN = (
@@ -41,6 +41,6 @@ def test_no_string_template_or_translation_names_the_project():
 def test_the_brand_issues_statements_and_is_a_reserved_name(as_operator):
     as_operator(brand="Acme Cash")
     assert (style_of(b"").issuer, style_of(b'issuer = "Acme Ltd"').issuer) == ("Acme Cash", "Acme Ltd")
-    assert [is_reserved(name, ()) for name in ("AcmeCashier Desk", "Juma Kibubu")] == [True, False]
+    assert [is_reserved_name(name, ()) for name in ("AcmeCashier Desk", "Juma Kibubu")] == [True, False]
     as_operator(brand="MoMo")
-    assert [is_reserved(name, ()) for name in ("Mo-Mo Office", "Momodou Jallow")] == [True, False]
+    assert [is_reserved_name(name, ()) for name in ("Mo-Mo Office", "Momodou Jallow")] == [True, False]

@@ -11,10 +11,10 @@ from kibubu_shared.admin.vocabulary import PAYMENT_KINDS
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms, new_kind, register
 from node.payments.tariffs import KIND_NAMES
-from node.service.statements.lines import WORDS
+from node.service.statements.customer_statements import WORDS
 from ussd_edge.menu import payment_texts
 from ussd_edge.menu.orders import Kind
-from ussd_edge.sms.parties import SENTENCES
+from ussd_edge.sms.sentences import SENTENCES
 
 _IN_PROTO = dict(payments_pb2.PaymentKind.items())
 
@@ -29,7 +29,7 @@ def places_without(terms: KindTerms) -> list[str]:
         "Kind in ussd_edge/menu/orders.py": not is_requested_singly or Kind.__members__.get(kind.name) == kind,
         "_CONFIRM in ussd_edge/menu/payment_texts.py": not is_requested_singly or kind in payment_texts._CONFIRM,
         "_DONE in ussd_edge/menu/payment_texts.py": not is_requested_singly or kind in payment_texts._DONE,
-        "SENTENCES in ussd_edge/sms/parties.py": kind in SENTENCES,
+        "SENTENCES in ussd_edge/sms/sentences.py": kind in SENTENCES,
         "PAYMENT_KINDS in kibubu_shared/admin/vocabulary.py": (
             not is_requested_singly or f"PAYMENT_KIND_{kind.name}" in PAYMENT_KINDS.values()
         ),

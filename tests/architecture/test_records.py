@@ -11,8 +11,8 @@ import pytest
 
 from node.installed import PRODUCTS
 from node.service.records.record_type import RecordType
-from node.service.rpc.audit_records import INDEX_KIND
-from node.service.settings import kinds
+from node.service.rpc.audit import INDEX_KIND
+from node.service.settings import documents
 
 ROOT = Path(__file__).parents[2]
 SOURCES = {str(path.relative_to(ROOT)): path.read_text(encoding="utf-8") for path in (ROOT / "node").rglob("*.py")}
@@ -20,7 +20,7 @@ STORE = "node/service/records/"
 BUILDS_COMMAND = re.compile(r"\bPutDocument\(|\bput_command\b|\bput_document=")
 MAY_BUILD_COMMANDS = {
     "node/ledger/generation.py": "the ledger itself marks a restore",
-    "node/service/rpc/audit_records.py": "the audit index lies below the record store",
+    "node/service/rpc/audit.py": "the audit index lies below the record store",
     "node/servicers/config.py": "ConfigService writes configuration documents of any kind",
     "node/warm_up.py": "it feeds a scratch ledger, never the log",
 }
@@ -57,7 +57,11 @@ def test_every_record_type_is_declared_at_the_top_level_of_a_module() -> None:
 
 
 def test_config_service_cannot_overwrite_records() -> None:
-    configuration = {*kinds.KINDS, *(one.kind for product in PRODUCTS.values() for one in product.settings), INDEX_KIND}
+    configuration = {
+        *documents.KINDS,
+        *(one.kind for product in PRODUCTS.values() for one in product.settings),
+        INDEX_KIND,
+    }
     assert {one.name for one in declared_types()} & configuration == ALSO_CONFIGURATION
 
 

@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry
 from kibubu_shared.process.restic import LOCKED_PAUSE_S, LOCKED_TRIES_MAX, BackupError, Restic, StoreLockedError
 from node.backups.__main__ import run_timed_backup
 from node.backups.catalog import LATEST, Catalog, Copy, Restore, Retention, Upload, damage_tag_of, tag_of
-from node.backups.damage import check_store, is_check_due, repair_store
+from node.backups.maintenance import check_store, is_check_due, repair_store
 from node.service.rpc.metrics import StorageCollector
 from node.storage.disk.free_space import FreeBytes, SpaceLevel
 from tests.backups.repository import files_in, flip_byte, use_new_repository

@@ -18,8 +18,7 @@ from cluster.commands.backups import backups
 from kibubu_shared.process.restic import UNREADABLE, BackupError, Restic, Snapshot
 from node.backups.__main__ import run_pruning, run_timed_backup
 from node.backups.catalog import Copy, Restore, Retention, Upload, damage_tag_of, tag_of
-from node.backups.damage import check_store, repair_store
-from node.backups.pruning import ARRIVALS, Protection, prune, record_arrivals
+from node.backups.maintenance import ARRIVALS, Protection, check_store, prune, record_arrivals, repair_store
 from tests.backups.sites import FolderStore, empty_site, go_on, running, site_with_people
 from tests.ussd_edge.redis_servers import HOST, held_port
 

@@ -8,7 +8,7 @@ import pytest
 from kibubu_shared.process.restic import BackupError
 from node.backups.restoring import plan_restore, restore_copy
 from node.storage.data_folder import open_data_folder
-from node.storage.ledger_end import LAST_CHECKED_BACKUP, end_of
+from node.storage.manifest import LAST_CHECKED_BACKUP, end_of
 from node.storage.snapshot_files import SnapshotError
 from tests.backups.sites import empty_site, go_on, running, stored
 

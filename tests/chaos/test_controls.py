@@ -14,8 +14,8 @@ from click.testing import CliRunner
 from kibubu.customers.v1.personal_data_pb2 import Person
 from kibubu.holdings.v1.holdings_pb2 import HOLDING_KIND_DEBT, HOLDING_KIND_FUNDS, HOLDING_KIND_RESERVED
 
-from cluster.chaos.requirements import forbidden
-from cluster.commands import backup
+from cluster.chaos.scenarios import forbidden
+from cluster.commands import backups
 from cluster.operations import personal_data
 from kibubu_shared.admin.layout import NODE_IDS, Layout
 from node.installed import PRODUCTS
@@ -391,8 +391,8 @@ class Crossing(real_cluster.RealPeople):
         for node in NODE_IDS:
             cluster.kill(node)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(backup, "existing_layout", lambda: cluster.layout)
-            for command, option in (backup.backup, f"--node={leader}"), (backup.restore, "--yes"):
+            patch.setattr(backups, "existing_layout", lambda: cluster.layout)
+            for command, option in (backups.backup, f"--node={leader}"), (backups.restore, "--yes"):
                 assert (done := CliRunner().invoke(command, [folder, option])).exit_code == 0, done.output
         for node in NODE_IDS:
             cluster.start(node)

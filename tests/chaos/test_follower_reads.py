@@ -12,7 +12,7 @@ import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from prometheus_client.parser import text_string_to_metric_families
 
-from cluster.chaos.requirements import forbidden
+from cluster.chaos.scenarios import forbidden
 from cluster.chaos.testbed import open_testbed
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.chaos.command import chaos
-from cluster.chaos.requirements import forbidden
+from cluster.chaos.scenarios import forbidden
 from kibubu_shared.admin.layout import Layout
 from tests.simulation.platform.people import HOUR_NS
 from tests.simulation.platform.real_cluster import SharedClock, run

@@ -12,10 +12,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from cluster.chaos.requirements import forbidden
 from cluster.chaos.run import run_chaos
 from cluster.chaos.saved_run import load
-from cluster.chaos.scenarios import TOUR, FaultPlan, scenarios
+from cluster.chaos.scenarios import TOUR, FaultPlan, forbidden, scenarios
 from cluster.chaos.testbed import open_testbed
 from kibubu_shared.admin.layout import Layout
 

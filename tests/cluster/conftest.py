@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.collector import Collector, collecting
+from cluster.bench.trail import Collector, collecting
 from cluster.operations import lifecycle
 from cluster.packages import ensure_packages
 from cluster.setup import demo

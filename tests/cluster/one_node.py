@@ -17,14 +17,13 @@ from prometheus_client import CollectorRegistry
 
 from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_shared.admin.layout import Layout, free_port_base
-from node.outputs.audit.servicer import AuditServicer
+from node.outputs.audit_servicer import AuditServicer
 from node.service.rpc.admission import Admission
-from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.auth import RoleChecks, load_server_credentials, server_options
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.report_threads import ReportThreads
-from node.service.rpc.tls import load_server_credentials
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.servicers.config import ConfigServicer

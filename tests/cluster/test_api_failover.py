@@ -12,9 +12,8 @@ from collections.abc import Callable, Sequence
 import httpx
 import pytest
 
-from cluster.bench.api.receivers import receiving, url_of
+from cluster.bench.api.businesses import Shop, open_shop, receiving, url_of
 from cluster.bench.api.servers import another_edge
-from cluster.bench.api.shops import Shop, open_shop
 from cluster.operations import lifecycle
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import LOOPBACK, Layout

@@ -12,7 +12,7 @@ from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import Select, WebDriverWait
 
-from cluster.commands.api_listen import line_to_paste
+from cluster.commands.api_callbacks import line_to_paste
 from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup.demo import DEMO_PIN
 from kibubu_shared.admin.calls import Caller

@@ -19,7 +19,7 @@ from cluster.bench.salaries.row import hire, new_employer, write_payroll
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup import demo
-from kibubu_shared.admin.bulk import batches
+from kibubu_shared.admin import batches
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import PROJECT_ROOT, Layout
 from kibubu_shared.admin.nodes import processes

@@ -10,7 +10,7 @@ import pytest
 from kibubu.bulk.v1 import bulk_pb2
 
 from kibubu_client.errors import KibubuError
-from kibubu_shared.admin.bulk.batches import (
+from kibubu_shared.admin.batches import (
     LEFT_OUT,
     PAGE_ROWS,
     PAGE_ROWS_MAX,
@@ -84,9 +84,7 @@ class Office:
 
 @pytest.fixture
 def office(monkeypatch: pytest.MonkeyPatch) -> Any:
-    monkeypatch.setattr(
-        "kibubu_shared.admin.bulk.batches.time", SimpleNamespace(monotonic=lambda: 0.0)
-    )  # no page is slow
+    monkeypatch.setattr("kibubu_shared.admin.batches.time", SimpleNamespace(monotonic=lambda: 0.0))  # no page is slow
     return Office()
 
 
@@ -125,7 +123,7 @@ def test_pages_grow_to_what_a_node_takes(office: Any) -> None:
 def test_a_slow_page_is_followed_by_a_smaller_one(office: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """400 rows take just as long as a page may."""
     clock = SimpleNamespace(monotonic=lambda: len(office.asked) / 400 * PAGE_S_MAX)
-    monkeypatch.setattr("kibubu_shared.admin.bulk.batches.time", clock)
+    monkeypatch.setattr("kibubu_shared.admin.batches.time", clock)
     run(office, office.submit("m", [("1", 100, "")] * 1_900), lambda _: None)
     assert office.pages == [100, 200, 400, 800, 400]
 

@@ -22,7 +22,7 @@ from kibubu_shared.admin.access.certificate_authority import roles_are_proved
 from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_shared.admin.calls import Caller, operator_caller
 from kibubu_shared.admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout, free_port_base
-from kibubu_shared.admin.nodes import processes, rolling_restart
+from kibubu_shared.admin.nodes import processes, services
 from kibubu_shared.admin.nodes.health import find_leader, node_status
 from tests.cluster.command import kibubu
 from tests.cluster.phone import balance_minor, dial_now, wait_for
@@ -104,7 +104,7 @@ async def test_a_released_cluster_takes_up_certificates_with_roles_and_no_call_f
         said = await asyncio.to_thread(up, released)
         assert "from now on, each process checks the role" in said
         with operator_caller(released) as caller:
-            await asyncio.to_thread(rolling_restart.restart, released, caller, NODE_IDS, lambda _: None)
+            await asyncio.to_thread(services.rolling_restart, released, caller, NODE_IDS, lambda _: None)
             shown = await asyncio.to_thread(dial_now, released, "254712000001", "1*0712000002*500*2468")
             assert shown.startswith("END Sent KES 500.00")
         load.stopping = True

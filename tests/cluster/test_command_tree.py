@@ -16,7 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.cli import main
-from cluster.operations.api_keys import RIGHTS
+from cluster.operations.credentials import KEY_RIGHTS
 from kibubu_client.callbacks import STATES
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_shared.admin import vocabulary
@@ -89,7 +89,7 @@ def test_a_script_learns_whether_money_may_have_moved(
 
 
 def test_options_offer_what_the_protocol_has() -> None:
-    assert (tuple(RIGHTS), tuple(STATES)) == (vocabulary.RIGHT_NAMES, vocabulary.DELIVERY_STATES)
+    assert (tuple(KEY_RIGHTS), tuple(STATES)) == (vocabulary.RIGHT_NAMES, vocabulary.DELIVERY_STATES)
 
 
 def test_bash_completes_commands_options_and_values(tmp_path: Path) -> None:

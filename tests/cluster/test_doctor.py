@@ -14,17 +14,17 @@ import pytest
 from kibubu.admin.v1.admin_pb2 import GetStatusResponse
 from prometheus_client import CollectorRegistry
 
-from cluster.host import checking, doctor, machine, metric_checks, releases
-from cluster.host.findings import OK, PROBLEM, WARNING, Finding
+from cluster.host import checking, doctor, metric_checks, releases
+from cluster.host.checking import OK, PROBLEM, WARNING, Finding
 from cluster.host.metric_checks import Metrics, Process, findings_of
 from cluster.setup.config_files import prepare
 from kibubu_client.errors import NotAppliedError
 from kibubu_shared.admin.layout import EDGE, PROJECT_ROOT, Layout
 from kibubu_shared.admin.nodes import processes
-from kibubu_shared.process.setting_digest import setting_digest
+from kibubu_shared.process.settings import setting_digest
 from tests.cluster.command import result_of
 from tests.cluster.host.plans import PLAN, install, made, run
-from ussd_edge.readiness import watch_store
+from ussd_edge.app import watch_store
 from ussd_edge.store import StoreDownError
 
 NOW_S = 1_800_000_000
@@ -160,11 +160,11 @@ def test_workstation_examines_every_process_of_the_plan(tmp_path: Path, monkeypa
         return None if address.startswith("127.0.7.4") else ("process_cpu_seconds_total 1\n", date)
 
     statuses = {one: GetStatusResponse(storage_free_bytes=1 << 20, settings={"fraud.rules": one}) for one in "ab"}
-    for module in (releases, machine):
+    for module in (releases, checking):
         monkeypatch.setattr(module, "metrics_at", metrics_at)
     monkeypatch.setattr(doctor, "wait_for_healthy_nodes", lambda *_: [])
     monkeypatch.setattr(doctor, "node_statuses", lambda *_: statuses)
-    monkeypatch.setattr(doctor.fraud_mode, "read", lambda _: "watch")
+    monkeypatch.setattr(doctor.documents, "read_fraud_mode", lambda _: "watch")
     monkeypatch.setattr(doctor.ServiceChecks, "findings", Mock(side_effect=NotAppliedError("no leader")))
     plan = made(tmp_path, PLAN.replace('"sms", ', ""))
     shown = run("--cluster", tmp_path / "cluster.toml", "doctor", fails=True)

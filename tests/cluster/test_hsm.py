@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.host import checking, generation, machine
-from cluster.host.findings import OK, PROBLEM
+from cluster.host import checking, generation
+from cluster.host.checking import OK, PROBLEM
 from cluster.host.plan import read_plan
 from cluster.operations import lifecycle
 from cluster.setup.config_files import prepare
@@ -19,10 +19,10 @@ from kibubu_shared.admin.access.certificates import write_secret
 from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import Layout, free_port_base
 from kibubu_shared.admin.nodes.services import process_environment
-from kibubu_shared.process.pin_key_file import content_of
+from kibubu_shared.process.key_formats import key_file_content
 from node.service.config import load_config
+from node.service.settings.key_checks import KeyFile
 from node.service.settings.key_files import KeyFileError, hsm_of, read_keys, read_master_keys
-from node.service.settings.pin_key import KeyFile
 from tests.cluster.command import kibubu
 from tests.cluster.host.plans import run, state_of
 from tests.cluster.host.test_ca_rotation import HOSTS, PLAN, Site
@@ -56,7 +56,7 @@ def files_with(keys: tuple, folder: Path) -> list[Path]:
 
 
 def test_wrapping_rewrapping_and_unwrapping_keep_every_key(home: Layout) -> None:
-    write_secret(home.pin_key_file, content_of([b"1" * 32, b"2" * 45]))
+    write_secret(home.pin_key_file, key_file_content([b"1" * 32, b"2" * 45]))
     plain = [path.read_bytes() for path in (home.pin_key_file, home.master_key_file)]
     keys = keys_of_node(home.config_file("n1"))
     kibubu(home, "hsm", "wrap", *WRAP)
@@ -117,7 +117,7 @@ def test_nodes_that_start_together_can_all_unwrap(home: Layout) -> None:
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     made = Site(tmp_path)
-    monkeypatch.setattr("cluster.host.keys_in_use.metrics_at", made.metrics_at)
+    monkeypatch.setattr("cluster.host.keys.metrics_at", made.metrics_at)
     settings = create_token(tmp_path, monkeypatch)
     assert "settings.node.hsm.module: missing" in run("hsm", "wrap", made.plan_file, *WRAP, fails=True)
     settings["environment.SOFTHSM2_CONF"] = settings.pop("environment")["SOFTHSM2_CONF"]
@@ -171,8 +171,8 @@ def test_host_check_unwraps_the_keys(site: Site, monkeypatch: pytest.MonkeyPatch
     def finding() -> checking.Finding:
         return next(one for one in checking.check(site.folder / "n1") if one.topic == "hsm")
 
-    for name in ("clock", "names", "port"):
-        monkeypatch.setattr(machine, name, lambda *_: [])
+    for name in ("check_clock", "check_names", "check_port"):
+        monkeypatch.setattr(checking, name, lambda *_: [])
     monkeypatch.setattr(checking.releases, "examine", lambda *_: ({}, 1))
     release(site.folder / "n1", "current", f'exec "{sys.executable}" "$@"')
     restart_wrapped(site)

@@ -16,7 +16,7 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.chaos.cluster_under_test import wait_for
-from cluster.chaos.requirements import forbidden
+from cluster.chaos.scenarios import forbidden
 from cluster.chaos.testbed import ChaosTestbed, open_testbed
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.operations import inspection

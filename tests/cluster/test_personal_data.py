@@ -17,7 +17,7 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as orders
 from kibubu.standing_orders.v1.standing_orders_pb2_grpc import StandingOrdersServiceStub
 
 from cluster.operations import lifecycle
-from cluster.setup import config_files, encryption, sandbox
+from cluster.setup import config_files, initial_data, sandbox
 from cluster.setup.demo import CUSTOMERS_FILE, DEMO_PIN
 from connectors.simulator.bank import HOLDER as AT_THE_BANK
 from console.access.audit_log import AuditLog
@@ -305,7 +305,7 @@ def test_details_are_in_no_file_and_an_erasure_survives_a_restore(operator: Oper
 def test_the_search_finds_the_details_without_a_master_key(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     with_key = config_files.node_config
     monkeypatch.setattr(config_files, "node_config", lambda *given: re.sub("master_key_file.*", "", with_key(*given)))
-    monkeypatch.setattr(encryption, "WAIT_S", 0)
+    monkeypatch.setattr(initial_data, "ENCRYPTION_WAIT_S", 0)
     operator.run("up", "--no-prometheus")
     register_by_every_entry_point(operator)
     pay_in_every_way(operator)

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster.fraud import thresholds
+from cluster.fraud import models
 from cluster.setup.demo import DEMO_PIN
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import Layout
@@ -25,9 +25,9 @@ AS_SHIPPED = ("challenge_from=0.002", "challenge_friction_minor=15000")
 
 @pytest.fixture
 def asking(operator: Caller) -> Iterator[Caller]:
-    thresholds.change(operator, ASKS_ALL, "test")
+    models.change_thresholds(operator, ASKS_ALL, "test")
     yield operator
-    thresholds.change(operator, AS_SHIPPED, "test")
+    models.change_thresholds(operator, AS_SHIPPED, "test")
 
 
 def asked(layout: Layout, payer: str, payee: str, typed: str) -> str:

@@ -12,8 +12,8 @@ from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
 
 from cluster.operations import lifecycle
 from cluster.setup.demo import DEMO_PIN, FLOAT_MINOR, OPENING_MINOR
-from cluster.setup.first_accounts import LEDGER_UGX, look_up
-from cluster.setup.partners import PREPAID_MINOR
+from cluster.setup.initial_data import LEDGER_UGX, look_up
+from cluster.setup.products import PREPAID_MINOR
 from kibubu_shared.admin.calls import Caller, operator_caller
 from kibubu_shared.admin.layout import CONNECTORS, Layout, free_port_base
 from kibubu_shared.admin.nodes import processes

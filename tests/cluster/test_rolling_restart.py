@@ -15,7 +15,7 @@ from cluster.operations.accounts import find_account
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import NODE_IDS, Layout
-from kibubu_shared.admin.nodes import processes, rolling_restart
+from kibubu_shared.admin.nodes import processes, services
 from kibubu_shared.admin.nodes.health import find_leader
 from kibubu_shared.admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 
@@ -63,7 +63,7 @@ async def test_rolling_restart_fails_no_request(cluster: Layout, operator: Calle
     load = Load((accounts[0], accounts[1]))
     async with operator_client(cluster, deadline_s=30) as client:
         running = asyncio.create_task(load.run(client))
-        await asyncio.to_thread(rolling_restart.restart, cluster, operator, NODE_IDS, print)
+        await asyncio.to_thread(services.rolling_restart, cluster, operator, NODE_IDS, print)
         load.stopping = True
         await running
     after = {node: processes.read_pid_file(cluster.pid_file(node)) for node in NODE_IDS}

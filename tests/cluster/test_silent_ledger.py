@@ -10,7 +10,7 @@ import secrets
 import httpx
 import pytest
 
-from cluster.bench.decisions import decisions
+from cluster.bench.meters import decisions
 from cluster.setup.demo import DEMO_PIN
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import EDGE, NODE_IDS, Layout

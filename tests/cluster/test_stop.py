@@ -14,7 +14,7 @@ import httpx
 import pytest
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
-from cluster.fraud import thresholds
+from cluster.fraud import models
 from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
 from cluster.setup.demo import DEMO_PIN
@@ -50,9 +50,9 @@ def stop_for(kibubu: Kibubu, operator: Caller, tmp_path: Path) -> Iterator[Calla
 
 @pytest.fixture
 def asking(operator: Caller) -> Iterator[None]:
-    thresholds.change(operator, ASKS_ALL, "test")
+    models.change_thresholds(operator, ASKS_ALL, "test")
     yield
-    thresholds.change(operator, AS_SHIPPED, "test")
+    models.change_thresholds(operator, AS_SHIPPED, "test")
 
 
 def session() -> str:

@@ -16,7 +16,7 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from cluster.bench.collector import Collector
+from cluster.bench.trail import Collector
 from cluster.setup import sandbox
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.grafana import DASHBOARD

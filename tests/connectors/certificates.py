@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from connectors.partner_tls import InboundTls, OutboundTls
+from connectors.adapter import InboundTls, OutboundTls
 from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 
 

@@ -18,21 +18,18 @@ from connectors.adapters.africastalking import AfricasTalking, AfricasTalkingTab
 from connectors.adapters.iso20022 import Iso20022Table
 from connectors.adapters.reloadly import Reloadly, ReloadlyTable
 from connectors.adapters.vtpass import Vtpass, VtpassTable
-from connectors.callbacks import callback_app
 from connectors.connector import Connector
-from connectors.inbound import inbound_app
+from connectors.listeners import callback_app, inbound_app, serving
 from connectors.metrics import Metrics
 from connectors.partner import Partner
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
-from connectors.serving import serving
 from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY, Airtime
 from connectors.simulator.bank import BANK, BANK_ID, KIBUBU_ID, TRUST_ACCOUNT, Bank
 from connectors.simulator.bills import VTPASS, Bills
-from connectors.simulator.host import host_app
-from connectors.simulator.network import Network
+from connectors.simulator.network import Network, host_app
 from kibubu_client.errors import NotAppliedError, UnknownOutcomeError
 from node.ledger.columns import AccountKind
-from node.products.rails import routes
+from node.products.rails import terms
 from tests.connectors import certificates
 from tests.service.leader import available_minor
 from tests.service.one_node import OneNode
@@ -79,7 +76,7 @@ class Rig:
             account = node.account("system", f"KES/partner-{name}", kind=AccountKind.LIQUIDITY, flags=0)
             self.exchange.accounts[name] = account
         self.exchange.accounts["suspense"] = node.account("system", "KES/suspense", kind=AccountKind.SUSPENSE)
-        node.command(put_document=routes.RAILS.put(routes.check_document("", _PLAN), _PLAN).put_document)
+        node.command(put_document=terms.RAILS.put(terms.check_document("", _PLAN), _PLAN).put_document)
         self.network = Network(self._hold_callback)
         self.airtime = Airtime(self.network, SECRET)
         self.held_callbacks: list[tuple[str, bytes]] | None = None  # None delivers each callback at once

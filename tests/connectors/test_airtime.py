@@ -5,7 +5,7 @@ from datetime import date
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
-from cluster.setup.partners import PREPAID_MINOR
+from cluster.setup.products import PREPAID_MINOR
 from connectors import statement
 from connectors.adapters import reloadly
 from connectors.provider_http import ProviderError

@@ -12,7 +12,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from connectors.iso20022 import reading
 from connectors.iso20022.documents import DOCUMENT_BYTES_MAX, parse
 from connectors.iso20022.writing import Holder, Original, Status, Writer, original_of
-from connectors.serving import serving
+from connectors.listeners import serving
 from connectors.simulator import bank
 from connectors.simulator.bank import BANK, BANK_ID, HOLDER, KIBUBU_ID, TRUST_ACCOUNT
 from connectors.simulator.network import Fate, Reply

@@ -7,23 +7,23 @@ from pathlib import Path
 import pytest
 
 from cluster.setup import config_files
-from cluster.setup import simulator as simulator_files
-from cluster.setup.partners import ROUTES_FILE
+from cluster.setup import edges as simulator_files
+from cluster.setup.products import ROUTES_FILE
 from connectors.config import load_config
 from connectors.simulator import __main__ as simulator
 from kibubu_shared.admin.layout import CONNECTORS, SIMULATOR, Layout
 from kibubu_shared.admin.nodes import services
 from kibubu_shared.process.config import ConfigError
-from node.products.rails.plan import PLANS
+from node.products.rails.terms import PLANS
 from tests.cluster.command import kibubu
 
 
 @pytest.fixture
 def layout(tmp_path: Path) -> Layout:
     made = Layout(home=tmp_path / 'a "home" of Ngũgĩ', port_base=23_000)
-    simulator_files.switch_on(made)
+    simulator_files.switch_on_simulator(made)
     config_files.prepare(made)
-    simulator_files.prepare(made)
+    simulator_files.prepare_simulator(made)
     return made
 
 

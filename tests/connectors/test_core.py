@@ -14,15 +14,13 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from prometheus_client import CollectorRegistry
 from yarl import URL
 
-from connectors.adapter import Adapter, PartnerConfig, PartnerTable, Result
+from connectors.adapter import Adapter, InboundTls, OutboundTls, PartnerConfig, PartnerTable, Result
 from connectors.connector import Connector
-from connectors.inbound import inbound_app
 from connectors.leader_link import BATCH_MAX, QUEUED_MAX, READS_MAX, LeaderLink
+from connectors.listeners import inbound_app, serving
 from connectors.metrics import Metrics
 from connectors.partner import Partner
-from connectors.partner_tls import InboundTls, OutboundTls
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
-from connectors.serving import serving
 from kibubu_client.errors import NotAppliedError
 from kibubu_shared.process.config import ConfigError
 from tests.connectors import certificates

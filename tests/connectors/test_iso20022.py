@@ -17,7 +17,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from connectors.adapters.iso20022 import Iso20022, Iso20022Table
 from connectors.iso20022 import reading
 from connectors.iso20022.documents import DEPTH_MAX, DOCUMENT_BYTES_MAX, ELEMENTS_MAX, MessageError, parse
-from connectors.iso20022.notifications import read_deposits
+from connectors.iso20022.reading import read_deposits
 from connectors.iso20022.writing import Holder, Original, Status, Writer, original_of
 from connectors.provider_http import Answer, NotSentError
 from connectors.simulator import bank

@@ -4,7 +4,7 @@ import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.partner import FAULTS_TO_OPEN
-from connectors.simulator import codes
+from connectors.simulator import network
 from tests.connectors.rig import PARTNER_OF, PAYMENT_OF, PREFIX_OF
 
 DUPLICATE = "A duplicate request was received within the last 5 minutes"
@@ -19,9 +19,9 @@ AFFECT_EVERYBODY = {
 
 async def answered(rig, provider, code, payers):
     """Send a payment of each payer. Return the last outcome, and whether the breaker is then open."""
-    partner, number = rig.connector.partners[PARTNER_OF[provider]], codes.CODES[provider].index(code) + 1
+    partner, number = rig.connector.partners[PARTNER_OF[provider]], network.CODES[provider].index(code) + 1
     partner._breaker.record(0, is_fault=False)
-    to = f"{PREFIX_OF[provider]}{codes.MARK}{number:03d}"
+    to = f"{PREFIX_OF[provider]}{network.MARK}{number:03d}"
     field = {"vtpass": "bill", "bank": "bank"}.get(provider)
     for payer in payers:
         claim = pb.Claim(
@@ -37,7 +37,7 @@ async def answered(rig, provider, code, payers):
 async def test_every_refusal_refunds_and_only_a_fault_opens_the_breaker(rig, provider, monkeypatch):
     monkeypatch.setattr("connectors.partner.FAULTS_TO_OPEN", 1)
     wrong = []
-    for code in codes.CODES[provider]:
+    for code in network.CODES[provider]:
         outcome, is_open = await answered(rig, provider, code, [1])
         wanted = (
             (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)
@@ -50,7 +50,7 @@ async def test_every_refusal_refunds_and_only_a_fault_opens_the_breaker(rig, pro
 
 @pytest.mark.parametrize("message", ["Internal Server Error", "The request timed out"])
 async def test_failure_of_the_provider_itself_is_not_a_refusal(rig, message, monkeypatch):
-    monkeypatch.setitem(codes.CODES, "africastalking", [*codes.CODES["africastalking"], message])
+    monkeypatch.setitem(network.CODES, "africastalking", [*network.CODES["africastalking"], message])
     assert (await answered(rig, "africastalking", message, [1]))[0] == pb.OUTCOME_UNKNOWN
 
 
@@ -58,7 +58,7 @@ async def test_failure_of_the_provider_itself_is_not_a_refusal(rig, message, mon
 async def test_one_payer_cannot_open_the_breaker_with_an_unknown_code_or_a_large_amount(
     rig, provider, code, monkeypatch
 ):
-    monkeypatch.setitem(codes.CODES, provider, [code])
+    monkeypatch.setitem(network.CODES, provider, [code])
     assert not (await answered(rig, provider, code, [7] * 2 * FAULTS_TO_OPEN))[1]
     assert (await answered(rig, provider, code, range(1, FAULTS_TO_OPEN + 1)))[1]
     await rig.restart()

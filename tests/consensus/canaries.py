@@ -5,20 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from node.consensus.compaction import Compactor
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import Parts, SafeRaft
-from node.consensus.deferred_acks import DeferredAcks
-from node.consensus.disk_health import DiskHealth
-from node.consensus.election import Elections
-from node.consensus.handover import Handovers
+from node.consensus.election import Elections, Handovers
 from node.consensus.interfaces import SpaceLevel
-from node.consensus.joining import Joining
-from node.consensus.leader import Leader
+from node.consensus.leader import Joining, Leader
+from node.consensus.log_sync import DeferredAcks, DiskHealth
 from node.consensus.messages import AppendReply, Message, PreVote, Promote
 from node.consensus.proposals import Proposal
 from node.consensus.raft_state import RaftState
 from node.consensus.replication import Replicator
+from node.consensus.snapshots import Compactor
 
 
 def as_core(part: type) -> type[SafeRaft]:

@@ -6,11 +6,12 @@ import random
 
 import pytest
 
-from node.consensus.frames import ID_BYTES_MAX, MalformedFrameError, decode, decode_hello, encode, encode_hello
 from node.consensus.messages import (
+    ID_BYTES_MAX,
     Append,
     AppendReply,
     Hello,
+    MalformedFrameError,
     Message,
     PreVote,
     PreVoteGrant,
@@ -25,6 +26,10 @@ from node.consensus.messages import (
     TimeoutNow,
     Vote,
     WallClock,
+    decode,
+    decode_hello,
+    encode,
+    encode_hello,
 )
 
 BIG = 2**64 - 1

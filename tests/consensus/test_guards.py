@@ -10,13 +10,12 @@ from dataclasses import replace
 
 import pytest
 
-from node.consensus import appending
+from node.consensus import follower
 from node.consensus.contract import LogEntry, ProposalOutcome, ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
-from node.consensus.frames import decode, encode
 from node.consensus.interfaces import ConsensusConfig, FatalRaftError
-from node.consensus.messages import Append, AppendReply, Message, PreVoteGrant, RequestVote, Vote
+from node.consensus.messages import Append, AppendReply, Message, PreVoteGrant, RequestVote, Vote, decode, encode
 from node.consensus.proposals import Proposal, Proposals
 from tests.consensus.canaries import (
     AppliesFromTheStart,
@@ -202,7 +201,7 @@ def test_late_shorter_append_takes_nothing_back(guarded: bool, monkeypatch: pyte
     node.tell("b", Append(1, 0, 0, 0, 0, 0, new))
     assert node.said(AppendReply)[-1] == ("b", AppendReply(1, 0, 0, True, 9))
     if not guarded:
-        monkeypatch.setattr(appending, "first_new", _always_truncate)
+        monkeypatch.setattr(follower, "first_new", _always_truncate)
     node.tell("b", Append(1, 0, 2, 1, 0, 0, new[2:5]))  # an earlier message of the same leader, delayed
     assert node.log.last_index == (9 if guarded else 5)  # 5: four acknowledged entries are gone
     assert SimLog(node.disk).last_index == node.log.last_index

@@ -11,11 +11,10 @@ import grpc
 import pytest
 from kibubu.raft.v1 import raft_pb2, raft_pb2_grpc
 
-from node.consensus.data_age import DataAge
-from node.consensus.frames import FRAME_BYTES_MAX, encode, encode_hello
+from node.consensus.handshake import DataAge
 from node.consensus.interfaces import ConsensusConfig, TlsFiles
 from node.consensus.link_server import LINK_METHOD
-from node.consensus.messages import Hello, TermHint
+from node.consensus.messages import FRAME_BYTES_MAX, Hello, TermHint, encode, encode_hello
 from node.consensus.transport import DIRECT_BYTES_MAX, GrpcTransport, _Outbox
 from node.ledger import ruleset
 from node.ledger.generation import Generation

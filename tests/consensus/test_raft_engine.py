@@ -18,14 +18,13 @@ import pysyncobj.pickle
 import pysyncobj.syncobj
 import pytest
 
-from node.consensus.adapters import JournalView
-from node.consensus.compaction import Compactor
 from node.consensus.contract import LogEntry, ProposalOutcome, ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.interfaces import ConsensusConfig, SystemClock
 from node.consensus.pinned import SOURCES_SHA256, UnexpectedEngineError, check_sources
-from node.consensus.raft_state import RaftState
+from node.consensus.raft_state import JournalView, RaftState
+from node.consensus.snapshots import Compactor
 from node.ledger.entry import ENTRY_BYTES_MAX
 from node.storage.journal.raft_log import RaftLog
 from tests.consensus.canaries import as_core

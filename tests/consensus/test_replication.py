@@ -10,9 +10,8 @@ from dataclasses import replace
 import pytest
 
 from node.consensus.contract import LogEntry
-from node.consensus.frames import decode, encode
 from node.consensus.leader import COMMIT_NOTICE_S
-from node.consensus.messages import Append, AppendReply, TermHint
+from node.consensus.messages import Append, AppendReply, TermHint, decode, encode
 from node.consensus.replication import DISK_ENTRIES_MAX, SPARE_HOLD_S
 from tests.consensus.harness import PowerCutError, Recorder, SimLog, VirtualClock
 from tests.consensus.test_guards import Alone, entries

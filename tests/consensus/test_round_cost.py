@@ -11,9 +11,8 @@ import pytest
 from node.consensus.contract import LogEntry, ProposalStatus
 from node.consensus.core import SHORT_ROUNDS_S_MAX
 from node.consensus.engine import INLINE_BYTES_MAX, INLINE_SYNC_US_MAX
-from node.consensus.frames import decode, encode
 from node.consensus.leader import COMMIT_NOTICE_S
-from node.consensus.messages import Append, AppendReply
+from node.consensus.messages import Append, AppendReply, decode, encode
 from node.consensus.replication import OVERDUE_S, SPARE_HOLD_S
 from tests.consensus.harness import Cluster
 from tests.consensus.test_guards import Alone, entries

@@ -7,9 +7,8 @@ from console.app import ROUTES
 from console.limits import FIELDS_MAX, FORM_BYTES_MAX, NOTE_BYTES_MAX
 from console.web.context import RequestContext
 from console.web.guards import RESPONSE_HEADERS
-from kibubu_shared.admin.access.analyst_tokens import new_token, remove_analyst
 from kibubu_shared.admin.access.certificates import issue_with_password
-from kibubu_shared.admin.access.console_users import ANALYST, folder_of
+from kibubu_shared.admin.access.console_users import ANALYST, folder_of, new_analyst_token, remove_analyst
 from tests.console.access.invited import is_inside
 from tests.console.conftest import HOST
 
@@ -29,7 +28,7 @@ def client(served):
 
 @pytest.fixture
 def inside(client, analysts, authority_folder):
-    token = new_token(analysts, "amina")
+    token = new_analyst_token(analysts, "amina")
     issue_with_password(authority_folder, folder_of(analysts), ANALYST, "amina", token)
     log_in(client, token)
     client.get("/nowhere")
@@ -41,7 +40,7 @@ def log_in(client, token, **headers):
 
 
 def test_a_token_opens_and_its_removal_closes(client, analysts):
-    token, outside = new_token(analysts, "amina"), client.http.get("/")
+    token, outside = new_analyst_token(analysts, "amina"), client.http.get("/")
     assert (outside.status_code, outside.headers["location"]) == (303, "/login")
     answer = log_in(client, f" {token}\n")
     assert (answer.status_code, answer.headers["location"]) == (303, "/")
@@ -61,28 +60,28 @@ def test_the_configuration_of_that_release_is_enough(serve, config_file, analyst
     client = serve().client()
     assert client.get("/healthz") == "ok"
     assert log_in(client, "wrong").status_code == 401
-    log_in(client, new_token(analysts, "amina"))
+    log_in(client, new_analyst_token(analysts, "amina"))
     assert is_inside(client)
 
 
 def test_a_replaced_token_ends_its_logins_and_no_other(inside, analysts):
-    new_token(analysts, "baraka")
+    new_analyst_token(analysts, "baraka")
     assert is_inside(inside)
-    new_token(analysts, "amina")
+    new_analyst_token(analysts, "amina")
     assert not is_inside(inside)
 
 
 def test_strangers_wrong_tokens_keep_nobody_out(client, analysts):
-    token = new_token(analysts, "amina")
+    token = new_analyst_token(analysts, "amina")
     assert {log_in(client, "wrong").status_code for _ in range(100)} == {401}
     assert log_in(client, token).status_code == 303
 
 
 def test_other_programs_cookies_log_nobody_out(served, serve, config_file, analysts):
     """A browser sends the cookies of all ports of a host, another cluster's console among them."""
-    own = log_in(served.client(), new_token(analysts, "amina")).headers["set-cookie"].partition(";")[0]
+    own = log_in(served.client(), new_analyst_token(analysts, "amina")).headers["set-cookie"].partition(";")[0]
     config_file.write_text(config_file.read_text(encoding="utf-8").replace(":7171", ":7271"), encoding="utf-8")
-    other = log_in(serve().client("http://127.0.0.1:7271"), new_token(analysts, "baraka"), accept="*/*")
+    other = log_in(serve().client("http://127.0.0.1:7271"), new_analyst_token(analysts, "baraka"), accept="*/*")
     others = other.headers["set-cookie"].partition(";")[0]
     assert own.partition("=")[0] != others.partition("=")[0]
     for cookies in (own, f'grafana={{"a": 1}}; {others}; {own}'):
@@ -146,7 +145,7 @@ def test_bad_requests(client, method, path, body, status):
 
 
 def test_behind_tls_the_cookie_is_secure(serve, analysts):
-    answer = log_in(serve("behind_tls = true\n").client(), new_token(analysts, "amina"))
+    answer = log_in(serve("behind_tls = true\n").client(), new_analyst_token(analysts, "amina"))
     assert "; secure" in answer.headers["set-cookie"].lower()
 
 
@@ -190,7 +189,7 @@ def test_a_verdict_in_the_form_of_that_release_is_given_and_counted(served, insi
 
 
 def test_a_verdict_needs_the_analysts_own_certificate(inside, analysts):
-    log_in(inside, new_token(analysts, "amina"))  # the certificate is of the former token
+    log_in(inside, new_analyst_token(analysts, "amina"))  # the certificate is of the former token
     inside.get("/nowhere")
     assert "No certificate matches your login" in inside.post(PAYMENT, verdict="release")
     assert inside.last.status_code == 403

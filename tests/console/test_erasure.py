@@ -8,14 +8,13 @@ import pytest
 from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2
 
-from console.access.audit_anchors import verify
-from console.access.audit_log import AuditLog
+from console.access.audit_log import AuditLog, verify
 from console.database.audit_chain import ANYBODY
 from console.database.tables.access import trail_details
 from console.database.tables.care import account_notes
 from console.erasure import Erasures
 from console.index import queries, writer
-from console.index.name_key import NameKey
+from console.index.name_search import NameKey
 from console.index.search_index import SearchIndex
 from console.pending_uploads import PendingUpload, PendingUploads
 from console.records import Records

@@ -5,7 +5,7 @@ import pytest
 from kibubu.staff.v1.staff_pb2 import PayInterestResponse
 
 from console import jobs as module
-from console import shared_jobs
+from console import jobs as shared_jobs
 from console.errors import RefusedError
 from console.jobs import Jobs
 from console.languages import say

@@ -12,13 +12,12 @@ import pytest
 from click.testing import CliRunner
 from prometheus_client import CollectorRegistry
 
-from cluster.commands.console_records import backup, confirm_users, import_records
+from cluster.commands.console import backup_records, confirm_users, import_records
 from console import maintenance
-from console.access.audit_anchors import verify
-from console.access.audit_log import AuditLog
+from console.access.audit_log import AuditLog, verify
 from console.database import transfer
 from console.database.columns import Text
-from console.database.tables import bank, cases, metadata, sanctions
+from console.database.tables import bank, compliance, metadata
 from console.records import Records
 from console.state import AppState
 from tests.backups.repository import files_in, flip_byte, use_new_repository
@@ -270,7 +269,9 @@ def test_the_timed_backup_deletes_nothing_from_an_append_only_repository(run, re
     assert repository.commands == ["backup", "dump", "snapshots", "check"]
 
 
-@pytest.mark.parametrize("table", [cases.compliance_trail, cases.case_alerts, sanctions.sanctions_imports], ids=str)
+@pytest.mark.parametrize(
+    "table", [compliance.compliance_trail, compliance.case_alerts, compliance.sanctions_imports], ids=str
+)
 def test_a_backup_with_newer_compliance_work_does_not_count_as_imported(run, released, table):
     add_row(released, table, 1)
     run("import", released)
@@ -293,6 +294,6 @@ def test_the_commands_report_what_they_did(config, released, tmp_path):
 
     assert "Imported" in said(import_records, released)
     assert "can log in" in said(confirm_users, "--yes")
-    assert "Wrote" in said(backup, tmp_path / "copy")
+    assert "Wrote" in said(backup_records, tmp_path / "copy")
     assert "imported before" in said(import_records, tmp_path / "copy")
-    assert "exists already" in said(backup, tmp_path / "copy")
+    assert "exists already" in said(backup_records, tmp_path / "copy")

@@ -8,7 +8,7 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fraud.bands import HEADER, band, bands, rows_of
+from fraud.holdout import BANDS_HEADER, band, bands, rows_of_bands
 from node.ledger.fraud_costs import Costs, challenges, decisions
 from node.ledger.statuses import FraudDecision
 
@@ -27,8 +27,8 @@ def test_the_band_asks_between_allow_and_hold() -> None:
     assert found.cost_minor * 5 == lost + COSTS.challenge_friction_minor + COSTS.wrong_hold_minor
     nobody = band(P, AMOUNTS, FRAUD, CASES, replace(COSTS, challenge_from=1.0))
     assert (nobody.honest_challenged, nobody.victims_met) == (0.0, 0.5)
-    header, *rows = rows_of(bands(P, AMOUNTS, FRAUD, CASES, COSTS))
-    assert header == list(HEADER)
+    header, *rows = rows_of_bands(bands(P, AMOUNTS, FRAUD, CASES, COSTS))
+    assert header == list(BANDS_HEADER)
     assert [row[:2] for row in rows[:2]] == [["-", "nobody"], ["5*", "0.03"]]
     assert {len(row) for row in rows} == {len(header)}
 

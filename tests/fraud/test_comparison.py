@@ -10,8 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.cli import main
-from fraud.baselines import BASELINES
-from fraud.comparison import at_prevalence
+from fraud.comparison import BASELINES, at_prevalence
 from fraud.fitting import QUICK
 from fraud.simulate import simulate
 from node.ledger.features import FEATURE_NAMES

@@ -5,8 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from fraud.evaluate import average_precision
-from fraud.leaks import leaky_features, single_feature_auprc
+from fraud.evaluate import average_precision, leaky_features, single_feature_auprc
 
 
 def test_one_feature_is_judged_by_the_best_that_it_could_do() -> None:

@@ -13,7 +13,7 @@ from fraud.model import CARD_TEXT, FIRST, PROTECTION, SHIPPED, load_model
 from fraud.recovery import training
 from fraud.recovery.behaviour import SCAM, TACTICS, TAKEOVER
 from fraud.recovery.command import headline
-from fraud.recovery.controls import protected
+from fraud.recovery.defences import protected
 from fraud.recovery.measure import BASELINE, RecoveryTrial, summarise
 from fraud.simulate import simulate
 from fraud.slots import Slots

@@ -15,11 +15,18 @@ from click.testing import CliRunner
 from cluster.cli import main
 from fraud.model import SHIPPED, load_model
 from fraud.recovery.behaviour import CRIMES, TACTICS, TAKEOVER
-from fraud.recovery.burden import HonestMonth
 from fraud.recovery.command import tables_of, target_table
-from fraud.recovery.controls import protected
-from fraud.recovery.defences import Complaint, Defences
-from fraud.recovery.measure import BASELINE, BEHAVIOUR, SEEDS, RecoveryTrial, SeedResult, released, summarise
+from fraud.recovery.defences import Complaint, Defences, protected
+from fraud.recovery.measure import (
+    BASELINE,
+    BEHAVIOUR,
+    SEEDS,
+    HonestMonth,
+    RecoveryTrial,
+    SeedResult,
+    released,
+    summarise,
+)
 from fraud.recovery.thieves import ThievesMonth, Way
 from fraud.simulate.check import ASSUMED
 from fraud.simulate.ledger import WATCH

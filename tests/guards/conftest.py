@@ -8,7 +8,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from cluster.operations import fraud_mode, lifecycle
+from cluster.operations import documents, lifecycle
 from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import Layout, free_port_base
 from tests.guards.scene import Cluster, Scene
@@ -24,7 +24,9 @@ def guarded_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluste
             httpx.Client(base_url=f"http://{layout.api_edge_address}", timeout=60) as api,
             httpx.HTTPTransport() as console,
         ):
-            fraud_mode.change(caller, fraud_mode.WATCH, "test")  # only the rules stop payments, whatever the hour
+            documents.change_fraud_mode(
+                caller, documents.WATCH, "test"
+            )  # only the rules stop payments, whatever the hour
             yield Cluster(layout, caller, api, console)
     finally:
         lifecycle.down(layout, lambda _: None)

@@ -19,7 +19,7 @@ from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 from kibubu.payments.v1 import payments_pb2 as payments
 from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub, PayRequestsServiceStub
 
-from cluster.operations import api_keys
+from cluster.operations import credentials
 from cluster.setup.demo import DEMO_PIN
 from tests.cluster.phone import dial, wait_for
 from tests.console.client import Client
@@ -255,14 +255,16 @@ def mtn_payout(scene: Scene, attempt: Attempt) -> str:
 
 
 def console_payout(scene: Scene, attempt: Attempt) -> str:
-    maker = scene.employee("maker", *api_keys.RIGHTS) if attempt.is_authorised else scene.employee("reader", "read")
+    maker = (
+        scene.employee("maker", *credentials.KEY_RIGHTS) if attempt.is_authorised else scene.employee("reader", "read")
+    )
     maker.get("/business/pay")
     told = maker.post("/business/pay", id=attempt.id.hex, phone=scene.phone, amount=attempt.shillings)
     if "Confirm this pay-out?" in told:
         told = maker.confirm()
 
     def approve(operation_id: bytes) -> None:
-        checker = scene.employee("checker", *api_keys.RIGHTS) if attempt.has_second_person else maker
+        checker = scene.employee("checker", *credentials.KEY_RIGHTS) if attempt.has_second_person else maker
         checker.post(f"/business/pay/{operation_id.hex()}", decision="approve")
 
     return _ending(scene, told, approve)

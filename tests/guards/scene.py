@@ -13,7 +13,7 @@ import httpx
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 
-from cluster.operations import api_keys, console_users
+from cluster.operations import credentials
 from cluster.operations.accounts import find_account
 from cluster.setup import demo
 from kibubu_shared.admin.calls import Caller
@@ -38,7 +38,7 @@ class Cluster:
         """Returns the console as one of the demo's people sees it."""
         if name not in self.logins:
             client = Client(httpx.Client(transport=self.console, base_url=self.layout.console_url, timeout=60))
-            client.post("/login", name=name, password=console_users.demo_logins(self.layout)[1])
+            client.post("/login", name=name, password=credentials.demo_logins(self.layout)[1])
             self.logins[name] = client
         return self.logins[name]
 
@@ -74,31 +74,31 @@ class Scene:
 
     @cached_property
     def maker(self) -> Credential:
-        return self._new_key("maker", *api_keys.RIGHTS)
+        return self._new_key("maker", *credentials.KEY_RIGHTS)
 
     @cached_property
     def checker(self) -> Credential:
-        return self._new_key("checker", *api_keys.RIGHTS)
+        return self._new_key("checker", *credentials.KEY_RIGHTS)
 
     @cached_property
     def reader(self) -> Credential:
         return self._new_key("reader", "read")
 
     def _new_key(self, holder: str, *rights: str) -> Credential:
-        credential, key = Credential(key_id=str(uuid.uuid4()), secret=api_keys.new_secret()), self._terms(*rights)
+        credential, key = Credential(key_id=str(uuid.uuid4()), secret=credentials.new_secret()), self._terms(*rights)
         key.key_id, key.holder = credential.key_id, holder
-        api_keys.put_key(self.caller, key, credential.secret)
+        credentials.put_key(self.caller, key, credential.secret)
         return credential
 
     def employee(self, job: str, *rights: str) -> Client:
         """Returns the console as one of the business's people sees it."""
-        name, password = f"{job}-{self.paybill}", console_users.demo_logins(self.layout)[1]
+        name, password = f"{job}-{self.paybill}", credentials.demo_logins(self.layout)[1]
         if name not in self.cluster.logins:
-            console_users.invite_to_business(
-                self.layout, self.caller, name, password, self._terms(*rights), is_demo=True
-            )
+            credentials.invite_to_business(self.layout, self.caller, name, password, self._terms(*rights), is_demo=True)
         return self.cluster.logged_in(name)
 
     def _terms(self, *rights: str) -> Key:
         account = KeyAccount(kind="paybill", number=self.paybill, currency="KES")
-        return Key(business=self.business_name, accounts=[account], rights=[api_keys.RIGHTS[name] for name in rights])
+        return Key(
+            business=self.business_name, accounts=[account], rights=[credentials.KEY_RIGHTS[name] for name in rights]
+        )

@@ -10,7 +10,7 @@ from kibubu_client.amounts import currencies_named, typed_minor
 from kibubu_client.currencies import CURRENCIES, RELEASED_CURRENCIES
 from kibubu_client.operator import DEFAULT_OPERATOR, current_operator, operator_of, rows_of
 from kibubu_shared.process.config import ConfigError
-from kibubu_shared.process.operator_table import apply_operator_in
+from kibubu_shared.process.settings import apply_operator_in
 from tests.architecture import country_data as generator
 
 

@@ -16,7 +16,7 @@ from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.records import TRANSFER
 from node.ledger.state import LedgerState
 from node.ledger.tables import IdTable
-from node.payments.pin_tries import apply_verdicts
+from node.payments.pin_kernels import apply_verdicts
 from tests.ledger.building import KES, START_NS
 from tests.ledger.plain_history import PlainHistory
 

@@ -8,7 +8,7 @@ from node.ledger.entry import decode_entry
 from node.ledger.history import AppliedBatch, Document, Erasure, FirstSeen, Int64s, Profile, StoredCommand
 from node.ledger.records import TRANSFER_WORDS
 from node.ledger.state import LedgerState
-from node.payments.pin_tries import apply_verdicts
+from node.payments.pin_kernels import apply_verdicts
 
 
 class PlainHistory:

@@ -8,7 +8,7 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.ledger.counting import by_kind_and_outcome, count_transfers, new_counts
+from node.ledger.kernel import by_kind_and_outcome, count_transfers, new_counts
 from node.ledger.records import OUTCOME, OUTCOME_WORDS, TRANSFER, TRANSFER_WORDS, OutcomeFlag, TransferFlag
 
 FLAG = {"single": 0, "pending": TransferFlag.PENDING, "post": TransferFlag.POST, "void": TransferFlag.VOID}

@@ -14,8 +14,7 @@ from node.ledger.columns import COLUMN_COUNT, Column
 from node.ledger.history import BrokenHistoryError
 from node.ledger.records import TransferFlag
 from node.ledger.row_kernels import BRIEF, ROW_BYTES
-from node.ledger.row_reader import RowReader
-from node.ledger.rows import ASKED_FOR_FROM, Rows
+from node.ledger.rows import ASKED_FOR_FROM, RowReader, Rows
 from node.ledger.state_digest import StateDigest
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger

@@ -11,7 +11,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import ruleset
 from node.ledger.ruleset import UnknownRulesError
-from node.service.settings import kinds as document_kinds
+from node.service.settings import documents as document_kinds
 from node.storage.disk.checksums import verified_value
 from tests.ledger.building import commands_entry, create, rules
 from tests.storage.stores import open_store, write

@@ -12,7 +12,7 @@ from node.ledger.records import OUTCOME, TransferFlag
 from node.ledger.state import EXPIRIES_MIN, LedgerState
 from node.ledger.statuses import Status
 from node.ledger.tables import PENDING_TABLE_MIN
-from node.payments.pin_tries import apply_verdicts
+from node.payments.pin_kernels import apply_verdicts
 from tests.ledger.building import START_NS, commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger
 

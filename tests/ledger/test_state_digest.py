@@ -7,8 +7,7 @@ import pytest
 from blake3 import blake3
 
 from node.ledger.columns import RowMark
-from node.ledger.row_reader import RowReader
-from node.ledger.rows import Rows
+from node.ledger.rows import RowReader, Rows
 from node.ledger.state_digest import StateDigest, digest_in_any_order, digest_row
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger

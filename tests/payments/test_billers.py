@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.ledger.statuses import PaymentKind
-from node.payments.billers import check_document, key_of, parse_biller
+from node.payments.fee_policies import biller_key_of, check_biller_document, parse_biller
 from node.storage.tariff_files import load_tariffs
 
 KENYA = load_tariffs().dated[0]
@@ -40,8 +40,8 @@ def test_the_duty_is_within_each_share(bearer: str, amount_minor: int) -> None:
 
 
 def test_a_document_says_the_bearer() -> None:
-    key = key_of("KES", "paybill", "888880")
-    assert check_document(key, b'bearer = "business"') == key == "KES/paybill/888880"
+    key = biller_key_of("KES", "paybill", "888880")
+    assert check_biller_document(key, b'bearer = "business"') == key == "KES/paybill/888880"
     assert parse_biller(b'bearer = "customer"') == "customer"
 
 
@@ -59,4 +59,4 @@ def test_a_document_says_the_bearer() -> None:
 )
 def test_a_mistake_is_named(key: str, body: bytes, complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint):
-        check_document(key, body)
+        check_biller_document(key, body)

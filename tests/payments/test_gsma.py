@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.ledger.statuses import PaymentStatus
-from node.payments.gsma import CATEGORIES, CODES, GSMA, gsma_error
+from node.payments.status_categories import GSMA, GSMA_CATEGORIES, GSMA_CODES, gsma_error
 
 NOT_ERRORS = {
     PaymentStatus.OK,
@@ -18,7 +18,7 @@ NOT_ERRORS = {
 
 
 def test_the_api_has_38_codes() -> None:
-    assert len(CODES) == 38
+    assert len(GSMA_CODES) == 38
 
 
 @pytest.mark.parametrize("status", PaymentStatus)
@@ -27,8 +27,8 @@ def test_every_status_has_a_code_of_the_api(status: PaymentStatus) -> None:
     if status in NOT_ERRORS:
         assert error == ("", "")
     else:
-        assert error.code in CODES
-        assert error.category in CATEGORIES
+        assert error.code in GSMA_CODES
+        assert error.category in GSMA_CATEGORIES
 
 
 def test_a_status_of_a_later_version_is_an_error_all_the_same() -> None:

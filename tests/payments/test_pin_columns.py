@@ -9,7 +9,7 @@ import pytest
 
 from node.ledger.columns import COLUMN_COUNT, Column
 from node.payments import pin as pin_rules
-from node.payments.pin_columns import are_right
+from node.payments.pin_kernels import are_right
 
 
 def compared(keys, accounts, pins, verifiers) -> list[bool]:

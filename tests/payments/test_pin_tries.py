@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, Column
 from node.ledger.statuses import PinVerdict
-from node.payments.pin_tries import PIN_TRIES_MAX, apply_verdict
+from node.payments.pin_kernels import PIN_TRIES_MAX, apply_verdict
 
 RIGHT, WRONG, NOT_CHECKED = PinVerdict.RIGHT, PinVerdict.WRONG, PinVerdict.NOT_CHECKED
 

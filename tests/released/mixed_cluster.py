@@ -16,7 +16,7 @@ from kibubu_client.country_clock import clock_of
 from kibubu_client.proxies import open_cluster_url
 from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import CURRENCY, NODE_IDS, PROJECT_ROOT, Launch, Layout, free_port_base
-from kibubu_shared.admin.nodes import processes, rolling_restart
+from kibubu_shared.admin.nodes import processes, services
 from kibubu_shared.admin.nodes.health import find_leader, listens
 from kibubu_shared.admin.nodes.services import addresses, process_environment, start_service
 from tests.cluster.command import environment
@@ -84,7 +84,7 @@ class MixedCluster:
         self._shim.control.clock_offset_ns = local_ns - clock_of(CURRENCY).offset_s * 10**9 - time.time_ns()
 
     def restart_nodes(self, layout, nodes):
-        rolling_restart.restart(layout, self.caller, nodes, print)
+        services.rolling_restart(layout, self.caller, nodes, print)
 
     def restart(self, layout, name):
         processes.stop(layout.pid_file(name))

@@ -18,8 +18,8 @@ from kibubu.savings.v1 import savings_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2
 
 from cluster.setup.demo import DEMO_PIN
-from cluster.setup.first_accounts import FirstAccount, create_accounts
-from cluster.setup.partners import ROUTES_FILE
+from cluster.setup.initial_data import FirstAccount, create_accounts
+from cluster.setup.products import ROUTES_FILE
 from connectors.simulator.network import Fate
 from kibubu_client.country_clock import clock_of
 from kibubu_shared.admin.calls import ask_leader

@@ -18,17 +18,14 @@ import tomli_w
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.rails.v1 import rails_pb2
 
+from cluster.bench.api.businesses import open_shop, url_of
 from cluster.bench.api.journeys import checked_journeys
-from cluster.bench.api.receivers import url_of
-from cluster.bench.api.shops import open_shop
-from cluster.bench.arrival_schedule import ArrivalSchedule
-from cluster.bench.load import CallLoad, Payers
-from cluster.bench.mix.backlogs import drain, provider_requests
-from cluster.bench.mix.customers import Customers
+from cluster.bench.load import ArrivalSchedule, CallLoad, Payers
+from cluster.bench.mix import Customers, drain, provider_requests
 from cluster.bench.run import check_books
 from cluster.clients import operator_client
-from cluster.operations import fraud_mode
-from cluster.setup import api_edge, config_files, simulator
+from cluster.operations import documents
+from cluster.setup import config_files, edges
 from cluster.setup.demo import DEMO_PIN
 from connectors.simulator import __main__ as partners
 from connectors.simulator.bank import Bank
@@ -226,8 +223,8 @@ async def upgrade(cluster, traffic, items):
 
 def write_configuration(layout):
     config_files.prepare(layout)
-    api_edge.prepare(layout, with_sandbox=True)
-    simulator.prepare(layout)
+    edges.prepare_api_edge(layout, with_sandbox=True)
+    edges.prepare_simulator(layout)
     with edited_partners(layout) as tables:
         tables["africastalking"]["bare_failed_is_final"] = True  # as in the release's demo
 
@@ -235,7 +232,7 @@ def write_configuration(layout):
 async def run(cluster, monkeypatch):
     layout, caller = cluster.new, cluster.caller
     cluster.pass_days(1)
-    fraud_mode.change(caller, fraud_mode.WATCH, OPERATOR)  # A challenge would not be the upgrade's failure.
+    documents.change_fraud_mode(caller, documents.WATCH, OPERATOR)  # A challenge would not be the upgrade's failure.
     customers = Customers(caller, CUSTOMERS)
     tls = TlsFiles(*(layout.certificates / name for name in ("ca.crt", "edge-edge.crt", "edge-edge.key")))
     async with AsyncExitStack() as stack:

@@ -23,7 +23,7 @@ from node.ledger.generation import Generation, entry_of
 from node.outputs.feed.events import FeedReader
 from node.outputs.feed.outbox_lease import OutboxServicer
 from node.outputs.feed.servicer import FeedServicer
-from node.products.bulk.batches import Batches
+from node.products.bulk.records import Batches
 from node.products.bulk.servicer import BulkServicer
 from node.products.compliance.servicer import ComplianceServicer
 from node.products.holdings.servicer import HoldingsServicer
@@ -33,14 +33,12 @@ from node.service.payments.stages.intake import order_of
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts
 from node.service.rpc.admission import Admission
-from node.service.rpc.applied import AppliedSignal
-from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.auth import RoleChecks, load_server_credentials, server_options
 from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.encrypting import CommandEncryption
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.read_barrier import ReadBarrier
-from node.service.rpc.tls import load_server_credentials
+from node.service.rpc.raft_waits import AppliedSignal, ReadBarrier
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.servicers.ledger import LedgerServicer

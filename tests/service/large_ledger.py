@@ -15,12 +15,12 @@ from unittest.mock import patch
 from kibubu.customers.v1.personal_data_pb2 import Person
 from kibubu.raft.v1.raft_pb2 import Command
 
-from kibubu_shared.process import small_calls
+from kibubu_shared.process import tuning
 from node.ledger.columns import AccountKind
-from node.products.bills.reading import Bills
-from node.products.customers.names import BusinessNames
-from node.products.customers.persons import find_person
-from node.products.savings.daily import daily_run
+from node.products.bills.records import Bills
+from node.products.customers.rules.personal_data import find_person
+from node.products.customers.rules.registration import BusinessNames
+from node.products.savings.jobs import daily_run
 from node.service.accounts.sub_accounts import SubAccounts
 from node.wiring import _SWITCH_INTERVAL_S
 from tests.service.outputs.audit.bank import AMINA
@@ -65,7 +65,7 @@ async def measure(folder, sizes):
     observe = partial(observe_on, store)
     await savings.look()
     for accounts in (WALLETS, *sizes):  # The first round loads the kernels.
-        small_calls.freeze_startup_objects()
+        tuning.freeze_startup_objects()
         grow(platform.town, accounts)
         print(f"{store.accounts_total:,} accounts")
         await observe("index of sub-accounts, at start-up", asyncio.to_thread(SubAccounts, store))

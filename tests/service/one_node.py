@@ -22,9 +22,9 @@ from node.ledger import ruleset
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER
-from node.payments import keyed_receipts
 from node.payments import pin as pin_rules
-from node.service.settings.master_key import ENCRYPTION
+from node.payments import receipts
+from node.service.settings.key_checks import ENCRYPTION
 from node.storage.books import personal_data
 from node.storage.books.ledger_store import EntryResult, LedgerStore, StoreConfig
 from node.storage.books.personal_data import MasterKeyInUse
@@ -211,7 +211,7 @@ class OneNode:
             self.put_receipt_key()
 
     def put_receipt_key(self) -> None:
-        if self.store.document(keyed_receipts.KIND, keyed_receipts.KEY) is None:
+        if self.store.document(receipts.KIND, receipts.KEY) is None:
             self.command(put_document=receipt_key_command(self.store, PIN_KEY).put_document)
 
     def put_rate(self, pair: str, rate: str) -> None:

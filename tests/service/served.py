@@ -10,10 +10,9 @@ from typing import Any, TypeVar
 import grpc
 from prometheus_client import CollectorRegistry
 
-from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.auth import RoleChecks, load_server_credentials, server_options
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.tls import load_server_credentials
 from tests.consensus.certs import Authority
 from tests.service.one_node import OneNode
 

@@ -12,13 +12,13 @@ from kibubu.review.v1 import review_pb2
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
 from node.outputs.feed.events import FeedReader
-from node.products.fraud_review.labels import Labels
-from node.products.fraud_review.queue import ReviewQueue
-from node.products.fraud_review.verdicts import Verdicts
+from node.products.fraud_review.rules.labels import Labels
+from node.products.fraud_review.rules.queue import ReviewQueue
+from node.products.fraud_review.rules.verdicts import Verdicts
 from node.service.fraud.thresholds import Thresholds
 from node.service.payments.quotes import quote_of
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.payments import PaymentsServicer
 from node.servicers.review import ReviewServicer
 from tests.service.one_node import PIN, PIN_KEY, raw

@@ -26,8 +26,7 @@ from node.ledger.columns import COLUMN_COUNT
 from node.ledger.entry import decode_entry, encode_entry
 from node.ledger.records import reference_of
 from node.storage.archive.reader import ArchiveReader
-from node.storage.archiver.mover import DAY_NS, Cutoff, Mover
-from node.storage.archiver.scrub import ArchiveScrubber
+from node.storage.archiver import DAY_NS, ArchiveScrubber, Cutoff, Mover
 from node.storage.backup import restore, take
 from node.storage.books import id_runs
 from node.storage.books.ledger_store import EntryResult, LedgerStore, StoreConfig

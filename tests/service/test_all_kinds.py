@@ -18,9 +18,8 @@ from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentStatus, TransferCode
-from node.products.airtime.delivery import AirtimeRunner
-from node.products.airtime.providers import SimulatedProvider
-from node.products.pay_requests.requests import PayRequests
+from node.products.airtime.jobs import AirtimeRunner, SimulatedProvider
+from node.products.pay_requests.records import PayRequests
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, OneNode
 

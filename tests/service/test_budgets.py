@@ -19,8 +19,8 @@ import node
 from node.ledger.columns import AccountKind
 from node.ledger.entry import decode_entry
 from node.outputs.callbacks.dispatch import Dispatcher
-from node.products.rails import orders, routes
-from node.products.rails.engine import OutgoingEngine
+from node.products.rails import orders, terms
+from node.products.rails.jobs.engine import OutgoingEngine
 from node.service.accounts.sub_accounts import opening
 from tests.service.one_node import PIN
 from tests.service.outputs.callbacks.office import URL, put_key
@@ -52,7 +52,7 @@ class Platform:
         self.town.node.encrypt()
         offer(self.town.node)
         self.town.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
-        self.town.document("rails", routes.check_document("", PLAN.encode()), PLAN.encode())
+        self.town.document("rails", terms.check_document("", PLAN.encode()), PLAN.encode())
         self.bank.leader.view.order_makers[p.PAYMENT_KIND_BUY_AIRTIME] = orders.buy_airtime
         self.engine = self.bank.business.parts.shared(OutgoingEngine)
         self.credential = put_key(self.town.node, "shop", [self.bank.shop.account])

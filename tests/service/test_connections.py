@@ -69,7 +69,7 @@ def test_connections_leave_files_for_the_journal(monkeypatch: pytest.MonkeyPatch
 
 def test_a_node_takes_all_files_that_it_may_have() -> None:
     script = (
-        "import resource; from kibubu_shared.process.open_files import allow_files; "
+        "import resource; from kibubu_shared.process.tuning import allow_files; "
         "hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]; "
         "resource.setrlimit(resource.RLIMIT_NOFILE, (256, hard)); assert allow_files() == hard; "
         "assert resource.getrlimit(resource.RLIMIT_NOFILE) == (hard, hard)"

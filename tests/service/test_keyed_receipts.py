@@ -18,8 +18,7 @@ from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS, encode_entry,
 from node.ledger.generation import Generation, entry_of
 from node.ledger.history import Document
 from node.ledger.records import PAYMENT
-from node.payments.keyed_receipts import KEY, KIND, Receipts, key_body
-from node.payments.receipts import CODES, POSITIONS, parse_receipt, unkeyed_receipt
+from node.payments.receipts import CODES, KEY, KIND, POSITIONS, Receipts, key_body, parse_receipt, unkeyed_receipt
 from node.service.payments.history import receipt_text
 from node.storage.books.ledger_store import LedgerStore
 from tests.service.one_node import START_NS, OneNode

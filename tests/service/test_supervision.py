@@ -12,9 +12,9 @@ from kibubu.rails.v1 import rails_pb2
 from node.ledger import ruleset
 from node.ledger.columns import AccountKind
 from node.ledger.history import BrokenHistoryError
-from node.products.rails import states
 from node.products.rails.product import PRODUCT
-from node.products.savings import daily
+from node.products.rails.records import outgoing
+from node.products.savings import jobs
 from node.service import sources, supervision
 from node.service.accounts.sub_accounts import SubAccounts, opening
 from node.service.daily_run import DailyRun
@@ -119,8 +119,8 @@ async def test_pause_that_would_have_no_effect_is_refused(tmp_path, monkeypatch,
 @pytest.mark.parametrize(
     "spoil",
     [
-        lambda page: b"\x09" + daily.PAGE.encode(page)[1:],
-        lambda page: daily.PAGE.encode(page._replace(accounts=page.accounts[::-1])),
+        lambda page: b"\x09" + jobs.PAGE.encode(page)[1:],
+        lambda page: jobs.PAGE.encode(page._replace(accounts=page.accounts[::-1])),
     ],
     ids=["unreadable", "of other accounts"],
 )
@@ -130,7 +130,7 @@ async def test_bad_savings_page_delays_no_other_and_loses_no_interest(tmp_path, 
         await bank.daily.look()
         return [store.newest_move(one)[0] for one in accounts]
 
-    monkeypatch.setattr(daily, "PAGE_ACCOUNTS", 2)
+    monkeypatch.setattr(jobs, "PAGE_ACCOUNTS", 2)
     bank = SavingsBank(town := Town(tmp_path))
     with closing(bank.store) as store:
         savers = town.parties([AccountKind.CUSTOMER] * 4)
@@ -138,12 +138,12 @@ async def test_bad_savings_page_delays_no_other_and_loses_no_interest(tmp_path, 
         accounts = SubAccounts(store).all_of(AccountKind.SAVINGS, KES).tolist()
         town.fund([(one, 10**8) for one in accounts])
         await balances_after(0)
-        before, page = await balances_after(1), daily.PAGE.read(store, "KES/0")
-        town.document(daily.PAGE.name, "KES/0", spoil(page))
+        before, page = await balances_after(1), jobs.PAGE.read(store, "KES/0")
+        town.document(jobs.PAGE.name, "KES/0", spoil(page))
         during = await balances_after(3)
         assert before[:2] == during[:2] < during[2:]
         assert bank.daily.job.described().set_aside == ["page KES/0"]
-        town.document(daily.PAGE.name, "KES/0", daily.PAGE.encode(page))
+        town.document(jobs.PAGE.name, "KES/0", jobs.PAGE.encode(page))
         assert await balances_after(0) == during
         clock.now += SET_ASIDE_S
         assert await balances_after(0) == during[2:] * 2
@@ -164,7 +164,7 @@ async def test_accounts_that_open_during_the_scan_do_not_spoil_a_page(tmp_path, 
         await bank.daily.look()
         bank.go_to(bank.today + 2)
         await bank.daily.look()
-        assert (bank.daily.job.failures, len(daily.PAGE.read(store, "KES/0").accounts)) == (0, 2)
+        assert (bank.daily.job.failures, len(jobs.PAGE.read(store, "KES/0").accounts)) == (0, 2)
 
 
 async def test_item_that_keeps_failing_repeats_only_its_first_day_and_a_pause_ends_the_run(node, clock):
@@ -184,13 +184,13 @@ async def test_item_that_keeps_failing_repeats_only_its_first_day_and_a_pause_en
 
 
 async def test_unreadable_partner_payment_delays_no_other(node, monkeypatch, clock):
-    def standing_of(store, payment, read=states.standing_of):
+    def standing_of(store, payment, read=outgoing.standing_of):
         if payment.payment_id in unreadable:
             raise ValueError
         return read(store, payment)
 
     exchange, unreadable = Exchange(node), {1}
-    monkeypatch.setattr(states, "standing_of", standing_of)
+    monkeypatch.setattr(outgoing, "standing_of", standing_of)
     for number in (1, 2):
         await exchange.buy(number)
     assert await exchange.claim() == [(2, SEND)]
@@ -232,7 +232,7 @@ async def test_paused_partner_payments_book_a_resolution_but_do_not_time_out(nod
 
 async def test_debts_are_charged_and_repaid_across_pages_of_the_index(tmp_path, monkeypatch):
     monkeypatch.setattr("node.service.accounts.sub_accounts.SCANNED_MAX", 4)
-    monkeypatch.setattr("node.products.overdraft.collecting.ACCOUNTS_IN_LOOK_MAX", 1)
+    monkeypatch.setattr("node.products.overdraft.jobs.ACCOUNTS_IN_LOOK_MAX", 1)
     lending = Lending.begin(tmp_path)
     with closing(lending.bank):
         debtors = [await lending.borrower() for _ in range(5)]

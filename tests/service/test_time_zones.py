@@ -10,7 +10,7 @@ from kibubu.raft.v1 import raft_pb2
 from fraud.ledger.replay import Replay
 from kibubu_client.country_clock import home_clock
 from node.payments.tariffs import DatedTariffs
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 from node.storage.books.ledger_db import ForeignDataError
 from tests.cluster.test_two_countries import HOUR, TIER, Country, Night, open_accounts, tariffs_of
 from tests.fraud.ledger.test_replay import entries, facts_of

@@ -6,14 +6,14 @@ from itertools import product
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from cluster.setup.system_accounts import TIERS_FILE
+from cluster.setup.initial_data import TIERS_FILE
 from node.ledger import ruleset
 from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.rows import Rows
 from node.ledger.statuses import CommandStatus, TransferCode
 from node.payments.plan import Leg, pack_chain
-from node.products.overdraft.collecting import Collector
+from node.products.overdraft.jobs import Collector
 from node.service.accounts.sub_accounts import SubAccounts, opening, owner_of
 from tests.service.one_node import OneNode, raw
 from tests.service.products.overdraft.lending import Lending

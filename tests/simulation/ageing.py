@@ -7,10 +7,10 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from node.storage.disk.folder import Folder
+from node.storage.disk.files import Folder
 from node.storage.journal.groups import BLOCK, Group
 from node.storage.journal.identity import IDENTITY
-from node.storage.journal.segment_scan import walk
+from node.storage.journal.segment_reads import walk
 from node.storage.journal.segments import name_of, segments_in
 
 if TYPE_CHECKING:

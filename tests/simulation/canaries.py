@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from node.consensus import appending, follower
+from node.consensus import follower
 from node.consensus.clocks import Clocks
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import SafeRaft
@@ -19,11 +19,11 @@ from node.consensus.engine import RaftEngine
 from node.consensus.interfaces import RaftLog as RaftLogSeam
 from node.consensus.leader import Leader
 from node.consensus.messages import Append, AppendReply, Vote
-from node.ledger import retries, ruleset, usage
+from node.ledger import ruleset, tables, usage
 from node.ledger.state import LedgerState
 from node.ledger.tiers import Tiers
 from node.service.rpc.admission import Admission
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.scrub import Scrubber
@@ -97,7 +97,7 @@ def _commit_to_last_index(commit_index: int, match_index: int, last_index: int) 
     return min(commit_index, last_index)
 
 
-_append_entries = appending.append_entries
+_append_entries = follower.append_entries
 
 
 def _acknowledge_to_last_index(log: RaftLogSeam, message: Append, commit_index: int) -> tuple[bool, int]:
@@ -249,7 +249,7 @@ CORES: dict[str, type[SafeRaft]] = {
     "keeps_old_proofs": KeepsOldProofs,
 }
 PATCHES: dict[str, Patch] = {
-    "truncate_always": _patched(appending, "first_new", _always_truncate),
+    "truncate_always": _patched(follower, "first_new", _always_truncate),
     "commit_to_last_index": _patched(follower, "verified_commit", _commit_to_last_index),
     "acknowledgement_to_last_index": _patched(follower, "append_entries", _acknowledge_to_last_index),
     "vote_not_durable": _patched(RaftLog, "_state", _forget_vote),
@@ -268,7 +268,7 @@ PATCHES: dict[str, Patch] = {
     "checkpoint_without_pending": _patched(LedgerDb, "write", _write_without_pending),
     "checkpoint_without_a_row": _patched(LedgerDb, "write", _write_without_rows),
     "day_limits_not_judged": _patched(Tiers, "_rows", _rows_without_day_limits),
-    "held_is_another_content": _patched(retries, "is_same", _same_bytes),
+    "held_is_another_content": _patched(tables, "is_same", _same_bytes),
     "snapshot_drops_suffix": _patched(RaftLog, "install", _install_without_suffix),
     "scrubber_never_looks": _patched(Scrubber, "_pass", lambda scrubber: iter(())),
     "older_running_copy_accepted": _patched(Member, "is_outdated", _only_lives_count),

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.consensus.interfaces import SpaceLevel
-from node.storage.disk.folder import Folder
+from node.storage.disk.files import Folder
 from tests.simulation.files import HostFolder, MemoryFolder, SimFolder
 
 Change = tuple[Any, Any, Any]  # (place, key, value): place.restore(key, value) takes it back

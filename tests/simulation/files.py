@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from node.storage.disk.folder import Bytes, File, Folder, content_of
+from node.storage.disk.files import Bytes, File, Folder, content_of
 from node.storage.journal.identity import NOTE
-from node.storage.journal.spares import PREFIX
+from node.storage.journal.segments import SPARE_PREFIX
 
 if TYPE_CHECKING:
     from tests.simulation.disk import Change, SimDisk, Undo
@@ -128,7 +128,7 @@ class SimFolder:
 
 
 class HostFolder:
-    """Implements node.storage.disk.folder.Folder for one process."""
+    """Implements node.storage.disk.files.Folder for one process."""
 
     def __init__(self, folder: SimFolder, host: Any) -> None:
         self._folder, self._host = folder, host
@@ -161,7 +161,7 @@ class HostFolder:
         self._folder.names_unsynced.append(go_back)
         if new_name.endswith(_SEGMENT):
             self._host.touching("journal.segment.begun")
-        elif new_name.startswith(PREFIX):
+        elif new_name.startswith(SPARE_PREFIX):
             self._host.touching("journal.segment.recycled" if name.endswith(_SEGMENT) else "journal.spare.made")
 
     def remove(self, name: str) -> None:
@@ -185,11 +185,11 @@ class HostFolder:
 
 
 class HostFile:
-    """Implements node.storage.disk.folder.File. Of the journal, only segments are synced; a note never is."""
+    """Implements node.storage.disk.files.File. Of the journal, only segments are synced; a note never is."""
 
     def __init__(self, folder: SimFolder, name: str, inner: File, host: Any) -> None:
         self._folder, self._name, self._inner, self._host = folder, name, inner, host
-        is_segment = name.endswith(_SEGMENT) or name.startswith((PREFIX, _MAKING))
+        is_segment = name.endswith(_SEGMENT) or name.startswith((SPARE_PREFIX, _MAKING))
         self._is_synced = is_segment or folder.name != JOURNAL
         self.read, self.close = inner.read, inner.close
 

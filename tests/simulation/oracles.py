@@ -7,8 +7,8 @@ from typing import Any
 from node.consensus.contract import EngineStatus, LogEntry
 from node.ledger.entry import decode_entry
 from node.ledger.generation import may_follow
-from node.storage.books.customer_keys import split_keys
 from node.storage.books.ledger_store import EntryResult, LedgerStore
+from node.storage.books.personal_data import split_keys
 from tests.simulation.book import Book
 from tests.simulation.clock import EPOCH_NS
 from tests.simulation.requests import Record, Reply, replies_of

@@ -19,8 +19,8 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from kibubu_shared.admin.reconciliation.statement import Line
 from node.ledger.records import TransferFlag
-from node.products.rails.states import PROGRESS
-from node.products.rails.take_backs import REVIEW
+from node.products.rails.records.incoming import REVIEW
+from node.products.rails.records.outgoing import PROGRESS
 from tests.service.one_node import raw
 from tests.service.products.rails.finance import DAY_S, Finance
 from tests.service.products.rails.hub import BANK

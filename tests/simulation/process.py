@@ -22,11 +22,10 @@ from node.ledger.columns import AccountKind
 from node.service import background
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.config import NodeConfig
-from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.errors import ServiceError
-from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import NodeMetrics
+from node.service.rpc.raft_waits import AppliedSignal, transfer_leadership
 from node.service.settings.tariffs import TariffsInForce
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.scrub import Scrubber

@@ -11,7 +11,7 @@ from typing import Any
 
 import lmdb
 
-from node.storage.disk.folder import Folder, SystemFolder
+from node.storage.disk.files import Folder, SystemFolder
 from tests.simulation.disk import Contents, SimDisk, Undo
 
 MAP_BYTES = 64 << 20

@@ -14,7 +14,7 @@ from multiprocessing import get_context
 from pathlib import Path
 from unittest import mock
 
-from node.products.savings import daily
+from node.products.savings import jobs
 from node.service import sources
 from node.storage.books import row_sums
 from tests.simulation.canaries import switched_on
@@ -99,7 +99,7 @@ def run_plan(plan: Plan, canary: str = "", *, keep_trace: bool = False, disk_fol
             with (
                 _logged_errors(world.oracles.violation),
                 mock.patch.object(sources, "in_use", world.sources()),
-                mock.patch.object(daily, "PAGE_ACCOUNTS", SAVINGS_PAGE_ACCOUNTS),
+                mock.patch.object(jobs, "PAGE_ACCOUNTS", SAVINGS_PAGE_ACCOUNTS),
                 mock.patch.object(row_sums, "SLICE_ACCOUNTS", 8),  # so that payments overtake the closing of a day
             ):
                 world.run()

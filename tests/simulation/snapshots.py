@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from node.consensus.interfaces import SnapshotInfo
 from node.storage.books.ledger_db import adopt_copy
-from node.storage.disk.folder import content_of
+from node.storage.disk.files import content_of
 from node.storage.incoming import DATA, forget, unchecked
 from node.storage.journal.raft_log import RaftLog
 from node.storage.snapshot_files import SnapshotFiles

@@ -12,7 +12,7 @@ from typing import Any
 import lmdb
 import pytest
 
-from node.storage.disk.folder import File, Folder, SystemFolder
+from node.storage.disk.files import File, Folder, SystemFolder
 from tests.simulation.disk import DiskFailedError, SimDisk
 from tests.simulation.plan import make_plan
 from tests.simulation.points import PowerCutError

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from node.products.rails import booking, differences, settling
+from node.products.rails.rules import booking, books, settling
 from tests.simulation.partner_books import run_seed
 
 
@@ -20,7 +20,7 @@ async def test_books_differ_only_by_the_open_items(seeds):
     ("module", "name", "result", "message"),
     [
         (settling, "stop_repeat", False, "twice"),
-        (differences, "lost_days", (), "twice"),
+        (books, "lost_days", (), "twice"),
         (booking, "refunded_by", None, "open items"),
         (settling, "_move", None, "open items"),
     ],

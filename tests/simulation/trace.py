@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
-from node.consensus.frames import decode
-from node.consensus.messages import Append, SnapshotChunk
+from node.consensus.messages import Append, SnapshotChunk, decode
 from tests.simulation.clock import Timeline
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.consensus import frames
+from node.consensus import messages
 from node.consensus.contract import EngineStatus, LogEntry, ProposalCallback, ReadCallback
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
@@ -20,20 +20,20 @@ if TYPE_CHECKING:
 
 SEGMENT_BYTES = 64 << 10  # small, so that they are begun and recycled all the time
 _KINDS = {
-    frames._REQUEST_VOTE: "request_vote",
-    frames._VOTE: "vote",
-    frames._TERM_HINT: "term_hint",
-    frames._APPEND: "append",
-    frames._APPEND_REPLY: "append_reply",
-    frames._PRE_VOTE: "pre_vote",
-    frames._PRE_VOTE_GRANT: "pre_vote_grant",
-    frames._TIMEOUT_NOW: "timeout_now",
-    frames._PROMOTE: "promote",
-    frames._SNAPSHOT_OFFER: "snapshot_offer",
-    frames._SNAPSHOT_REQUEST: "snapshot_request",
-    frames._SNAPSHOT_CHUNK: "snapshot_chunk",
-    frames._SYNCS: "syncs",
-    frames._WALL_CLOCK: "wall_clock",
+    messages._REQUEST_VOTE: "request_vote",
+    messages._VOTE: "vote",
+    messages._TERM_HINT: "term_hint",
+    messages._APPEND: "append",
+    messages._APPEND_REPLY: "append_reply",
+    messages._PRE_VOTE: "pre_vote",
+    messages._PRE_VOTE_GRANT: "pre_vote_grant",
+    messages._TIMEOUT_NOW: "timeout_now",
+    messages._PROMOTE: "promote",
+    messages._SNAPSHOT_OFFER: "snapshot_offer",
+    messages._SNAPSHOT_REQUEST: "snapshot_request",
+    messages._SNAPSHOT_CHUNK: "snapshot_chunk",
+    messages._SYNCS: "syncs",
+    messages._WALL_CLOCK: "wall_clock",
 }
 
 
@@ -83,7 +83,7 @@ class SimTransport:
     def send(self, peer_id: str, frame: bytes) -> bool:
         process = self._process
         kind = _KINDS.get(frame[0], "")
-        if kind == "append" and len(frame) == frames._APPEND_FORM.size:
+        if kind == "append" and len(frame) == messages._APPEND_FORM.size:
             kind = "heartbeat"
         if kind:
             process.reach(f"send.{kind}.before")

@@ -18,13 +18,13 @@ import psutil
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_shared.process.memory import keep_memory
-from kibubu_shared.process.small_calls import freeze_startup_objects
+from kibubu_shared.process.tuning import freeze_startup_objects
 from node.consensus.contract import LogEntry
 from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
-from node.storage.books.row_bound import HELD_PERCENT
+from node.storage.books.row_chunks import HELD_PERCENT
 from node.warm_up import warm_up
 from tests.ledger.building import KES, START_NS
 

@@ -16,7 +16,7 @@ from node.storage.archive.copies import unpack_archive
 from node.storage.backup import restore, take
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.data_folder import NEW_CLUSTER, RESTORING, open_data_folder
-from node.storage.ledger_end import LedgerEnd, write_mark
+from node.storage.manifest import LedgerEnd, write_mark
 from node.storage.snapshot_files import SnapshotFiles, install_if_marked
 from tests.service.one_node import OneNode
 from tests.storage.archive.moved import move, three_days

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from node.storage.disk.folder import content_of
+from node.storage.disk.files import content_of
 from node.storage.disk.host import Host
 from node.storage.incoming import DATA
 from node.storage.journal.raft_log import RaftLog

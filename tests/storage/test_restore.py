@@ -18,7 +18,7 @@ from node.ledger.generation import POSITIONS_PER_S, Generation, entry_of, parse_
 from node.storage.backup import restore, take
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
-from node.storage.ledger_end import LedgerEnd
+from node.storage.manifest import LedgerEnd
 from node.storage.snapshot_files import SnapshotError
 from tests.service.one_node import START_NS
 from tests.storage.kept import Kept, config

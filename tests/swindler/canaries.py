@@ -11,8 +11,8 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms
-from node.products.standing_orders import schedule
-from node.products.standing_orders.run import OrderRun
+from node.products.standing_orders import rules
+from node.products.standing_orders.jobs import OrderRun
 from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
 from tests.swindler import country
@@ -63,7 +63,7 @@ def any_pin_is_answered() -> Iterator[None]:
 @contextmanager
 def cancelled_orders_pay() -> Iterator[None]:
     """The daily run ignores pauses and cancellations."""
-    with mock.patch.object(OrderRun, "_is_due", lambda run, stored, day: schedule.is_due(stored.terms, day)):
+    with mock.patch.object(OrderRun, "_is_due", lambda run, stored, day: rules.is_due(stored.terms, day)):
         yield
 
 

@@ -22,7 +22,7 @@ from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from node.outputs.feed.events import FeedReader
-from node.products.standing_orders.run import OrderRun
+from node.products.standing_orders.jobs import OrderRun
 from node.service.accounts.sub_accounts import SubAccounts
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import EntryResult

@@ -12,8 +12,8 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 from kibubu.standing_orders.v1.standing_orders_pb2_grpc import add_StandingOrdersServiceServicer_to_server
 
 from kibubu_client.country_clock import HOME
-from node.products.standing_orders import instalments
-from node.products.standing_orders.store import OrderStore
+from node.products.standing_orders import orders
+from node.products.standing_orders.records import OrderStore
 from node.service.payments.stored import StoredPayments
 from tests.service.one_node import PIN, raw
 from tests.service.operations.shop import Context
@@ -102,7 +102,7 @@ class Ordering(Paying):
     def _note_instalments(self) -> None:
         view, today, made = self.leader.view, self._today, []
         for order in self.orders:
-            number = instalments.payment_id(order.stored, today)
+            number = orders.payment_id(order.stored, today)
             stored, is_due = view.past.payment(number), 0 < order.pays_from_day <= today <= order.stored.terms.last_day
             if is_due != (stored is not None):
                 words = "a due instalment is missing" if is_due else "an instalment that is not due is attempted"

@@ -16,7 +16,7 @@ from babel.messages.pofile import read_po, write_po
 import console
 from console import languages as console_languages
 from fraud import words as fraud_words
-from kibubu_shared.admin.reports.customer_statement import wording
+from kibubu_shared.admin.reports import customer_statement
 from ussd_edge import menu, sms
 from ussd_edge.catalogues import FOLDER, MENU_DOMAIN, SMS_DOMAIN, SOURCE_LANGUAGE, STATEMENT_DOMAIN
 from ussd_edge.menu.texts import LANGUAGES
@@ -50,10 +50,10 @@ def extracted(language: str, domain: str = MENU_DOMAIN) -> Catalog:
                 catalogue.add(message)
     elif domain == STATEMENT_DOMAIN:
         import node.installed  # noqa: F401 - It adds the products' texts.
-        from node.service.statements.lines import _OF_TRANSFER, TRANSFER_WORDS, WORDS
+        from node.service.statements.customer_statements import _OF_TRANSFER, TRANSFER_WORDS, WORDS
 
-        found = extract_from_dir(Path(wording.__file__).parent, keywords={"_": None})
-        for message in chain(wording.LABELS, _OF_TRANSFER, *WORDS.values(), *TRANSFER_WORDS.values()):
+        found = extract_from_dir(Path(customer_statement.__file__).parent, keywords={"_": None})
+        for message in chain(customer_statement.LABELS, _OF_TRANSFER, *WORDS.values(), *TRANSFER_WORDS.values()):
             catalogue.add(message)
     else:
         found = extract_from_dir(PACKAGES[domain], keywords=KEYWORDS)

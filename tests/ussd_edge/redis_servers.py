@@ -18,8 +18,7 @@ import pytest
 import redis
 
 from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
-from ussd_edge.redis_servers import Replication
-from ussd_edge.redis_store import RedisStore
+from ussd_edge.redis_store import RedisStore, Replication
 
 HOST = "127.0.0.1"
 _REPLICATING = ("repl-diskless-sync no",)  # which would wait for further replicas

@@ -16,7 +16,7 @@ from ussd_edge.config import load_config
 from ussd_edge.guard import Access
 from ussd_edge.limits import ANSWER_MS_MAX
 from ussd_edge.menu.layouts import RELEASED
-from ussd_edge.redis_servers import Replication
+from ussd_edge.redis_store import Replication
 
 GOOD = """
 nodes = ["127.0.0.1:1", "127.0.0.1:2"]

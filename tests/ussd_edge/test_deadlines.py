@@ -191,7 +191,7 @@ async def test_a_store_that_is_stuck_once_it_is_paid(node: Node, edge, store, hu
 async def test_a_retry_that_times_out_in_the_store_does_not_deny_the_payment(node: Node, edge) -> None:
     phone = AfricasTalking()
     await phone.journey(edge, *SEND, PIN)
-    with patch("ussd_edge.shown_screens.ShownScreens.offer", side_effect=TimeoutError):
+    with patch("ussd_edge.session_memory.ShownScreens.offer", side_effect=TimeoutError):
         assert (await phone.send(edge, phone.sent[-1])).text == texts.BROKEN
     assert len(node.paid) == 1
 

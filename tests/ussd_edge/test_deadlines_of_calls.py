@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from ussd_edge.deadlines import Deadlines
+from ussd_edge.ledger import Deadlines
 
 
 async def test_an_overdue_call_is_cancelled_and_the_task_goes_on():

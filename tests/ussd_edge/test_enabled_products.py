@@ -10,14 +10,14 @@ from types import SimpleNamespace
 import pytest
 import tomli_w
 
-from cluster.profile.products import PRODUCTS, check_products, for_products
+from cluster.profile.reading import PRODUCTS, check_products, for_products
 from kibubu_shared.process.config import ConfigError
 from node.ledger.columns import AccountKind
 from node.payments.tariffs import DatedTariffs, parse_tariff
 from node.products.overdraft import terms as overdraft
-from node.products.overdraft.customers import LIMIT, Limit
+from node.products.overdraft.records import LIMIT, Limit
 from node.products.savings import terms as savings
-from node.products.standing_orders.settings import SETTINGS
+from node.products.standing_orders.terms import SETTINGS
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import Leader
 from tests.service.one_node import PIN

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.profile.products import PRODUCTS, TARIFF_TABLES
+from cluster.profile.reading import PRODUCTS, TARIFF_TABLES
 from kibubu_shared.process.config import ConfigError
 from tests.service.one_node import PIN
 from tests.ussd_edge.catalogue_sources import CATALOGUES, stored
@@ -24,10 +24,10 @@ from ussd_edge.catalogues import load_words
 from ussd_edge.menu import journeys, texts
 from ussd_edge.menu.answers import Answer, Institution, Profile, Rails
 from ussd_edge.menu.asks import AskProfile, AskRails
+from ussd_edge.menu.journeys import Journey
 from ussd_edge.menu.layouts import CLASSIC, RELEASED, with_all_below
 from ussd_edge.menu.session import run_menu
 from ussd_edge.menu.state import Phone
-from ussd_edge.menu.tree import Journey
 from ussd_edge.menu_config import check_menu
 from ussd_edge.sms.config import load_config
 from ussd_edge.sms.formatting import SmsFormatters, Style

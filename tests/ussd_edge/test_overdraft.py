@@ -12,8 +12,8 @@ from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.rails.v1.rails_pb2 import ListInstitutionsResponse
 
 from node.ledger.columns import AccountKind
-from node.products.overdraft.collecting import Collector
-from node.products.overdraft.customers import LIMIT, Limit
+from node.products.overdraft.jobs import Collector
+from node.products.overdraft.records import LIMIT, Limit
 from node.products.overdraft.terms import TERMS
 from tests.service.one_node import PIN, START_NS
 from tests.service.products.overdraft.lending import terms_for

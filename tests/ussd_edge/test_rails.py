@@ -25,7 +25,7 @@ from ussd_edge.catalogues import load_words
 from ussd_edge.menu.answers import Answer, Institution, Rails
 from ussd_edge.menu.asks import AskProfile, AskRails
 from ussd_edge.menu.layouts import RELEASED
-from ussd_edge.menu.outgoing_texts import partner_name
+from ussd_edge.menu.payment_texts import partner_name
 from ussd_edge.menu.session import run_menu
 from ussd_edge.menu.state import Phone
 from ussd_edge.menu.texts import LANGUAGES

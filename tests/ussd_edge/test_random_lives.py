@@ -17,17 +17,14 @@ from tests.service.one_node import PIN
 from tests.ussd_edge.phone import KES
 from tests.ussd_edge.town import Town
 from ussd_edge.catalogues import load_words
-from ussd_edge.deadlines import Deadlines
-from ussd_edge.ledger import LedgerAnswers
-from ussd_edge.ledger.institutions import InstitutionCache
-from ussd_edge.ledger.phone_reader import PhoneReader
+from ussd_edge.ledger import Deadlines, LedgerAnswers
+from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
 from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import run_menu
 from ussd_edge.menu.state import Phone
-from ussd_edge.records import records_in
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 from ussd_edge.sessions import Origin, Sealer
-from ussd_edge.store import EmbeddedStore
+from ussd_edge.store import EmbeddedStore, records_in
 
 WORDS_OF = load_words(KES)
 CUSTOMER, AGENT, SHOP = "254712000001", "254711000001", "254711000009"

@@ -71,7 +71,7 @@ def pair(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Pair]:
 @pytest.fixture
 async def edges(pair: Pair, node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Edges]:
     monkeypatch.setattr("ussd_edge.redis_store.STORE_CALL_S_MAX", 30)  # a busy machine is no fault of Redis
-    monkeypatch.setattr("ussd_edge.redis_servers.SENTINEL_ANSWER_S_MAX", 0)  # people are slower than tests
+    monkeypatch.setattr("ussd_edge.redis_store.SENTINEL_ANSWER_S_MAX", 0)  # people are slower than tests
     patient, clock = dict.fromkeys(OPEN, GatewaySettings(answer_ms_max=ANSWER_MS_MOST)), Clock()
     async with (
         running_edge(tmp_path, node, store=pair.store, gateways=patient, clock_ms=lambda: clock.now_ms) as (_, first),

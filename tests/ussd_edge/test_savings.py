@@ -9,13 +9,13 @@ from kibubu_client.country_clock import HOME
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountFlag
 from node.outputs.feed.events import FeedReader
-from node.products.savings.daily import daily_run
+from node.products.savings.jobs import daily_run
 from tests.service.one_node import PIN
 from tests.service.products.savings.bank import offer
 from tests.ussd_edge.sms.events import STYLE, WORDS_OF
 from tests.ussd_edge.wires import AfricasTalking, Arkesel
 from ussd_edge.catalogues import load_words
-from ussd_edge.menu.savings import _balances
+from ussd_edge.menu.save_and_borrow import _balances
 from ussd_edge.sms.formatting import SmsFormatters
 from ussd_edge.sms.messages import messages_of
 

@@ -13,10 +13,9 @@ import pytest
 from tests.ussd_edge.edge import PIN, Clock, Node, SharedStore, running_edge, running_node
 from tests.ussd_edge.wires import WHOLE_PATH, WIRES, AfricasTalking, Hubtel, Wire, replay
 from ussd_edge.menu import texts
-from ussd_edge.records import records_in
+from ussd_edge.session_memory import ShownQuote, ShownScreens
 from ussd_edge.sessions import Origin, Sealer
-from ussd_edge.shown_screens import ShownQuote, ShownScreens
-from ussd_edge.store import EmbeddedStore, StoreDownError
+from ussd_edge.store import EmbeddedStore, StoreDownError, records_in
 
 NAKATO = "+256772000001"
 NewWire = Callable[..., Wire]

@@ -8,8 +8,7 @@ from tests.ussd_edge.phone import ENGLISH
 from ussd_edge.limits import STORE_LOSS_RECAPS_PER_S_MAX
 from ussd_edge.menu import resuming
 from ussd_edge.menu.answers import Answer, ListItem
-from ussd_edge.store import EmbeddedStore
-from ussd_edge.store_loss import StoreLossDetector
+from ussd_edge.store import EmbeddedStore, StoreLossDetector
 
 
 async def test_one_phone_more_gets_the_plain_menu() -> None:

@@ -24,7 +24,7 @@ from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View, pages
 from ussd_edge.septets import length
 from ussd_edge.sms.formatting import MPESA, Style
-from ussd_edge.sms.parties import SENTENCES
+from ussd_edge.sms.sentences import SENTENCES
 
 MOST = tuple((letter * 20, 11_111_111_11) for letter in "VWXYZ")
 

@@ -18,7 +18,7 @@ from kibubu_client import KibubuError
 from kibubu_client.errors import OlderReleaseError
 from kibubu_client.screen_reads import answers_in
 from node.payments.pin import verifier
-from node.products.customers.servicer import CustomersServicer
+from node.products.customers.servicer.customers import CustomersServicer
 from node.products.fraud_reports.servicer import FraudReportsServicer
 from node.products.mandates.servicer import ConsentsServicer
 from node.products.overdraft.servicer import OverdraftServicer
@@ -27,13 +27,13 @@ from node.products.savings.servicer import SavingsServicer
 from node.products.standing_orders.servicer import StandingOrdersServicer
 from node.service.api_keys.keys import Keys
 from node.service.operations.operations import Operations
-from node.service.payments.stop_window_job import StopWindowJob
+from node.service.payments.stops import StopWindowJob
 from node.service.product import NodeParts
 from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.payments import PaymentsServicer
-from node.servicers.screens.servicer import ScreenReadsServicer
+from node.servicers.screens import ScreenReadsServicer
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, PIN_KEY, OneNode
 from tests.service.products.rails.partner import Partner

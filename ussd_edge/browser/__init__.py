@@ -11,8 +11,8 @@ from pathlib import Path
 from urllib.parse import parse_qs
 
 from kibubu_client.operator import current_operator
+from ussd_edge.menu.journeys import Journey
 from ussd_edge.menu.layouts import ITEMS, Layout
-from ussd_edge.menu.tree import Journey
 from ussd_edge.sms.gateways.file_sink import newest_for
 
 PATH = "/phone"

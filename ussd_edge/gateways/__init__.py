@@ -1,10 +1,21 @@
-"""This package implements the wire formats of USSD gateways, one module for each."""
+"""This package implements the wire formats of USSD gateways."""
 
 from __future__ import annotations
 
-from ussd_edge.gateways import africastalking, airtel, arkesel, hubtel, infobip, korba, mtn, nalo, safaricom, smpp
+from ussd_edge.gateways import africastalking, aggregators, mobile_networks, smpp
 
 GATEWAYS = {
-    module.GATEWAY.name: module.GATEWAY
-    for module in (africastalking, safaricom, hubtel, arkesel, nalo, mtn, infobip, airtel, korba, smpp)
+    gateway.name: gateway
+    for gateway in (
+        africastalking.GATEWAY,
+        mobile_networks.SAFARICOM,
+        aggregators.HUBTEL,
+        aggregators.ARKESEL,
+        aggregators.NALO,
+        mobile_networks.MTN,
+        aggregators.INFOBIP,
+        mobile_networks.AIRTEL,
+        aggregators.KORBA,
+        smpp.GATEWAY,
+    )
 }

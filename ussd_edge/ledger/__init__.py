@@ -1,16 +1,18 @@
-"""This package sends the menu's queries to the ledger, with IDs that stay the same when a gateway retries."""
+"""This package sends the menu's queries to the ledger, with IDs that stay the same when a gateway retries.
+
+One timer cancels all ledger calls at their deadlines.
+"""
 
 from __future__ import annotations
 
-from typing import Any, get_args
+import asyncio
+from collections.abc import Awaitable
+from typing import Any, TypeVar, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
-from ussd_edge.deadlines import Deadlines
-from ussd_edge.dropped_sessions import DroppedSessions
-from ussd_edge.ledger import account, consents, customers, overdraft, savings, standing_orders
-from ussd_edge.ledger.institutions import InstitutionCache
+from ussd_edge.ledger import account, products
+from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
 from ussd_edge.ledger.payments import PaymentAnswers
-from ussd_edge.ledger.phone_reader import PhoneReader
 from ussd_edge.limits import HINT_DEADLINE_S
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer
 from ussd_edge.menu.asks import (
@@ -44,10 +46,52 @@ from ussd_edge.menu.asks import (
     Result,
 )
 from ussd_edge.menu.orders import Kind
-from ussd_edge.records import Records
+from ussd_edge.session_memory import DroppedSessions, ShownScreens
 from ussd_edge.sessions import Origin
-from ussd_edge.shown_screens import ShownScreens
 from ussd_edge.step_ids import StepIds
+from ussd_edge.store import Records
+
+# This part cancels ledger calls at their deadlines, with one timer for all of them.
+#
+# asyncio.timeout() sets and cancels a timer for each call, which costs more than building a screen.
+
+CallResult = TypeVar("Result")
+CHECK_EVERY_S = 0.02  # so a call may end this much later than its deadline
+
+
+class Deadlines:
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self._due_s: dict[asyncio.Task[Any] | None, float] = {}
+        self._is_checking = False
+
+    async def wait(self, call: Awaitable[CallResult], until_s: float) -> CallResult:
+        """Return the call's result, or cancel it and raise TimeoutError at `until_s`, a time of the loop's clock. A
+        task can wait for only one call at a time."""
+        task = asyncio.current_task(self.loop)
+        self._due_s[task] = until_s
+        if not self._is_checking:
+            self._is_checking = True
+            self.loop.call_later(CHECK_EVERY_S, self._cancel_overdue)
+        try:
+            return await call
+        except asyncio.CancelledError:
+            if task is not None and task not in self._due_s and task.cancelling() == 1:
+                raise TimeoutError from None
+            raise
+        finally:
+            if self._due_s.pop(task, None) is None and task is not None:
+                task.uncancel()
+
+    def _cancel_overdue(self) -> None:
+        now_s = self.loop.time()
+        for task in [task for task, due_s in self._due_s.items() if due_s <= now_s and task is not None]:
+            del self._due_s[task]
+            task.cancel()
+        self._is_checking = bool(self._due_s)
+        if self._is_checking:
+            self.loop.call_later(CHECK_EVERY_S, self._cancel_overdue)
+
 
 _HABITS_OF_SEND = AskPastPayees(Kind.SEND_MONEY)
 # Sets of classes, because isinstance() with a union tries each member in turn.
@@ -152,16 +196,16 @@ class LedgerAnswers:
         ):  # fmt: skip
             ids.is_number_reused = await self._shown.is_number_reused()
         if isinstance(ask, AskOfSavings):
-            return await savings.answer(holder, ids, ask)
+            return await products.answer_savings(holder, ids, ask)
         if isinstance(ask, AskOfAccount):
-            return await account.answer(holder, ids, ask)
+            return await account.answer_account(holder, ids, ask)
         if isinstance(ask, AskOfStandingOrder):
             ids.is_number_reused = await self._shown.is_number_reused()
-            return await standing_orders.answer(holder, ids, ask)
+            return await products.answer_standing_order(holder, ids, ask)
         if isinstance(ask, AskOverdraftTerms):
-            return await overdraft.terms(holder)
+            return await products.overdraft_terms(holder)
         if isinstance(ask, AskOverdraft):
-            return await overdraft.answer(holder, ids, ask)
+            return await products.answer_overdraft(holder, ids, ask)
         if isinstance(ask, AskOfConsent):
-            return await consents.answer(holder, ids, ask)
-        return await customers.answer(holder, ids, ask)
+            return await products.answer_consent(holder, ids, ask)
+        return await account.answer_customer(holder, ids, ask)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kibubu_client.taxes import taxes_of
 from kibubu_shared.process.payment_tracing import ERROR, TRACER
-from ussd_edge.ledger.phone_reader import PhoneReader
+from ussd_edge.ledger.caches import PhoneReader
 from ussd_edge.menu.answers import (
     NOT_DELIVERED,
     NOT_MADE,
@@ -35,7 +35,7 @@ from ussd_edge.menu.asks import (
     AskStoppable,
 )
 from ussd_edge.menu.orders import OUTGOING, Kind, Order
-from ussd_edge.shown_screens import ShownQuote, ShownScreens
+from ussd_edge.session_memory import ShownQuote, ShownScreens
 from ussd_edge.step_ids import StepIds, what_of
 
 RECEIPT_CHARACTERS = 10

@@ -1,16 +1,46 @@
-"""This module defines the input fields of the menu, each with its prompt, validation and error message."""
+"""This module defines the input fields of the menu, each with its prompt, validation and error message.
+
+It also maps foreign phone numbers to their country's currency and default language.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import lru_cache
 
 from kibubu_client import phones
 from kibubu_client.amounts import typed_minor
 from kibubu_client.currencies import Currency
-from ussd_edge.menu import abroad, texts
+from kibubu_client.operator import current_operator, depends_on_operator
+from ussd_edge.menu import texts
 from ussd_edge.menu.texts import LANGUAGES, N_
+
+_PAID_IN_DOLLARS = "ZW"
+LANGUAGE_OF = {"KE": "en", "UG": "en", "TZ": "sw", "NG": "en", "ZA": "en", "US": "en", "ZW": "en"}
+
+
+@depends_on_operator
+@lru_cache(maxsize=4_096)
+def read_number_abroad(text: str, home_currency: str) -> tuple[str, str]:
+    """Return the digits and the currency of a foreign number, such as `+256 772 000 001` or `00256772000001`.
+
+    Both are empty unless the text is a mobile number, with its country code, of a country with another currency.
+    """
+    digits = phones.normalised(text, home_currency)
+    country = phones.country_of(digits)
+    currency = phones.currency_of_country(country)
+    if country == _PAID_IN_DOLLARS != current_operator().country:
+        currency = "USD"
+    names_country = len("".join(filter(str.isdigit, text))) >= len(digits)
+    return ("", "") if currency in ("", home_currency) or not names_country else (digits, currency)
+
+
+def language_of_number(digits: str) -> str:
+    """Return the default language of a number's country, or "" for an unknown country."""
+    return LANGUAGE_OF.get(phones.country_of(digits), "")
+
 
 Accepts = Callable[[str, Currency], bool]
 _ACCOUNT = re.compile("[0-9A-Za-z][0-9A-Za-z-]{4,33}")
@@ -66,7 +96,7 @@ RECEIVER_NUMBER = replace(NUMBER, prompt=N_("Enter the recipient's phone number"
 LOST_NUMBER = replace(NUMBER, prompt=N_("Enter the number of YOUR lost phone"))
 NUMBER_ABROAD = Field(
     N_("Enter number abroad with its country code"),
-    lambda text, home: bool(abroad.read_number(text, home.letters)[0]),
+    lambda text, home: bool(read_number_abroad(text, home.letters)[0]),
     N_("We cannot send to this number or country."),
 )
 TILL = Field(N_("Enter till number"), _or_phone("[0-9]{5,7}"), N_("A till has 5 to 7 digits."))

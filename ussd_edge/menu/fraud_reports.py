@@ -6,7 +6,7 @@ No screen before the PIN depends on the victim's account, so a stranger learns n
 from __future__ import annotations
 
 from kibubu_client import phones
-from ussd_edge.menu import availability, fields, journeys, texts
+from ussd_edge.menu import fields, journeys, menus, texts
 from ussd_edge.menu.answers import UNKNOWN, Answer, ReportResult
 from ussd_edge.menu.asks import Asking, AskProfile, AskRails, AskReportFraud
 from ussd_edge.menu.listings import OR_CHOOSE
@@ -36,7 +36,7 @@ _REASONS = {"too_many_reports": N_("You have made too many reports."), "not_appl
 
 def view(at: MenuState) -> Asking[View]:
     words, field = at.words, at.place.field
-    if at.place.node in availability.unavailable((yield AskRails()).rails):
+    if at.place.node in menus.unavailable_items((yield AskRails()).rails):
         return last_view(refused(words, Answer("tariff_missing")), "tariff_missing")
     if at.place.is_last:
         return (yield from _confirmation(at))
@@ -57,7 +57,7 @@ def choose_own_number(at: MenuState) -> Asking[Mark]:
 
 def after_block(at: MenuState) -> Asking[str]:
     """Return the line that leads from a block to a report, because a block alone recovers nothing."""
-    if journeys.REPORT_FRAUD in availability.unavailable((yield AskRails()).rails):
+    if journeys.REPORT_FRAUD in menus.unavailable_items((yield AskRails()).rails):
         return ""
     key = at.words.layout.keyed(at.words.layout.home)[journeys.REPORT_FRAUD]
     return at.words.say(N_("Money missing? Dial again and enter {key}."), key=key)

@@ -1,20 +1,55 @@
-"""This module defines the journeys of the menu: a few input fields, usually followed by the PIN.
+"""This module defines the menu tree and its journeys: a few input fields, usually followed by the PIN.
 
 layouts.py gives them their keys, and menus.py decides which of them a phone is shown.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 
 from msgspec import Struct
 
+from kibubu_client import phones
 from kibubu_client.amounts import typed_minor
-from ussd_edge.menu import abroad, fields
-from ussd_edge.menu.fields import AMOUNT, NUMBER, Field, payee_of
+from kibubu_client.currencies import Currency
+from ussd_edge.menu import fields, texts
+from ussd_edge.menu.fields import AMOUNT, CHOICE, NUMBER, PIN, Field, payee_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.tree import Caller, Journey, MakeOrder, Menu
+
+
+class Caller(Struct, frozen=True, gc=False):
+    """The calling phone's number, without +, and the currency of this edge."""
+
+    number: str
+    currency: Currency
+
+
+MakeOrder = Callable[[Sequence[str], Caller], Order]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Journey:
+    """A sequence of input fields, followed by the field `last`, which is usually the PIN. `order` builds a payment from
+    the fields. services.py implements the journeys that have no `order`.
+    """
+
+    item: str
+    fields: tuple[Field, ...] = ()
+    order: MakeOrder | None = None
+    last: Field = PIN
+    needs_account: bool = True
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Menu:
+    """A list of items. `title` heads its screen, and `item` is its line in the parent menu."""
+
+    item: str
+    title: str
+    items: tuple[Menu | Journey, ...]
 
 
 def _payee_and_amount(kind: Kind) -> MakeOrder:
@@ -22,7 +57,7 @@ def _payee_and_amount(kind: Kind) -> MakeOrder:
 
 
 def _abroad(given: Sequence[str], who: Caller) -> Order:
-    digits, currency = abroad.read_number(given[0], who.currency.letters)
+    digits, currency = fields.read_number_abroad(given[0], who.currency.letters)
     return Order(Kind.REMITTANCE, digits, typed_minor(given[1], who.currency), to_currency=currency)
 
 
@@ -169,3 +204,75 @@ class Place(Struct, frozen=True, gc=False):
         """Return the payment order, or None if this is not a payment or its fields are incomplete."""
         make = self.node.order if self.is_last and isinstance(self.node, Journey) else None
         return make(self.given, who) if make else None
+
+
+LOCK_DAYS = Field(
+    N_("Enter number of days"), lambda text, _: bool(re.fullmatch("[1-9][0-9]{0,2}", text)), texts.NOT_A_CHOICE
+)
+LOCK_TARGET = replace(AMOUNT, prompt=N_("Enter your target in {currency}"))
+
+
+def _savings_move(kind: Kind) -> MakeOrder:
+    return lambda given, who: Order(kind, "", typed_minor(given[0], who.currency))
+
+
+SAVE = Journey(N_("Save money"), (AMOUNT,), _savings_move(Kind.SAVE))
+WITHDRAW_SAVINGS = Journey(N_("Move to wallet"), (AMOUNT,), _savings_move(Kind.WITHDRAW_SAVINGS))
+SAVINGS_BALANCE = Journey(N_("Check balance"))
+START_LOCK = Journey(N_("Start a lock"), (LOCK_DAYS, LOCK_TARGET))
+ADD_TO_LOCK = Journey(N_("Add money"), (AMOUNT,), _savings_move(Kind.LOCK_SAVINGS))
+UNLOCK_SAVINGS = Journey(N_("Unlock early"))
+SAVINGS_RATES = Journey(N_("Rates"), last=CHOICE)
+DECLINE_INTEREST = Journey(N_("Decline interest"))
+ACCEPT_INTEREST = Journey(N_("Accept interest"))
+OPEN_SAVINGS = Journey(N_("Open savings"))
+
+LOCKED_SAVINGS = Menu(N_("Locked savings"), N_("Locked savings"), (START_LOCK, ADD_TO_LOCK, UNLOCK_SAVINGS))
+INTEREST = Menu(N_("Interest"), N_("Interest"), (SAVINGS_RATES, DECLINE_INTEREST, ACCEPT_INTEREST))
+SAVINGS_MENU = Menu(
+    N_("Savings"), N_("Savings"), (SAVE, WITHDRAW_SAVINGS, SAVINGS_BALANCE, LOCKED_SAVINGS, INTEREST, OPEN_SAVINGS)
+)
+
+
+SHOW_OVERDRAFT = Journey(N_("Limit and debt"))
+OVERDRAFT_OPT_IN = Journey(N_("Opt in"))
+OVERDRAFT_OPT_OUT = Journey(N_("Opt out"))
+OVERDRAFT = Menu(N_("Overdraft"), N_("Overdraft"), (SHOW_OVERDRAFT, OVERDRAFT_OPT_IN, OVERDRAFT_OPT_OUT))
+
+
+FREQUENCY = Field(N_("How often?"), lambda text, _: text in ("1", "2", "3"), texts.NOT_A_CHOICE)
+FIRST_DAY = Field(
+    N_("Enter the day of the first payment, 1 to 31"),
+    lambda text, _: re.fullmatch("0?[1-9]|[12][0-9]|3[01]", text) is not None,
+    N_("A day is a number from 1 to 31."),
+)
+_SCHEDULE = (fields.AMOUNT, FREQUENCY, FIRST_DAY)
+_STANDING_ORDER = replace(fields.CONSENT)
+
+# The fields are copies, because the originals come with lists whose keys lead to a single payment.
+ORDER_TO_PERSON = Journey(N_("New: to a person"), (replace(fields.NUMBER), *_SCHEDULE))
+ORDER_TO_TILL = Journey(N_("New: to a till"), (replace(fields.TILL), *_SCHEDULE))
+ORDER_TO_BILL = Journey(N_("New: to a bill"), (replace(fields.PAYBILL), replace(fields.REFERENCE), *_SCHEDULE))
+ORDER_TO_SAVINGS = Journey(N_("New: to my savings"), _SCHEDULE)
+RESUME_ORDER = Journey(N_("Approve or resume"), (_STANDING_ORDER,))
+PAUSE_ORDER = Journey(N_("Pause"), (_STANDING_ORDER,), last=fields.YES)
+CANCEL_ORDER = Journey(N_("View or cancel"), (_STANDING_ORDER,), last=fields.YES)
+
+STANDING_ORDERS_MENU = Menu(
+    N_("Standing orders"),
+    N_("Standing orders"),
+    (ORDER_TO_PERSON, ORDER_TO_TILL, ORDER_TO_BILL, ORDER_TO_SAVINGS, RESUME_ORDER, PAUSE_ORDER, CANCEL_ORDER),
+)
+STANDARD_STANDING_ORDERS_MENU = Menu(
+    STANDING_ORDERS_MENU.item,
+    STANDING_ORDERS_MENU.title,
+    (ORDER_TO_PERSON, ORDER_TO_TILL, ORDER_TO_BILL, RESUME_ORDER, PAUSE_ORDER, CANCEL_ORDER, ORDER_TO_SAVINGS),
+)
+
+
+def standing_order_payee(kind: int, payee: str, currency: str) -> str:
+    """Return a stored order's payee, without the last digits of a phone number.
+
+    A step-up challenge may ask for those digits, and whoever holds the SIM can read the orders without the PIN.
+    """
+    return f"{phones.national(payee, currency)[:-3]}***" if kind == Kind.SEND_MONEY else payee

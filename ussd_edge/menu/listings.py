@@ -25,10 +25,10 @@ from ussd_edge.menu.asks import (
     AskTokens,
 )
 from ussd_edge.menu.fields import Field
+from ussd_edge.menu.identity import id_kind_name
 from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import REFUSED
-from ussd_edge.menu.registering import id_kind_name
 from ussd_edge.menu.state import HOME, MenuState, last_view
 from ussd_edge.menu.texts import N_
 from ussd_edge.septets import abridged, to_gsm

@@ -1,20 +1,105 @@
-"""This module decides which menu items a phone is shown. Hiding an item never changes the meaning of a key."""
+"""This module decides which menu items a phone is shown. Hiding an item never changes the meaning of a key.
+
+Items that the operator's partners, tariff and products do not support are hidden.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import lru_cache
 
-from ussd_edge.menu import availability, fields, texts
+from ussd_edge.menu import fields, journeys, texts
 from ussd_edge.menu import journeys as j
-from ussd_edge.menu.answers import Answer, Profile
+from ussd_edge.menu import journeys as orders
+from ussd_edge.menu.answers import Answer, Profile, Rails
 from ussd_edge.menu.asks import Asking, AskProfile, AskRails
-from ussd_edge.menu.layouts import SHORTCUTS, Item, Items
+from ussd_edge.menu.journeys import Journey, Menu
+from ussd_edge.menu.layouts import SHORTCUTS, Item, Items, with_all_below
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.tree import Journey, Menu
 from ussd_edge.menu.words import Words
+
+# This part finds the menu items that the operator's partners, tariff and products do not support.
+#
+# The ledger refuses these journeys at every entry point. A product that is closed to new business keeps the journeys
+# with which customers take their money out, see their debt or cancel an order.
+
+_PRODUCTS = {
+    "savings": journeys.SAVINGS_MENU,
+    "overdraft": journeys.OVERDRAFT,
+    "standing_orders": orders.STANDING_ORDERS_MENU,
+    "own_limits": j.OWN_LIMIT,
+}
+_SETTLING = (j.SETTLE, j.SETTLE_FLOAT)
+# The journeys that need a partner for airtime, bills, wallets and banks.
+_OF_PARTNERS: tuple[Items, ...] = (
+    j.AIRTIME.items,
+    (j.PAY_UTILITY, j.TOKENS),
+    (j.SEND_TO_WALLET,),
+    (j.SEND_TO_BANK, *_SETTLING),
+)
+_NEW_BUSINESS: Mapping[str, Items] = {  # by the name of a tariff's table or of a product
+    "send_money": (j.SEND, orders.ORDER_TO_PERSON), "pay_till": (j.PAY_TILL, orders.ORDER_TO_TILL),
+    "pay_bill": (j.PAY_BILL, orders.ORDER_TO_BILL), "buy_airtime": j.AIRTIME.items, "cash_in": (j.DEPOSIT,),
+    "cash_out": (j.WITHDRAW,), "agent_float": (j.SEND_FLOAT,), "merchant_payout": (j.PAY_A_CUSTOMER,),
+    "send_to_unregistered": (j.SEND_VOUCHER,), "redeem_voucher": (j.PAY_OUT_VOUCHER,), "remittance": (j.SEND_ABROAD,),
+    "pay_utility": (j.PAY_UTILITY,), "send_to_wallet": (j.SEND_TO_WALLET,), "send_to_bank": (j.SEND_TO_BANK,),
+    "settle_to_bank": _SETTLING, "overdraft": (journeys.OVERDRAFT_OPT_IN,),
+    "standing_orders": (orders.ORDER_TO_PERSON, orders.ORDER_TO_TILL, orders.ORDER_TO_BILL, orders.ORDER_TO_SAVINGS),
+    "savings": (
+        journeys.OPEN_SAVINGS, journeys.SAVE, journeys.START_LOCK, journeys.ADD_TO_LOCK, orders.ORDER_TO_SAVINGS,
+    ),
+}  # fmt: skip
+# Float leaves an agent's account only by a settlement.
+_NOT_FOR_AGENTS: Items = (
+    j.PAY_UTILITY,
+    j.SEND_TO_WALLET,
+    j.SEND_TO_BANK,
+    *_PRODUCTS.values(),
+    orders.STANDARD_STANDING_ORDERS_MENU,
+)
+
+
+def unavailable_items(rails: Rails) -> frozenset[Item]:
+    """Return the items that nobody can use now."""
+    partners = rails.has_airtime, bool(rails.billers), bool(rails.wallets), bool(rails.banks)
+    return _unavailable(partners, rails.products, rails.closed)
+
+
+@lru_cache(maxsize=16)
+def _unavailable(partners: tuple[bool, ...], products: frozenset[str], closed: frozenset[str]) -> frozenset[Item]:
+    absent = _PRODUCTS.keys() - products
+    return frozenset[Item]().union(
+        *(items for items, has_partner in zip(_OF_PARTNERS, partners, strict=True) if not has_partner),
+        *(with_all_below(_PRODUCTS[name]) for name in absent),
+        with_all_below(j.REPORT_FRAUD) * ("fraud_reports" not in products),
+        (j.CHECK_ID,) * ("protection" not in products),
+        *(_NEW_BUSINESS.get(name, ()) for name in closed | absent),
+    )
+
+
+BARRABLE = unavailable_items(Rails(has_airtime=False, closed=frozenset(_NEW_BUSINESS)))
+
+
+def hidden_items(rails: Rails, profile: Profile) -> frozenset[Item]:
+    """Return the items that this account's menus do not list."""
+    return _hidden(unavailable_items(rails), profile.is_known, profile.is_agent, profile.is_business)
+
+
+@lru_cache(maxsize=64)
+def _hidden(for_all: frozenset[Item], is_known: bool, is_agent: bool, is_business: bool) -> frozenset[Item]:
+    return for_all.union(
+        (j.OPEN_ACCOUNT, j.NOT_ME),
+        (j.AGENT,) * (not is_agent),
+        (j.BUSINESS,) * (not is_business),
+        _NOT_FOR_AGENTS * (is_known and is_agent),
+        # The keys of these journeys keep working, for vouchers and tokens that were bought earlier.
+        (j.VOUCHER_SECRET, j.COLLECT_VOUCHER) * for_all.issuperset((j.SEND_VOUCHER, j.PAY_OUT_VOUCHER)),
+        (j.TOKENS,) * (j.PAY_UTILITY in for_all),
+    )
+
 
 BLOCKED = "pin_locked"  # the outcome of a session on a phone that was reported lost
 _PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN, fields.PIN_OR_ID)
@@ -26,7 +111,7 @@ def view(at: MenuState, menu: Menu) -> Asking[View]:
     if not at.accepted:
         return (yield from home(at))
     profile, rails = (yield AskProfile()).profile, (yield _RAILS).rails
-    lines = _listed(at.words, menu, availability.hidden(rails, profile))
+    lines = _listed(at.words, menu, hidden_items(rails, profile))
     barring = (yield from barred(at)) if menu in (j.AGENT, j.BUSINESS) or not lines else None
     if barring or lines:
         return barring or at.view(at.words(menu.title), *lines)
@@ -41,12 +126,12 @@ def home(at: MenuState) -> Asking[View]:
         welcome = words(N_("Welcome to {brand}. To choose your PIN:"))
         lines = (welcome, words(fields.OWN_ID_NUMBER.prompt), *_lines(words, (j.LANGUAGE, j.NOT_ME)))
     elif not profile.has_account:
-        may_report = j.REPORT_FRAUD not in availability.unavailable((yield _RAILS).rails)
+        may_report = j.REPORT_FRAUD not in unavailable_items((yield _RAILS).rails)
         own = _lines(words, (j.OPEN_ACCOUNT,) * profile.may_register + (j.REPORT_FRAUD,) * may_report)
         agent = " ".join((words.layout.keyed(words.layout.home)[j.HELP], words(N_("Find an agent"))))
         lines = (words(_WELCOME), *_lines(words, (j.LANGUAGE, j.LOCK)), agent, *own)
     else:
-        hidden = availability.hidden((yield _RAILS).rails, profile)
+        hidden = hidden_items((yield _RAILS).rails, profile)
         lines = (*_of_pin(words, profile), words.brand, *_listed(words, words.layout.home, hidden, profile.has_paid))
     return View((at.notice, *lines), words.exit)
 
@@ -83,7 +168,7 @@ def barred(at: MenuState) -> Asking[View | None]:
         text = N_("Dial again and enter your ID number first.") if profile.is_first_pin_due else texts.NO_ACCOUNT
         return last_view(at.words(text), "payer_not_found")
     status = _refusal(node, profile)
-    if not status and node in availability.BARRABLE and node in availability.unavailable((yield _RAILS).rails):
+    if not status and node in BARRABLE and node in unavailable_items((yield _RAILS).rails):
         status = "tariff_missing"
     if not status:
         return (yield from locked(at))

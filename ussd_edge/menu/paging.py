@@ -42,7 +42,7 @@ class Screen:
     language: str = ""
     depth: int = 0  # how many inputs would be lost if the session dropped
     recap: str = ""  # says at the next dial whether money moved
-    expected: Field = field(default=CHOICE, compare=False)  # the next input's field, set only for repeated_inputs.py
+    expected: Field = field(default=CHOICE, compare=False)  # the next input's field, set only for session_position.py
 
     @property
     def fitted(self) -> str:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 from msgspec.structs import replace
 
 from kibubu_client.currencies import Currency
-from ussd_edge.menu import challenges, fields, payment_texts, pins, quoting, texts
+from ussd_edge.menu import fields, identity, payment_texts, quoting, texts
 from ussd_edge.menu.answers import (
     CHALLENGED,
     MAY_BE_STOPPED,
@@ -34,6 +36,71 @@ from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import not_paid, refused
 from ussd_edge.menu.state import GO_ON, MenuState, last_view
 from ussd_edge.menu.texts import N_
+from ussd_edge.menu.words import Words
+
+# This part shows the fraud check's step-up challenges and validates the form of their answers.
+#
+# Challenges are identified by kibubu.payments.v1.Question numbers. Only the ledger judges an answer.
+
+CHECK_IT = "9"
+_STRANGER = N_('Did a stranger, or somebody from "customer care", tell you to pay this?')
+_MONEY_BACK = N_("Did somebody say that money came to you by mistake, and ask for it back?")
+_RECEIVER = N_("To confirm, enter the last 3 digits of the number you are paying.")
+_OLD_PAYEE = N_("Enter the last 3 digits of a number you paid long ago, not recently.")
+_ID = N_("For your safety, enter the last 3 digits of your ID number.")
+_YES_OR_NO = (N_("1 Yes"), N_("2 No"))
+_TALKED_INTO = (N_("1 A stranger or 'customer care' told me to pay"),)
+_ELSE = (N_("9 Ask {brand} to check"), N_("0 Do not pay"))
+_QUESTIONS: dict[int, tuple[str, tuple[str, ...]]] = {
+    1: (_STRANGER, _YES_OR_NO),
+    2: (_MONEY_BACK, _YES_OR_NO),
+    3: (_RECEIVER, ()),
+    4: (_OLD_PAYEE, _TALKED_INTO),
+    5: (_ID, _TALKED_INTO),
+}
+_WARNINGS = {  # by kibubu.payments.v1.FraudWarning number
+    1: N_("This may be a scam. We never ask you to send money."),
+    2: N_("Warning: this recipient was reported for fraud."),
+}
+_DIGITS = re.compile(r"[0-9]{3}", re.ASCII)
+
+
+def challenge_accepts(question: int, text: str) -> bool:
+    if text == CHECK_IT or (text == "1" and _challenge_choices(question)):
+        return True
+    return text in ("1", "2") if _is_yes_or_no(question) else _DIGITS.fullmatch(text) is not None
+
+
+def challenge_complaint(question: int) -> str:
+    return texts.NOT_A_CHOICE if _is_yes_or_no(question) else N_("Enter 3 digits.")
+
+
+def shown_challenge(question: int, words: Words) -> str:
+    """Return a challenge's screen.
+
+    For a challenge that this edge does not know, it still offers a review by an analyst.
+    """
+    prompt, choices = _QUESTIONS.get(question, ("", ()))
+    lines = [prompt, *choices, *_ELSE]
+    return "\n".join(words(line) for line in lines if line)
+
+
+def challenge_view(question: int, warning: int, notice: str, words: Words) -> View:
+    """Return a challenge below its warning, if it has one. Every page of a warning has the key for not paying."""
+    text = shown_challenge(question, words)
+    if warning not in _WARNINGS:
+        return View((notice, text), outcome="question")
+    text, _, way_out = text.rpartition("\n")
+    return View((notice, words(_WARNINGS[warning]), text), (way_out,), outcome="question")
+
+
+def _is_yes_or_no(question: int) -> bool:
+    return _challenge_choices(question) == _YES_OR_NO
+
+
+def _challenge_choices(question: int) -> tuple[str, ...]:
+    return _QUESTIONS.get(question, ("", ()))[1]
+
 
 STOP = N_("Stop this payment")
 _STOP_KEYS = (GO_ON, "1")  # directly after the PIN, 1 is also a released key for stopping
@@ -84,7 +151,7 @@ def view(at: MenuState, order: Order) -> Asking[View]:
         lines = (at.notice, payment_texts.waits(words, order, answer))
         return View(lines, words.back[1:], f"{GO_ON} {words(STOP)}", MAY_BE_STOPPED)
     if at.question is not None:
-        return challenges.view(at.question, at.warning, at.notice, words)
+        return challenge_view(at.question, at.warning, at.notice, words)
     if at.tries_left is None:
         return (yield from quoting.view(at, order))
     # a request made through the API allows one PIN attempt
@@ -136,10 +203,10 @@ def _take_after_pin(at: MenuState, order: Order, text: str) -> Asking[None]:
         yield from at.settle(text, _stop(at, order))
     elif at.question is None:
         at.reject(texts.NOT_A_CHOICE)
-    elif challenges.accepts(at.question, text):
+    elif challenge_accepts(at.question, text):
         yield from at.settle(text, _answer(at, order, text))
     else:
-        at.reject(challenges.complaint(at.question))
+        at.reject(challenge_complaint(at.question))
 
 
 def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
@@ -154,8 +221,8 @@ def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
         return StaleQuote(is_of_payee=answer.status == "quote_has_expired" and not order.needs_quote)
     if answer.status == "pin_wrong":
         return at.failed(answer)
-    if answer.status in pins.MUST_CHANGE:
-        return (yield from pins.change_here(at, pin)) or _ending(at, order, answer)
+    if answer.status in identity.MUST_CHANGE_PIN:
+        return (yield from identity.change_pin_here(at, pin)) or _ending(at, order, answer)
     if answer.status == "same_payment_was_just_made":
         return InputResult(refused(at.words, answer), at.filled_in)
     if _is_of_last_field(at, answer.status) and (at.offer is not None or not at.is_newest):

@@ -1,17 +1,62 @@
-"""This module writes the texts about a payment: its confirmation, its result, and its recap at the next dial."""
+"""This module writes the texts about a payment: its confirmation, its result, and its recap at the next dial.
+
+For a payment through a partner, they include the recipient and any prepaid tokens.
+"""
 
 from __future__ import annotations
+
+import re
 
 from kibubu_client.currencies import currency_of
 from kibubu_client.taxes import Taxes, taxes_text
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
-from ussd_edge.menu import outgoing_texts, texts
-from ussd_edge.menu.answers import NOT_DELIVERED, PROCESSING, Answer
+from ussd_edge.menu import texts
+from ussd_edge.menu.answers import NOT_DELIVERED, PROCESSING, Answer, PrepaidTokens
 from ussd_edge.menu.orders import OUTGOING, Kind, Order
 from ussd_edge.menu.refusals import not_paid, refused
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import NAME_SEPTETS_MAX, Words
 from ussd_edge.septets import abridged, shortened, to_gsm
+
+_NOT_OF_A_NAME = re.compile(r"[^\w'&-]|_")
+
+
+def partner_name(name: str) -> str:
+    """Return a name that a partner supplied, with only its words and numbers.
+
+    Without line breaks and punctuation it cannot imitate a menu key, a link, a dial code or a sentence of ours. The
+    result is empty if phones cannot show the name.
+    """
+    gsm = to_gsm(" ".join(name.split()))
+    if gsm.count("?") > name.count("?"):
+        return ""
+    return shortened(" ".join(_NOT_OF_A_NAME.sub(" ", gsm).split()), NAME_SEPTETS_MAX)
+
+
+def recipient_text(words: Words, order: Order, answer: Answer, *, with_number: bool = False) -> str:
+    """Return the recipient's name, or the number if there is no name. An account number is never shown as a phone's."""
+    name, number = partner_name(answer.payee_name), answer.payee_number or order.payee
+    if name == number:
+        name = ""
+    number = words.number(number) if order.kind is Kind.SEND_TO_WALLET else to_gsm(number)
+    return f"{name} {number}".strip() if with_number else name or number
+
+
+def arrival_text(words: Words, order: Order, quote: Answer) -> str:
+    """Return how much arrives, and the exchange rate for another currency, or "" if the whole amount arrives."""
+    home, currency = words.currency, currency_of(quote.currency or words.currency.letters)
+    if not quote.gets_minor or (currency == home and quote.gets_minor == order.amount_minor):
+        return ""
+    sentence = N_("They get {gets} (rate {rate}).") if quote.rate else N_("They get {gets}.")
+    return words.say(sentence, gets=currency.text(quote.gets_minor), rate=quote.rate)
+
+
+def tokens(words: Words, purchase: PrepaidTokens) -> str:
+    """Return a purchase's tokens, each on a line of its own so that no page break divides one."""
+    heading = f"{to_gsm(purchase.institution_name)} {to_gsm(purchase.account)}"
+    lines = [heading, *([words(N_("Enter them in this order:"))] if len(purchase.tokens) > 1 else [])]
+    return "\n".join([*lines, *map(to_gsm, purchase.tokens), to_gsm(purchase.units)]).strip()
+
 
 NAME_ABROAD_SEPTETS_MAX, RATE_SEPTETS_MAX = 14, 8
 NOT_PAID_TO = N_("{amount} for {name} was not paid.")
@@ -100,7 +145,7 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     """
     is_outgoing = order.kind in OUTGOING
     if is_outgoing:
-        name = outgoing_texts.recipient(words, order, quote, with_number=True)
+        name = recipient_text(words, order, quote, with_number=True)
     else:
         name = quote.asked_name or quote.payee_name
         name = words.name_and_number(name, quote.payee_number or order.payee, _name_septets_max(order))
@@ -115,7 +160,7 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     if quote.borrow_minor:
         fee = f"{fee} {_borrowing(words, quote)}"
     if is_outgoing:
-        fee = f"{outgoing_texts.arrival(words, order, quote)} {fee}".lstrip()
+        fee = f"{arrival_text(words, order, quote)} {fee}".lstrip()
     if quote.hides_name:
         fee = f"{words(texts.NAME_WITHHELD)} {fee}"
     asks_again = quote.earlier_ns and not is_agreed
@@ -219,7 +264,7 @@ def about(words: Words, template: str, order: Order, answer: Answer, **values: o
     values["amount"] = words.currency.text(order.amount_minor or answer.amount_minor)
     values["original"], values["secret"] = order.original, answer.secret
     if order.kind in OUTGOING:
-        values.setdefault("name", outgoing_texts.recipient(words, order, answer))
+        values.setdefault("name", recipient_text(words, order, answer))
         values["institution"] = words.name(answer.institution_name or order.institution)
     elif "name" not in values:
         values["name"] = words.name(answer.payee_name, order.payee or answer.payee_number, _name_septets_max(order))

@@ -1,6 +1,6 @@
-"""This module builds the screen after a payment's last field.
+"""This module builds the screen after a payment's last field, and rebuilds an offer that the session store lacks.
 
-That screen is either the confirmation before the PIN, or a refusal that asks for one field again and lists
+The screen is either the confirmation before the PIN, or a refusal that asks for one field again and lists
 alternatives. Its offer is stored before it is shown, and the first stored offer wins.
 """
 
@@ -10,14 +10,23 @@ from msgspec.structs import replace
 
 from kibubu_client import phones
 from ussd_edge.menu import fields, journeys, menus, payment_texts, texts
-from ussd_edge.menu.answers import NO_CASH, Answer, Institution, Offer
-from ussd_edge.menu.asks import AskIdentity, Asking, AskOffer, AskQuote, AskRails, AskReturnable
+from ussd_edge.menu.answers import NO_CASH, NOT_APPLIED, NOT_MADE, SESSION_LOST, UNKNOWN, Answer, Institution, Offer
+from ussd_edge.menu.asks import (
+    AskDroppedPayment,
+    AskFirstQuote,
+    AskIdentity,
+    Asking,
+    AskOffer,
+    AskQuote,
+    AskRails,
+    AskReturnable,
+)
+from ussd_edge.menu.journeys import Journey
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.tree import Journey
 
 INSTEAD, DISPUTE = "1", "2"
 _OTHER_PROVIDER = "2"  # 1 is the released key for a voucher
@@ -97,7 +106,7 @@ def view(at: MenuState, order: Order) -> Asking[View]:
     offer = yield from (to_pay(at, order, quote, question) if is_payable else to_correct(at, order, quote))
     kept = None if offer is None else (yield AskOffer(at.screen, order, offer)).offer
     if kept is None and offer is not None and not offer.goes_on:
-        kept = offer  # the session store is down, and offer_recovery.py reconstructs the offer
+        kept = offer  # the session store is down, and is_input_readable reconstructs the offer
     if kept is not None and kept.goes_on:
         _go_on(at, kept)
         return (yield from view(at, at.order() or order))
@@ -229,3 +238,67 @@ def _or_instead(at: MenuState, offer: Offer, journey: Journey, payee: str, line:
     rest = given[1:] if journey is at.place.node else amount
     text = f"{offer.text}\n{INSTEAD} {line or at.words(journey.item)}"
     return replace(offer, text=text, choices={INSTEAD: (*at.words.layout.path_to(journey), payee, *rest)})
+
+
+# This part reconstructs the offer of a payment's confirmation screen when the session store does not have it.
+#
+# That happens if another edge showed the screen, the store is down, or the whole path came in one request. The ledger
+# records whether it refused that screen's quote, and which inputs were tried as a PIN.
+
+_UNANSWERED = (NOT_APPLIED, UNKNOWN)
+
+
+def is_input_readable(at: MenuState, order: Order, text: str) -> Asking[bool]:
+    """Return whether the input can be interpreted safely. Sets `at.offer`, unless the screen only asked for a PIN."""
+    if at.is_stoppable or at.question is not None:
+        return True
+    if at.offer is None and (at.has_turned or at.may_be_resumed):
+        return not text
+    if at.tries_left is not None:
+        return True
+    is_pin, quote = fields.PIN.accepts(text, at.words.currency), Answer(NOT_MADE)
+    if at.offer is None:
+        quote = yield AskFirstQuote(order, at.screen)
+        if quote.status == SESSION_LOST:
+            return False
+        if quote.status in _UNANSWERED:
+            return is_pin and at.is_newest  # a corrected amount would count as a wrong PIN, and pay nothing
+        if (yield from may_go_on(at, quote.status)):
+            return False  # the exchange rate is only in the session store
+        at.offer = yield from to_correct(at, order, quote)
+    if is_pin and not at.is_newest:
+        return (yield from _earlier_pin(at, order, quote))
+    if at.offer is None and text in (INSTEAD, DISPUTE):
+        at.offer = yield from _rebuilt_offer(at, order, quote)
+    return True
+
+
+def _earlier_pin(at: MenuState, order: Order, first: Answer) -> Asking[bool]:
+    """Interpret a replayed PIN as the first edge did, and return whether that could be determined.
+
+    An edge that has the offer skips a PIN that comes too early, and an edge without the offer pays.
+    """
+    if at.offer is not None and (at.offer.refusal or not _defers_pin(at.offer)):
+        return True
+    tried = yield AskDroppedPayment(order, at.step)
+    if tried.status == NOT_MADE:
+        at.offer = at.offer or (yield from _rebuilt_offer(at, order, first))
+    elif at.offer is not None:
+        at.offer = replace(at.offer, choices={}, pin_page=0)
+    return tried.status not in _UNANSWERED
+
+
+def _rebuilt_offer(at: MenuState, order: Order, first: Answer) -> Asking[Offer | None]:
+    """Rebuild an offer that defers the PIN. Its keys stay within this payment, so a current quote can replace a missing
+    first one.
+    """
+    if order.needs_quote:
+        return None
+    quote = first if first.status == "ok" else (yield AskQuote(order))
+    offer = (yield from to_pay(at, order, quote)) if quote.status == "ok" else None
+    # The screen may have shown another draw or none, so a rebuilt offer borrows nothing.
+    return replace(offer, borrow_minor=0) if offer is not None and _defers_pin(offer) else None
+
+
+def _defers_pin(offer: Offer) -> bool:
+    return bool(offer.choices or offer.pin_page)

@@ -16,13 +16,13 @@ from ussd_edge.limits import INPUTS_MAX, RESUME_S_MAX, UNSURE_S_MAX
 from ussd_edge.menu import journeys, menus, paying, payment_texts, quoting, texts
 from ussd_edge.menu.answers import CHALLENGED, NOT_APPLIED, NOT_MADE, STOPPABLE, UNKNOWN, Answer
 from ussd_edge.menu.asks import AskDroppedPayment, Asking, AskProfile, AskQuote, AskReturnable
+from ussd_edge.menu.journeys import Journey
 from ussd_edge.menu.marks import Challenged, Input, Mark, Stoppable, WrongPin, text_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import NEXT, Screen
 from ussd_edge.menu.session import read_inputs, run_menu, screen_of
 from ussd_edge.menu.state import GO_ON, MenuState, Phone, initial_state
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.tree import Journey
 from ussd_edge.menu.words import Words
 
 STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")

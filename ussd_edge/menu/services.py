@@ -1,4 +1,7 @@
-"""This module implements the journeys that make no payment: their last screen, and the effect of their last input."""
+"""This module implements the journeys that make no payment: their last screen, and the effect of their last input.
+
+It also collects a voucher into the account of the number that the voucher was sent to.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +13,12 @@ from ussd_edge.menu import (
     account_texts,
     consents,
     fraud_reports,
+    identity,
     listings,
-    outgoing_texts,
-    overdraft,
     paying,
-    pins,
-    registering,
-    savings,
+    payment_texts,
+    save_and_borrow,
     standing_orders,
-    vouchers,
 )
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import NOT_APPLIED, Answer
@@ -32,19 +32,44 @@ from ussd_edge.menu.asks import (
     AskForPayment,
     Asking,
     AskOwnLimit,
+    AskPay,
     AskProfile,
     AskStopNumbered,
     AskTokens,
 )
 from ussd_edge.menu.fields import payee_of
+from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.marks import InputResult, Mark, WrongPin
+from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View
-from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.refusals import REFUSED, refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import BUSY_READING, LANGUAGES, LOCKED, N_, NO_TOKENS
-from ussd_edge.menu.tree import Journey, Menu
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import to_gsm
+
+_COLLECTED = N_("The voucher of {amount} is now in your account. {receipt}")
+# the ledger treated it as a cash pay-out
+_FOR_ANOTHER_NUMBER = ("payer_is_no_agent", "payee_not_found", "pin_malformed")
+_WRONG_CODE = N_("Wrong withdrawal code. Ask the sender for it.")
+_OVER_LIMIT = N_("This would exceed your balance limit. Collect it in cash from an agent.")
+_OF_OWN_ACCOUNT = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
+
+
+def _collect_voucher(at: MenuState, secret: str) -> Asking[Mark]:
+    """Redeem the voucher. No PIN is needed, because the money can only go to this phone's own account."""
+    order = Order(Kind.REDEEM_VOUCHER, "", 0, original=at.place.given[0].upper(), secret=secret)
+    answer = yield AskPay(order, "", at.step, at.screen, None)
+    if answer.status == "ok":
+        return at.done(_COLLECTED, amount=at.words.currency.text(answer.amount_minor), receipt=answer.receipt)
+    if answer.status == "voucher_secret_wrong":
+        return InputResult(at.words(_WRONG_CODE), at.accepted)
+    if answer.status in ("voucher_not_found", *_FOR_ANOTHER_NUMBER):
+        return InputResult(at.words(REFUSED["voucher_not_found"]), at.accepted[:-1])
+    if answer.status == "payee_balance_limit_exceeded":
+        return at.end(_OVER_LIMIT, answer.status)
+    return at.failed(Answer(_OF_OWN_ACCOUNT.get(answer.status, answer.status)))
+
 
 STATEMENT_LINES = 5
 Service = Callable[[MenuState, str], Asking[Mark]]
@@ -73,17 +98,17 @@ def view(at: MenuState) -> Asking[View]:
     if place.node is j.TOKENS:
         return (yield from _tokens(at, place.given[0]))
     if place.node is j.PIN_FORGOTTEN:
-        return (yield from pins.view_forgotten(at))
+        return (yield from identity.view_forgotten_pin(at))
     if place.node is j.NOT_ME:
-        return (yield from pins.view_cancel(at))
+        return (yield from identity.view_cancel_pin_reset(at))
     first, *_ = given = place.given or ("",)
     prompt = words.say(place.field.prompt, number=words.number(first))
     if at.tries_left is not None:
         return at.view(words.wrong_pin(at.tries_left), prompt, outcome="pin_wrong")
-    if place.node in overdraft.JOURNEYS:
-        return at.view((yield from overdraft.question(at)), prompt)
-    if place.node in registering.JOURNEYS:
-        return at.view(registering.question(at), prompt)
+    if place.node in save_and_borrow.OVERDRAFT_JOURNEYS:
+        return at.view((yield from save_and_borrow.overdraft_question(at)), prompt)
+    if place.node in identity.REGISTRATION_JOURNEYS:
+        return at.view(identity.registration_question(at), prompt)
     amount = words.currency.text(typed_minor(given[-1], words.currency))
     question = words.say(_QUESTIONS.get(place.node, ""), number=words.number(first), amount=amount, bill=to_gsm(first))
     which = (yield from listings.request_line(at, int(first))) if place.node is j.REFUSE_A_REQUEST else ""
@@ -94,14 +119,18 @@ def _tokens(at: MenuState, receipt: str) -> Asking[View]:
     answer = yield AskTokens()
     for purchase in answer.purchases:
         if purchase.receipt == receipt:
-            return last_view(outgoing_texts.tokens(at.words, purchase), "ok")
+            return last_view(payment_texts.tokens(at.words, purchase), "ok")
     return last_view(at.words(NO_TOKENS if answer.status == "ok" else BUSY_READING), answer.status)
 
 
 def do(at: MenuState, typed: str) -> Asking[Mark]:
     mark = yield from _SERVICES[at.place.node](at, typed)
-    if isinstance(mark, InputResult) and mark.outcome in pins.MUST_CHANGE and at.place.node not in _FOR_ANY_ACCOUNT:
-        return (yield from pins.change_here(at, typed)) or mark
+    if (
+        isinstance(mark, InputResult)
+        and mark.outcome in identity.MUST_CHANGE_PIN
+        and at.place.node not in _FOR_ANY_ACCOUNT
+    ):
+        return (yield from identity.change_pin_here(at, typed)) or mark
     return mark
 
 
@@ -187,8 +216,8 @@ _SERVICES: Mapping[Journey | Menu, Service] = {
     j.BALANCE: _reading(account_texts.balance),
     j.STATEMENT: _reading(account_texts.statement, STATEMENT_LINES),
     j.VOUCHER_SECRET: _reading(account_texts.vouchers, with_vouchers=True),
-    j.COLLECT_VOUCHER: vouchers.collect,
-    **dict.fromkeys(savings.JOURNEYS, savings.manage),
+    j.COLLECT_VOUCHER: _collect_voucher,
+    **dict.fromkeys(save_and_borrow.SAVINGS_JOURNEYS, save_and_borrow.manage_savings),
     j.REFUSE_A_REQUEST: _refuse,
     j.ASK_FOR_PAYMENT: _ask_for_payment,
     j.STOP_A_PAYMENT: _stop,
@@ -196,14 +225,14 @@ _SERVICES: Mapping[Journey | Menu, Service] = {
     j.ALLOW_A_BUSINESS: consents.approve,
     j.END_A_CONSENT: consents.end,
     **dict.fromkeys(standing_orders.JOURNEYS, standing_orders.do),
-    **dict.fromkeys(overdraft.JOURNEYS, overdraft.manage),
+    **dict.fromkeys(save_and_borrow.OVERDRAFT_JOURNEYS, save_and_borrow.manage_overdraft),
     j.CHECK_ID: _check_id,
     **dict.fromkeys(j.OWN_LIMIT.items, _own_limit),
     j.LOCK: _lock,
     **dict.fromkeys(fraud_reports.JOURNEYS, fraud_reports.report),
-    j.CHANGE_PIN: pins.change,
-    j.PIN_FORGOTTEN: pins.by_id,
-    j.NOT_ME: pins.cancel,
-    j.REGISTER: registering.register,
-    j.OPEN_ACCOUNT: registering.register,
+    j.CHANGE_PIN: identity.change_pin,
+    j.PIN_FORGOTTEN: identity.set_pin_by_id,
+    j.NOT_ME: identity.cancel_pin_reset,
+    j.REGISTER: identity.register,
+    j.OPEN_ACCOUNT: identity.register,
 }

@@ -1,5 +1,7 @@
 """This module is the menu's entry point: a pure function of the inputs so far and of the answers to its queries.
 
+It checks a choice against what the ledger offers, so that a wrong choice is asked for again.
+
 Every request is evaluated from all inputs of the session. Invalid inputs are skipped, `0` undoes the last accepted
 input, and `00` undoes all of them. The ledger changes between requests. So an input whose meaning depends on the
 ledger, such as a list key or a correction after a refusal, is interpreted by its screen's stored offer, and is never
@@ -15,39 +17,82 @@ that send only the last input.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from kibubu_client.currencies import Currency
 from ussd_edge.limits import INPUT_CHARACTERS_MAX, INPUTS_MAX
 from ussd_edge.menu import (
-    choosing,
     consents,
     fields,
     fraud_reports,
+    identity,
     journeys,
     listings,
     menus,
-    offer_recovery,
     paying,
-    pins,
     quoting,
-    registering,
-    savings,
+    save_and_borrow,
     services,
     standing_orders,
     texts,
 )
+from ussd_edge.menu import journeys as orders
 from ussd_edge.menu.answers import Offer
 from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskPaymentRequests, AskProfile
+from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.layouts import CLASSIC, Layout
-from ussd_edge.menu.marks import Input, InputResult, WrongPin, text_of
+from ussd_edge.menu.marks import Input, InputResult, Mark, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.state import BACK, GO_ON, HOME, MenuState, Phone, initial_state, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.tree import Menu
+
+
+def _requests(_: MenuState) -> Asking[list[int]]:
+    return [one.number for one in (yield AskPaymentRequests()).waiting]
+
+
+# The numbers that each journey's first screen lists. If there are none, the journey's next screen says why.
+_LISTED: Mapping[Journey | Menu, Callable[[MenuState], Asking[list[int]]]] = {
+    journeys.START_LOCK: save_and_borrow.lock_days,
+    journeys.REFUSE_A_REQUEST: _requests,
+    **dict.fromkeys(consents.JOURNEYS, consents.numbers),
+    **dict.fromkeys((orders.RESUME_ORDER, orders.PAUSE_ORDER, orders.CANCEL_ORDER), standing_orders.numbers),
+}
+CHECKED_FIELDS = frozenset(
+    {orders.FIRST_DAY, fields.VICTIM, *(one.fields[0] for one in _LISTED if isinstance(one, Journey))}
+)
+
+
+def _take_choice(at: MenuState, text: str) -> Asking[None]:
+    """Handle a well-formed input for one of CHECKED_FIELDS."""
+    accepted = (*at.accepted, text)
+    if at.place.node in _LISTED:
+        yield from at.settle(text, _chosen(at, text))
+    elif at.place.field is orders.FIRST_DAY:
+        yield from at.settle(text, standing_orders.check(at, text))
+    elif at.place.field is fields.VICTIM and text == fields.USUAL:
+        yield from at.settle(text, fraud_reports.choose_own_number(at))
+    else:
+        at.go(accepted)  # a payment's quote or the report checks it
+    if at.accepted == accepted:
+        at.path[-1] = text  # a mark would make the path look as if it had reached a PIN
+
+
+def _chosen(at: MenuState, text: str) -> Asking[Mark]:
+    """Decide on a choice. If later inputs exist, the first decision is lost and the list may have changed since."""
+    accepted, currency = (*at.accepted, text), at.words.currency
+    then = at.words.layout.place_of(accepted)
+    if then.is_last and any(then.field.accepts(one, currency) for one in at.ahead[:1]):
+        return InputResult(accepted=accepted)  # the action itself may have removed the number from the list
+    listed = yield from _LISTED[at.place.node](at)
+    if listed and int(text) not in listed:
+        return InputResult(at.words(texts.NOT_A_CHOICE), at.accepted)
+    may_be_replaced = then.is_last and any(one in map(str, listed) for one in at.ahead)
+    return at.lost() if may_be_replaced else InputResult(accepted=accepted)
+
 
 _ZERO_AND_PIN = re.compile("0[0-9]{4}")
 _NOT_LISTED = ((fields.REQUEST, "request_not_found"), (fields.RETURN, "original_not_found"))
@@ -192,14 +237,14 @@ def _read(at: MenuState, raw: Input) -> Asking[None]:
         at.reject(listings.NO_LIST)
     elif text == BACK:
         _back(at)
-    elif order is not None and not (yield from offer_recovery.is_readable(at, order, text)):
+    elif order is not None and not (yield from quoting.is_input_readable(at, order, text)):
         at.follow(at.lost())
     elif text == NEXT and (yield from _turns_page(at)):
         at.page = page + 1
     elif order is not None and paying.is_too_early(at, text, page):
         at.page, at.path[-1] = page + 1, NEXT
     elif at.permit:
-        yield from pins.take_new(at, text)
+        yield from identity.take_new_pin(at, text)
     elif order is not None:
         yield from paying.take(at, order, text)
     else:
@@ -240,10 +285,10 @@ def _take(at: MenuState, text: str) -> Asking[None]:
     elif at.digest and (yield AskDigest(read)).digest == at.digest:
         warning = texts.MAY_BE_THE_PIN if place.field is fields.AMOUNT else N_("Do not enter your PIN here.")
         at.follow(InputResult(at.words(warning), at.accepted, digest=at.digest))
-    elif place.node in registering.JOURNEYS:
-        yield from at.settle(read, registering.check(at, read))
-    elif place.field in choosing.CHECKED_FIELDS:
-        yield from choosing.take(at, read)
+    elif place.node in identity.REGISTRATION_JOURNEYS:
+        yield from at.settle(read, identity.check_registration(at, read))
+    elif place.field in CHECKED_FIELDS:
+        yield from _take_choice(at, read)
     else:
         at.go((*at.accepted, read))
 
@@ -254,8 +299,8 @@ def _take_other(at: MenuState, text: str) -> Asking[None]:
     if listings.is_key(place.field, text):
         yield from listings.choose(at, text)
     elif not at.accepted and fields.OWN_ID_NUMBER.accepts(text, at.words.currency):
-        yield from at.settle(text, pins.first_by_id(at, text))
-    elif place.node is journeys.PIN_FORGOTTEN and text == pins.CANCEL:
+        yield from at.settle(text, identity.first_pin_by_id(at, text))
+    elif place.node is journeys.PIN_FORGOTTEN and text == identity.CANCEL_PIN_RESET:
         at.go(at.words.layout.path_to(journeys.NOT_ME))  # confirm first, because cancelling a reset bars the next one
     elif text == GO_ON and all(text_of(one) == NEXT for one in at.path[:-1]):
         yield from _refuse_go_on(at)
@@ -282,7 +327,7 @@ def _view(at: MenuState) -> Asking[View]:
     if at.ending is not None:
         return last_view(at.ending.text, at.ending.outcome)
     if at.permit:
-        return pins.view_new(at)
+        return identity.view_new_pin(at)
     # A send reads no profile for this check. It is checked only if it gets no list of payees, or a quote without a
     # name.
     if place.node is not journeys.SEND and (locked := (yield from menus.locked(at))) is not None:
@@ -295,8 +340,8 @@ def _view(at: MenuState) -> Asking[View]:
         return (yield from standing_orders.view(at))
     if place.node in consents.JOURNEYS:
         return (yield from consents.view(at))
-    if place.node in savings.JOURNEYS:
-        return (yield from savings.view(at))
+    if place.node in save_and_borrow.SAVINGS_JOURNEYS:
+        return (yield from save_and_borrow.savings_view(at))
     if place.field in listings.LISTED:
         return (yield from listings.view(at))
     if place.node in fraud_reports.JOURNEYS:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from kibubu_client.amounts import typed_minor
 from kibubu_client.country_clock import date_of_day
 from ussd_edge.menu import fields, menus, quoting, texts
-from ussd_edge.menu import standing_order_journeys as j
+from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer, StandingOrder
 from ussd_edge.menu.asks import (
     AskChangeStandingOrder,
@@ -19,6 +19,7 @@ from ussd_edge.menu.asks import (
     AskQuoteStandingOrder,
     AskStandingOrders,
 )
+from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.orders import Kind
@@ -27,21 +28,21 @@ from ussd_edge.menu.payment_texts import included
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.tree import Journey, Menu
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import to_gsm
 
-JOURNEYS = j.MENU.items
+JOURNEYS = j.STANDING_ORDERS_MENU.items
 MY_SAVINGS = N_("my savings")
 PAUSED, CANCELLED = N_("Standing order {number} is paused."), N_("Standing order {number} is cancelled.")
 _SAVE_KIND = 22
 _KINDS: dict[Journey | Menu, int] = {
-    j.TO_PERSON: Kind.SEND_MONEY, j.TO_TILL: Kind.PAY_TILL, j.TO_BILL: Kind.PAY_BILL, j.TO_SAVINGS: _SAVE_KIND,
+    j.ORDER_TO_PERSON: Kind.SEND_MONEY, j.ORDER_TO_TILL: Kind.PAY_TILL, j.ORDER_TO_BILL: Kind.PAY_BILL,
+    j.ORDER_TO_SAVINGS: _SAVE_KIND,
 }  # fmt: skip
 _FREQUENCIES = {"1": (N_("Daily"), 1, 0), "2": (N_("Weekly"), 7, 0), "3": (N_("Monthly"), 0, 1)}  # days and months
 _STATES = {"requested": N_("(new)"), "paused": N_("(paused)"), "needs_pin": N_("(paused)")}
 _LISTED: dict[Journey | Menu, tuple[str, ...]] = {
-    j.RESUME: tuple(_STATES), j.PAUSE: ("active",), j.CANCEL: ("active", *_STATES),
+    j.RESUME_ORDER: tuple(_STATES), j.PAUSE_ORDER: ("active",), j.CANCEL_ORDER: ("active", *_STATES),
 }  # fmt: skip
 _OF_PAYEE = ("payee_not_found", "payee_is_no_customer", "payer_is_payee", "payee_closed", "payee_frozen")
 _NONE = N_("You have no such standing order.")
@@ -68,7 +69,7 @@ def view(at: MenuState) -> Asking[View]:
     answer = yield AskQuoteStandingOrder(_typed(at))
     if answer.status == "ok":
         return (yield from _confirmation(at, answer.standing_orders[0]))
-    is_without_savings = answer.status == "payee_not_found" and place.node is j.TO_SAVINGS
+    is_without_savings = answer.status == "payee_not_found" and place.node is j.ORDER_TO_SAVINGS
     text = words(N_("Open a savings account first.")) if is_without_savings else _refusal(words, answer)
     return last_view(text, answer.status)
 
@@ -83,7 +84,7 @@ def check(at: MenuState, day: str) -> Asking[Mark]:
     answer, start = (yield AskQuoteStandingOrder(_typed(at, day))), len(at.accepted) - len(at.place.given)
     if answer.status in quoting.OF_AMOUNT:
         return InputResult(_refusal(at.words, answer), at.accepted[: start + at.place.form.index(fields.AMOUNT)])
-    if answer.status in _OF_PAYEE and at.place.node is not j.TO_SAVINGS:
+    if answer.status in _OF_PAYEE and at.place.node is not j.ORDER_TO_SAVINGS:
         return InputResult(_refusal(at.words, answer), at.accepted[:start])
     return InputResult(accepted=(*at.accepted, day))
 
@@ -112,9 +113,9 @@ def _of_existing(at: MenuState) -> Asking[View]:
     chosen = next((one for one in listed if (str(one.number),) == place.given), None)
     if chosen is None:
         return last_view(words(_NONE), "request_not_found" if place.given else "ok")
-    if place.node is j.RESUME:
+    if place.node is j.RESUME_ORDER:
         return (yield from _confirmation(at, chosen))
-    question = N_("Pause it?") if place.node is j.PAUSE else N_("Cancel it?")
+    question = N_("Pause it?") if place.node is j.PAUSE_ORDER else N_("Cancel it?")
     return at.view(described(words, chosen), words(question), words(place.field.prompt))
 
 
@@ -169,11 +170,11 @@ def _confirmation(at: MenuState, order: StandingOrder) -> Asking[View]:
 def do(at: MenuState, typed: str) -> Asking[Mark]:
     """Carry out the journey's last input, which is the PIN or a yes."""
     node, first = at.place.node, at.place.given[0]
-    if node in (j.PAUSE, j.CANCEL):
-        answer = yield AskChangeStandingOrder(int(first), "paused" if node is j.PAUSE else "cancelled")
+    if node in (j.PAUSE_ORDER, j.CANCEL_ORDER):
+        answer = yield AskChangeStandingOrder(int(first), "paused" if node is j.PAUSE_ORDER else "cancelled")
     elif (offer := (yield from at.recall(_about(at)))) is None:
         return at.lost()
-    elif node is j.RESUME:
+    elif node is j.RESUME_ORDER:
         answer = yield AskChangeStandingOrder(int(first), "active", typed, at.screen, offer.quote_digest)
     else:
         answer = yield AskCreateStandingOrder(_typed(at), typed, at.screen, offer.quote_digest)

@@ -10,12 +10,11 @@ from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Offer
 from ussd_edge.menu.asks import Asking, AskInputResult, AskOffer
 from ussd_edge.menu.fields import Field
-from ussd_edge.menu.journeys import Place
+from ussd_edge.menu.journeys import Caller, Place
 from ussd_edge.menu.marks import Challenged, Input, InputResult, Mark, StaleQuote, Stoppable, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, View, pages
 from ussd_edge.menu.refusals import refused
-from ussd_edge.menu.tree import Caller
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
@@ -34,7 +33,7 @@ class Phone(Struct, frozen=True, gc=False):
     words_of: Mapping[str, Words]
     language: str = "en"
     septets_max: int = SCREEN_SEPTETS_MAX
-    repeats_need_zero: bool = False  # see repeated_inputs.py
+    repeats_need_zero: bool = False  # see session_position.py
 
 
 class MenuState(Struct, gc=False):

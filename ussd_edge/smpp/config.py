@@ -10,11 +10,11 @@ from msgspec import Meta
 from smpplib import consts
 
 from kibubu_shared.process.config import Table, reading
-from kibubu_shared.process.operator_table import OperatorTable
 from kibubu_shared.process.settings import (
     Address,
     Listen,
     Log,
+    OperatorTable,
     OptionalPath,
     Text,
     Traces,
@@ -23,7 +23,7 @@ from kibubu_shared.process.settings import (
     one_of,
     secret_in,
 )
-from ussd_edge.smpp.link_config import SEPARATE, LinkTable, tls_context
+from ussd_edge.smpp.link import SEPARATE, LinkTable, tls_context
 from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, PSSR_RESPONSE, SESSION_TAGS, LinkSettings
 
 SESSION_FIELDS = (*SESSION_TAGS, "none")

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from smpplib import consts
 
 from ussd_edge.smpp import alphabets
-from ussd_edge.smpp.deliver_sm import USSD_SERVICE_OP, DeliverSm
+from ussd_edge.smpp.connection import USSD_SERVICE_OP, DeliverSm
 from ussd_edge.smpp.link import Login
 
 USSR_REQUEST, PSSR_RESPONSE, USER_ABORT = 2, 17, 0x81

@@ -18,12 +18,9 @@ from kibubu_client.tls_source import source_of
 from kibubu_shared.process.start import begin, refuse, until_stopped
 from ussd_edge.catalogues import load_sentences
 from ussd_edge.sms.config import SmsConfig, load_config
-from ussd_edge.sms.lease import Lease
-from ussd_edge.sms.metrics import Metrics
+from ussd_edge.sms.metrics import Metrics, SmsOutcomeLog
 from ussd_edge.sms.outbox import Outbox
-from ussd_edge.sms.outcome_log import SmsOutcomeLog
-from ussd_edge.sms.shards import run_shards
-from ussd_edge.sms.standby import Standby
+from ussd_edge.sms.standby import Lease, Standby, run_shards
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 
 

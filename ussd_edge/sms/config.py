@@ -16,7 +16,6 @@ from kibubu_client import TlsFiles
 from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock, home_clock
 from kibubu_client.operator import current_operator
 from kibubu_shared.process.config import ConfigError, Table, reading
-from kibubu_shared.process.operator_table import OperatorTable
 from kibubu_shared.process.settings import (
     Address,
     CustomerCare,
@@ -24,6 +23,7 @@ from kibubu_shared.process.settings import (
     Listen,
     Log,
     Nodes,
+    OperatorTable,
     Text,
     TlsPaths,
     Traces,
@@ -34,8 +34,7 @@ from kibubu_shared.process.settings import (
     secret_in,
 )
 from ussd_edge.menu_config import MenuSettings
-from ussd_edge.smpp.link import Login
-from ussd_edge.smpp.link_config import SEPARATE, LinkTable, tls_context
+from ussd_edge.smpp.link import SEPARATE, LinkTable, Login, tls_context
 from ussd_edge.sms.formatting import GRAMMARS, SHORT, Style
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink

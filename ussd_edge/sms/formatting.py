@@ -1,4 +1,4 @@
-"""This module formats the amounts, names, times, dial codes and customer care number in an SMS."""
+"""This module formats the amounts, taxes, names, times, dial codes and customer care number in an SMS."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from kibubu_client import phones
 from kibubu_client.country_clock import Clock, clock_of
 from kibubu_client.currencies import currency_of
 from kibubu_client.operator import current_operator, depends_on_operator
+from kibubu_client.taxes import Taxes, taxes_text
+from ussd_edge.menu.journeys import Journey
 from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.texts import N_, Sentences
-from ussd_edge.menu.tree import Journey
-from ussd_edge.septets import BASIC, shortened, to_gsm
-from ussd_edge.sms.limits import NAME_SEPTETS_MAX
+from ussd_edge.septets import BASIC, length, shortened, to_gsm
+from ussd_edge.sms.limits import NAME_SEPTETS_MAX, ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
 
 GRAMMARS = SHORT, MPESA = "short", "mpesa"
 _CURRENCY_SIGNS = {"KES": "Ksh", "UGX": "USh", "TZS": "TSh", "ZAR": "R", "USD": "$"}
@@ -132,3 +133,22 @@ def readable(name: str) -> str:
 def money(minor: int, letters: str) -> str:
     sign, mark = "-" if minor < 0 else "", _CURRENCY_SIGNS.get(letters, f"{letters} ")
     return f"{sign}{mark}{currency_of(letters).plain(abs(minor))}"
+
+
+_TAX_BY_NAME, _TAXES_IN_ALL = N_("Incl. {taxes}."), N_("Incl. tax {amount}.")
+
+
+def with_taxes(writer: SmsFormatter, before: str, taxes: Taxes, after: str) -> str:
+    """Return a receipt with its taxes after `before`, which ends with the fee.
+
+    The receipt names each tax, unless giving only their sum saves a part of the SMS or keeps the text whole.
+    """
+    currency = currency_of(writer.currency)
+    by_name = writer.say(_TAX_BY_NAME, taxes=taxes_text(taxes, currency))
+    in_all = writer.say(_TAXES_IN_ALL, amount=currency.plain(sum(minor for _, minor in taxes)))
+    return min(joined(before, by_name, after), joined(before, in_all, after), key=_tax_parts)
+
+
+def _tax_parts(text: str) -> int:
+    septets = length(to_gsm(text))
+    return 1 + (septets > ONE_SMS_SEPTETS_MAX) + (septets > TEXT_SEPTETS_MAX)

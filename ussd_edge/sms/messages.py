@@ -1,27 +1,89 @@
-"""This module turns an event of the change feed into SMS messages, without any I/O."""
+"""This module turns an event of the change feed into SMS messages, without any I/O.
+
+Receipts can have M-PESA's format, for bookkeeping programs that parse it. Those programs read English only.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from string import ascii_lowercase
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
+from kibubu_client.currencies import currency_of
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
-from ussd_edge.menu.abroad import language_of
+from ussd_edge.menu.fields import language_of_number
 from ussd_edge.menu.journeys import CHECK_ID, RETURN_A_PAYMENT, STOP_A_PAYMENT, VOUCHER_SECRET
 from ussd_edge.menu.orders import OF_SAVINGS, OUTGOING
-from ussd_edge.menu.outgoing_texts import partner_name
+from ussd_edge.menu.payment_texts import partner_name
 from ussd_edge.septets import abridged, length, shortened, to_gsm
-from ussd_edge.sms import fraud_reports, mpesa, notices, overdrafts, savings, sentences, standing_orders
-from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, is_within, joined, money, readable
+from ussd_edge.sms import notices, sentences
+from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, is_within, joined, money, readable, with_taxes
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
-from ussd_edge.sms.parties import INCOMING_KIND, Party, parties_of, parties_of_dispute
+from ussd_edge.sms.sentences import INCOMING_KIND, Party, parties_of, parties_of_dispute
 from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
-from ussd_edge.sms.taxes import with_taxes
+
+# This part writes receipts in M-PESA's format, for bookkeeping programs that parse it. They read English only.
+#
+# The missing spaces and the irregular full stops are M-PESA's, and strict parsers require them.
+
+_MPESA_BALANCE = "New {brand} balance is {balance}."
+_MPESA_SENT = "{receipt} Confirmed. {amount} sent to {name} {number} on {date} at {time}. " + _MPESA_BALANCE
+_MPESA_RECEIVED = (
+    "{receipt} Confirmed. You have received {amount} from {name} {number} on {date} at {time} " + _MPESA_BALANCE
+)
+_MPESA_AIRTIME = "{receipt} confirmed.You bought {amount} of airtime"
+_MPESA_RECEIPTS = {
+    sentences.SENT: _MPESA_SENT,
+    sentences.RECEIVED: _MPESA_RECEIVED,
+    sentences.PAID: "{receipt} Confirmed. {amount} paid to {name}. on {date} at {time}." + _MPESA_BALANCE,
+    sentences.BILL: (
+        "{receipt} Confirmed. {amount} sent to {name} for account {reference} on {date} at {time} " + _MPESA_BALANCE
+    ),
+    sentences.AIRTIME: _MPESA_AIRTIME + " on {date} at {time}." + _MPESA_BALANCE,
+    sentences.AIRTIME_FOR: _MPESA_AIRTIME + " for {number} on {date} at {time}." + _MPESA_BALANCE,
+    sentences.WITHDRAWN: "{receipt} Confirmed.on {date} at {time}Withdraw {amount} from {number} - {name} "
+    + _MPESA_BALANCE,
+    sentences.DEPOSITED: "{receipt} Confirmed. On {date} at {time} Give {amount} cash to {name} " + _MPESA_BALANCE,
+    # Few programs know M-PESA's wording for these, but all of them parse money sent and money received.
+    sentences.RETURNED: _MPESA_SENT,
+    sentences.GOT_BACK: _MPESA_RECEIVED,
+    sentences.FLOAT: _MPESA_SENT,
+    sentences.COLLECTED: _MPESA_SENT.replace("{name}", "VOUCHER"),  # some programs want a name before the number
+    sentences.VOUCHER_CREDITED: _MPESA_RECEIVED.replace("{name} {number}", "VOUCHER"),
+    sentences.SENT_ABROAD: _MPESA_SENT,
+    sentences.BILL_RECEIVED: _MPESA_RECEIVED,
+}
+# Details that the format has no place for go at the end, where parsers skip M-PESA's advertisements.
+_MPESA_REMARKS = {
+    sentences.RETURNED: "This payment was a return.",
+    sentences.GOT_BACK: "This payment was a return.",
+    sentences.COLLECTED: "The voucher was collected.",
+    sentences.SENT_ABROAD: "The receiver gets {gets}.",
+    sentences.BILL_RECEIVED: "Account Number {reference}",
+}
+
+
+def has_mpesa_words_for(side: Party) -> bool:
+    return side.sentence in _MPESA_RECEIPTS
+
+
+def mpesa_receipt(details: feed_pb2.PaymentEvent, side: Party, fields: Mapping[str, str], writer: SmsFormatter) -> str:
+    balance = writer.money(side.available_minor or 0)
+    parts = [writer.say(_MPESA_RECEIPTS[side.sentence], balance=balance, **fields)]
+    if side.is_payer or side.fee_minor:
+        parts.append(f"Transaction cost, {writer.money(side.fee_minor)}.")
+    if side.is_payer and details.HasField("payer_can_send_today_minor"):
+        left = currency_of(writer.currency).plain(details.payer_can_send_today_minor)
+        parts.append(f"Amount you can transact within the day is {left}.")
+    parts.append(writer.say(_MPESA_REMARKS.get(side.sentence, ""), **fields))
+    if side.taxes:  # They come last, because programs expect M-PESA's sentences in an unbroken row.
+        return with_taxes(writer, joined(*parts, f"Fee {writer.money(side.fee_minor)}."), side.taxes, "")
+    return joined(*parts)
+
 
 _Owes = Callable[[str, int | None], bool]  # takes the party and the account
 _ABROAD = payments_pb2.PAYMENT_KIND_REMITTANCE
@@ -94,7 +156,7 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
                 yield side.name, side.msisdn, joined(writer.say(sentences.COPY), text)
     elif what == "standing_order" and owes("owner", event.standing_order.account_number):
         writer = writers[event.standing_order.language, event.standing_order.order.terms.currency]
-        yield "owner", event.standing_order.msisdn, standing_orders.text_of(event.standing_order, writer)
+        yield "owner", event.standing_order.msisdn, notices.of_standing_order(event.standing_order, writer)
     elif what == "manual_debit":
         yield from _of_manual_debit(event, writers, owes)
     elif what == "pay_request":
@@ -104,7 +166,7 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
             yield "payer", request.payer_msisdn, notices.requested(request, writer)
     elif what == "savings" and owes("owner", event.savings.account_number):
         writer = writers[event.savings.language, event.savings.currency]
-        yield "owner", event.savings.msisdn, savings.notice(event.savings, writer)
+        yield "owner", event.savings.msisdn, sentences.savings_notice(event.savings, writer)
     elif what == "token":
         writer = writers[event.token.payer_language, event.token.currency]
         for letter, text in zip(ascii_lowercase, notices.of_tokens(event.token, writer), strict=False):
@@ -112,10 +174,10 @@ def _addressed(event: feed_pb2.Event, writers: SmsFormatters, owes: _Owes) -> It
                 yield party, event.token.payer_msisdn, text
     elif what == "overdraft" and owes("owner", event.overdraft.account_number):
         writer = writers[event.overdraft.language, event.overdraft.currency]
-        yield "owner", event.overdraft.msisdn, overdrafts.text_of(event.overdraft, writer)
+        yield "owner", event.overdraft.msisdn, notices.of_overdraft(event.overdraft, writer)
     elif what == "fraud_report" and owes("owner", event.fraud_report.account_number):
         writer = writers[event.fraud_report.language, event.fraud_report.currency]
-        yield "owner", event.fraud_report.msisdn, fraud_reports.text_of(event.fraud_report, writer)
+        yield "owner", event.fraud_report.msisdn, notices.of_fraud_report(event.fraud_report, writer)
     elif what == "consent" and owes("owner", event.consent.account_number or None):
         writer = writers[event.consent.language, event.consent.consent.currency]
         yield "owner", event.consent.msisdn, notices.of_consent(event.consent.consent, writer)
@@ -175,7 +237,7 @@ def _writer(details: feed_pb2.PaymentEvent, side: Party, writers: SmsFormatters)
     payment = details.payment
     if side.is_payer or not _crosses_border(details):
         return writers[side.language, payment.currency]
-    language = side.language if side.language in writers.words_of else language_of(side.msisdn)
+    language = side.language if side.language in writers.words_of else language_of_number(side.msisdn)
     return writers[language, details.payee_currency]
 
 
@@ -183,8 +245,8 @@ def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Party, writer
     fields = _fields(details, side, writer)
     fields.update(writer.moment(timestamp_ns))
     is_for_programs = writer.style.grammar == MPESA and writer.language == "en"
-    if is_for_programs and mpesa.has_words_for(side):
-        text = mpesa.receipt(details, side, fields, writer)
+    if is_for_programs and has_mpesa_words_for(side):
+        text = mpesa_receipt(details, side, fields, writer)
         return _with_savings(text, details, writer) if side.sentence == sentences.RETURNED else text
     news = joined(writer.say(side.sentence, **fields), *_what_next(details, side, writer))
     if side.sentence == sentences.RETURNED:

@@ -12,7 +12,6 @@ from dataclasses import replace
 
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
-from ussd_edge.sms.attempts import Outcome, attempt
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.interface import SmsGateway
 from ussd_edge.sms.limits import (
@@ -26,12 +25,10 @@ from ussd_edge.sms.limits import (
 )
 from ussd_edge.sms.messages import position_of
 from ussd_edge.sms.metrics import Metrics, ShardGauges
-from ussd_edge.sms.queue import Queue, QueuedSms
-from ussd_edge.sms.send_rate import SendRate
+from ussd_edge.sms.sending import Outcome, Queue, QueuedSms, SendRate, attempt
 from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
-from ussd_edge.sms.source import Source
-from ussd_edge.sms.start_position import first_position
+from ussd_edge.sms.source import Source, first_position
 from ussd_edge.sms.store import OutboxStore
 
 _log = logging.getLogger("kibubu.sms")

@@ -1,4 +1,4 @@
-"""This module reads a shard's part of the change feed, and turns its pages into messages."""
+"""This module reads a shard's part of the change feed as messages, and finds where a new outbox starts in it."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import cache
 
+from kibubu.feed.v1 import feed_pb2
 from kibubu.feed.v1.feed_pb2 import FollowResponse, PlainPayments, Shard, TaxColumn
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_IN
 
-from kibubu_client import Client
+from kibubu_client import AheadOfLogError, Client
 from kibubu_client.taxes import Taxes
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.septets import length, to_gsm
-from ussd_edge.sms.formatting import SHORT, SmsFormatter, SmsFormatters, Style, is_within, money, readable
+from ussd_edge.sms.formatting import SHORT, SmsFormatter, SmsFormatters, Style, is_within, money, readable, with_taxes
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
 from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, TO_A_MERCHANT, cut, messages_of
-from ussd_edge.sms.parties import AGENT_IS_PAYEE, AGENT_IS_PAYER, when_done
-from ussd_edge.sms.sentences import FULL_ENDING, SHORT_ENDING, Ending
+from ussd_edge.sms.sentences import AGENT_IS_PAYEE, AGENT_IS_PAYER, FULL_ENDING, SHORT_ENDING, Ending, when_done
+from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.shard_assignment import Place, ShardAssignment, place_of
-from ussd_edge.sms.taxes import with_taxes
 
 _COLUMNS = (
     "position", "offset", "timestamp_ns", "kind", "currency", "receipt", "amount_minor", "payee", "reference",
@@ -128,3 +128,46 @@ def _text(
 @cache
 def _sentences(news: str, ending: Ending, wanted: tuple[bool, ...]) -> tuple[str, ...]:
     return (news, *(sentence for sentence, is_wanted in zip(ending, wanted, strict=True) if is_wanted))
+
+
+_END_OF_THE_LOG = 1 << 62  # never reached, so the node only reports its own position
+
+
+async def first_position(client: Client, settings: OutboxSettings) -> int:
+    if settings.from_ns:
+        return await place_at(client, settings.from_ns)
+    return 1 if settings.from_beginning else await end_of_the_log(client)
+
+
+async def end_of_the_log(client: Client) -> int:
+    """Return the position after the last applied entry."""
+    async with contextlib.aclosing(aiter(client.pages(_END_OF_THE_LOG, transfers=False))) as pages:  # type: ignore[type-var]
+        page = await anext(pages)
+    return int(page.applied_position) + 1
+
+
+async def place_at(client: Client, timestamp_ns: int) -> int:
+    """Return the first position at or after a time. Times never decrease in the log, so a binary search finds it."""
+    low, high = 1, await end_of_the_log(client)
+    while low < high:
+        middle = (low + high) // 2
+        event = await _first_event(client, middle)
+        if event is None or event.timestamp_ns >= timestamp_ns:
+            high = middle
+        else:
+            low = event.position + 1
+    return low
+
+
+async def _first_event(client: Client, position: int) -> feed_pb2.Event | None:
+    """Return the first event at or after a position, or None if there has been no event since."""
+    try:
+        async with contextlib.aclosing(aiter(client.pages(position, only_stored=True))) as pages:  # type: ignore[type-var]
+            async for page in pages:
+                if page.events:
+                    return page.events[0]
+    except AheadOfLogError as error:
+        if not error.next_position:
+            raise
+        return await _first_event(client, error.next_position)  # a restore skipped the positions in between
+    return None

@@ -1,27 +1,101 @@
-"""This module runs one shard in one of several outboxes: it waits for the lease, sends, and hands the lease over."""
+"""This module runs a standby for every shard: it waits for the leader's lease, sends, and hands the lease over.
+
+Each shard has its own state file, and sends only while it holds its lease.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
+import math
+import os
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from pathlib import Path
 
+import grpc
 from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress, Shard
 
 from kibubu_client import AheadOfLogError, Client, NotAppliedError, UnknownOutcomeError
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.sms.interface import Sms, SmsGateway
-from ussd_edge.sms.lease import Lease
-from ussd_edge.sms.limits import DRAIN_S_MAX, RENEW_EVERY_S, UNREPORTED_ENTRIES_MAX
+from ussd_edge.sms.limits import (
+    DRAIN_S_MAX,
+    LEASE_CALL_S,
+    LEASE_USED_SHARE,
+    RENEW_EVERY_S,
+    UNREPORTED_ENTRIES_MAX,
+    WITHOUT_LEASES_S,
+)
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox
 from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.shard_assignment import EarlierShard, Place, ShardAssignment, place_of
-from ussd_edge.sms.source import Source
-from ussd_edge.sms.start_position import first_position
+from ussd_edge.sms.source import Source, first_position
 from ussd_edge.sms.store import OutboxStore
+
+# This part requests and renews an outbox's lease from the leader, and tracks until when the outbox may send.
+#
+# The leader's side is node/outputs/feed/outbox_lease.py.
+
+_UPTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
+
+def uptime_s() -> float:
+    """Return the time on a clock that, unlike Linux's monotonic clock, advances while the machine is suspended."""
+    return time.clock_gettime(_UPTIME)
+
+
+class Lease:
+    """The lease of one shard.
+
+    All leases of an outbox have the same `holder_id`, by which the leader distributes them.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        clock_s: Callable[[], float] = uptime_s,
+        shard: Shard | None = None,
+        holder_id: bytes = b"",
+    ) -> None:
+        client.skip_older_nodes()
+        self._client, self._clock_s = client, clock_s
+        self._holder_id, self._sequence = holder_id or os.urandom(16), itertools.count(1)
+        self.shard = shard or Shard(index=0, count=1)
+        self._ends_s = -math.inf
+        self.is_unknown_to_nodes = False  # the last call found a leader of release 0.1.0, which has no leases
+
+    def is_valid(self) -> bool:
+        return self._clock_s() < self._ends_s
+
+    def end(self) -> None:
+        self._ends_s = -math.inf
+
+    async def ask(self, request: HoldLeaseRequest, *, was_alone: bool = False) -> HoldLeaseResponse | None:
+        """Call the leader, and return its response, or None if it gave none. The lease is counted from before the call,
+        because this process may be suspended during it.
+
+        A leader without leases grants none to another outbox either, so an outbox that was sending continues under it.
+        """
+        request.holder_id, request.sequence = self._holder_id, next(self._sequence)
+        request.shard.CopyFrom(self.shard)
+        began_s, self.is_unknown_to_nodes = self._clock_s(), False
+        try:
+            response = await self._client.hold_outbox_lease(request, LEASE_CALL_S)
+        except (NotAppliedError, UnknownOutcomeError) as error:
+            cause = error.__cause__  # the error's own type says "unknown" as soon as one node is down
+            if isinstance(cause, grpc.aio.AioRpcError) and cause.code() is grpc.StatusCode.UNIMPLEMENTED:
+                self.is_unknown_to_nodes = True
+                if was_alone or self.is_valid():
+                    self._ends_s = began_s + WITHOUT_LEASES_S
+            return None
+        self._ends_s = began_s + LEASE_USED_SHARE * response.lease_ms / 1_000
+        return response
+
 
 _NO_LEASES = "stands by: the leader's release does not support leases. If no outbox is sending, finish the upgrade"
 _log = logging.getLogger("kibubu.sms")
@@ -225,3 +299,31 @@ async def _page_at(source: Source, place: Place) -> tuple[list[Sms], Place]:
     except AheadOfLogError:
         return [], (place[0] + 1, 0)  # a restore removed this entry
     return source.messages_of(page), (page.next_position, page.next_offset)
+
+
+def shard_file(book_file: Path, index: int, count: int) -> Path:
+    return book_file.with_name(f"{book_file.stem}.{index + 1}-of-{count}{book_file.suffix}")
+
+
+async def run_shards(
+    count: int, book_file: Path, store: OutboxStore, lease: Callable[..., Lease],
+    standby: Callable[[Lease, OutboxStore], Standby],
+) -> None:  # fmt: skip
+    """Run all shards until cancelled.
+
+    `store` is `book_file` itself, which is used if there is only one shard. Raises OutboxStoreError.
+    """
+    holder_id = os.urandom(16)
+    whole = standby(lease(holder_id=holder_id), store)
+    if count == 1:
+        await whole.run()
+        return
+    with contextlib.ExitStack() as files:
+        stores = [
+            files.enter_context(contextlib.closing(OutboxStore(shard_file(book_file, index, count))))
+            for index in range(count)
+        ]
+        await whole.publish_progress()
+        async with asyncio.TaskGroup() as tasks:
+            for index, own in enumerate(stores):
+                tasks.create_task(standby(lease(shard=Shard(index=index, count=count), holder_id=holder_id), own).run())

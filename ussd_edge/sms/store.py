@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import TOO_OLD_KEPT_MAX
-from ussd_edge.sms.queue import QueuedSms
+from ussd_edge.sms.sending import QueuedSms
 
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS cursor (only_row INTEGER PRIMARY KEY CHECK (only_row = 1), position INTEGER, offset INTEGER);

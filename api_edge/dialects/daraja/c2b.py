@@ -1,21 +1,26 @@
-"""Implements Daraja's C2B API, in which a business validates incoming payments and receives their confirmations."""
+"""Implements Daraja's APIs for payments that a customer starts: C2B validation and confirmation, and QR codes.
+
+A QR code's MerchantName is ignored, because a code shows the name from the ledger.
+"""
 
 from __future__ import annotations
 
 import uuid
 
 from kibubu.business.v1.callbacks_pb2 import Event, Registration, Verdict
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_INVALID
 from kibubu.payments.v1 import payments_pb2
+from kibubu.qr.v1.qr_pb2 import GetQrCodeRequest
 
+from api_edge import qr_pictures
 from api_edge.amounts import amount_text
 from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
-from api_edge.dialects.daraja.context import choice, own_account, timestamp
-from api_edge.dialects.daraja.stk import ACCOUNT_KINDS
-from api_edge.fields import Fields
-from api_edge.json_body import read_json
+from api_edge.dialects.daraja.formats import choice, own_account, party_of, timestamp
+from api_edge.dialects.daraja.pushes import ACCOUNT_KINDS
+from api_edge.fields import Fields, read_json
 from api_edge.limits import JSON_VALUES_MAX
-from api_edge.refusals import RefusedError
+from api_edge.refusals import RefusedError, refused
 from api_edge.request import Request, raise_refusal
 
 
@@ -94,3 +99,28 @@ def read_validation(body: bytes) -> Verdict | None:
         reason=code,
         payee_reference=str(reference) if type(reference) in (str, int) else "",
     )
+
+
+QR_GENERATED = {"ResponseCode": "00", "ResponseDescription": "QR Code Successfully Generated."}
+_QR_KINDS = {"BG": "till", "PB": "paybill", "WA": "agent"}
+_QR_FIELDS = {"reference": "RefNo", "account": "CPI", "currency": "CPI"}
+
+
+async def generate_qr_code(request: Request) -> Response:
+    fields = request.fields()
+    kind, size_pixels = _QR_KINDS[choice(fields, "TrxCode", _QR_KINDS)], qr_pictures.size_in(fields, "Size")
+    account = own_account(request, fields, "CPI", kind)
+    if account.kind != kind:
+        raise fields.invalid("TrxCode", f"does not fit CPI, which is this key's {account.kind}")
+    wanted = GetQrCodeRequest(
+        credential=request.credential, account=party_of(account), currency=account.currency,
+        amount_minor=fields.amount_minor("Amount", account.currency, 0),
+        reference=fields.text("RefNo", "", or_number=True),
+    )  # fmt: skip
+    made = await request.client.qr_code(wanted)
+    if made.refusal.field in _QR_FIELDS:
+        reason = REASON_FORBIDDEN if made.refusal.reason == REASON_FORBIDDEN else REASON_INVALID
+        raise refused(reason, _QR_FIELDS[made.refusal.field], made.refusal.sentence)
+    raise_refusal(made)
+    picture = await qr_pictures.png_base64(made.code, size_pixels)
+    return json_response(200, QR_GENERATED | {"RequestID": uuid.uuid4().hex, "QRCode": picture})

@@ -18,7 +18,7 @@ from kibubu.business.v1.callbacks_pb2 import DELIVERY_STATE_DELIVERED, Delivery,
 from kibubu.business.v1.keys_pb2 import REPEATS_PAY, REPEATS_REFUSE
 from kibubu.business.v1.operations_pb2 import STATE_FAILED, STATE_PENDING, WAIT_CUSTOMER, Answer, Operation
 
-from api_edge.dialects.daraja.context import checkout_id, conversation_id
+from api_edge.dialects.daraja.formats import checkout_id, conversation_id
 from api_edge.fields import Fields
 from api_edge.refusals import RefusedError, refused
 from api_edge.request import Request, raise_refusal

@@ -16,13 +16,25 @@ from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_
 from kibubu.business.v1.operations_pb2 import Operation, Order, PersonalContext
 
 from api_edge.dialect_interface import Response, json_bytes, json_response
-from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of, named_parties, without_persons
-from api_edge.dialects.gsma.errors import malformed, unknown
+from api_edge.dialects.gsma.formats import (
+    MILLISECOND_NS,
+    Identifiers,
+    malformed,
+    operation_id_of,
+    party_of,
+    time_ns_of,
+    unknown,
+)
 from api_edge.dialects.gsma.interface import NAME, GsmaEndpoint, Json
 from api_edge.dialects.gsma.readers import Reader
-from api_edge.dialects.gsma.states import initial_state
-from api_edge.dialects.gsma.times import MILLISECOND_NS, time_ns_of
-from api_edge.dialects.gsma.values import Identifiers, operation_id_of, party_of
+from api_edge.dialects.gsma.states import (
+    GsmaContext,
+    Resource,
+    context_of,
+    initial_state,
+    named_parties,
+    without_persons,
+)
 from api_edge.refusals import RefusedError
 from api_edge.request import Request, raise_refusal
 

@@ -13,7 +13,7 @@ from decimal import Decimal
 from functools import cache
 from typing import Any
 
-from api_edge.dialects.gsma.errors import absent, malformed
+from api_edge.dialects.gsma.formats import absent, malformed
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 
 Reader = Callable[[Any, str], Any]

@@ -16,8 +16,7 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Operation, Order, Pay, Reverse
 
 from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
-from api_edge.dialects.mtn.codes import error_of
-from api_edge.dialects.mtn.parsing import own_account, party_in, reference_id, uuid_in
+from api_edge.dialects.mtn.formats import error_of, own_account, party_in, reference_id, uuid_in
 from api_edge.fields import Fields
 from api_edge.refusals import RefusedError, invalid, not_found
 from api_edge.request import Request

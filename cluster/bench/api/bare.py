@@ -12,7 +12,7 @@ import falcon.asgi
 from api_edge.limits import CONNECTIONS_MAX
 from kibubu_shared.admin.layout import LOOPBACK
 from kibubu_shared.process import http
-from kibubu_shared.process.small_calls import freeze_startup_objects
+from kibubu_shared.process.tuning import freeze_startup_objects
 
 
 class _Endpoint:

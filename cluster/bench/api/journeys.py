@@ -26,14 +26,11 @@ from kibubu.ledger.v1.ledger_pb2 import LookupAccountsRequest
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, MakePaymentRequest
 
 from cluster.bench.accounts import make_customers
-from cluster.bench.api.receivers import url_of
-from cluster.bench.api.senders import _Connection
+from cluster.bench.api.businesses import Shop, _Connection, _headers, open_shop, url_of
 from cluster.bench.api.servers import another_edge
-from cluster.bench.api.shops import Shop, _headers, open_shop
 from cluster.bench.load import Payers, Tally
-from cluster.bench.measurement import Run
+from cluster.bench.measurement import CLIENT_DEADLINE_S, Run, run_once, warm_up
 from cluster.bench.meters import Meter
-from cluster.bench.repeats import CLIENT_DEADLINE_S, run_once, warm_up
 from cluster.bench.ussd import whole_answer
 from cluster.clients import operator_client
 from cluster.environment import layout_from_environment

@@ -11,15 +11,22 @@ from itertools import pairwise
 
 from kibubu.business.v1.callbacks_pb2 import Registration
 
+from cluster.bench.api.businesses import (
+    HttpLoad,
+    Received,
+    Shop,
+    check_requests,
+    open_shop,
+    pay_shops,
+    receiving,
+    requests_to_pay,
+    url_of,
+)
 from cluster.bench.api.journeys import checked_journeys
-from cluster.bench.api.receivers import Received, receiving, url_of
-from cluster.bench.api.senders import HttpLoad
 from cluster.bench.api.servers import Server, another_edge, bare_endpoint
-from cluster.bench.api.shops import Shop, check_requests, open_shop, pay_shops, requests_to_pay
 from cluster.bench.load import Payers, Tally
-from cluster.bench.measurement import Baseline, Run
+from cluster.bench.measurement import ANSWER_S_MAX, CLIENT_DEADLINE_S, Baseline, Run, Timing, run_once, warm_up
 from cluster.bench.meters import Meter, cost
-from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Timing, run_once, warm_up
 from cluster.bench.workloads import API_CALLBACKS, API_JOURNEYS, RECEIVERS, Workload
 from cluster.clients import operator_client
 from kibubu_client import Client

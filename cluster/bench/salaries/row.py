@@ -17,15 +17,13 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from cluster.bench.arrival_schedule import ArrivalSchedule
-from cluster.bench.load import CallLoad, Payers, payment_call
-from cluster.bench.measurement import BulkImpact, Run
+from cluster.bench.load import ArrivalSchedule, CallLoad, Payers, payment_call
+from cluster.bench.measurement import CLIENT_DEADLINE_S, BulkImpact, Run, Timing, run_once, warm_up
 from cluster.bench.meters import Meter, cost
-from cluster.bench.repeats import CLIENT_DEADLINE_S, Timing, run_once, warm_up
 from cluster.bench.salaries.clerk import Clerk, clerk_of
 from cluster.bench.workloads import BESIDE_PER_SECOND, Workload
 from cluster.clients import operator_client
-from cluster.setup.first_accounts import FirstAccount, create_accounts, look_up
+from cluster.setup.initial_data import FirstAccount, create_accounts, look_up
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.vocabulary import AccountKind

@@ -5,8 +5,18 @@ the node. It is pure: it takes arrays and returns problems.
 """
 
 from cluster.chaos.checker.check import check
-from cluster.chaos.checker.problems import Problem, Rule, Verdict
-from cluster.chaos.checker.records import EXPIRED, LOGGED, NEVER_NS, OPERATION, READ, Evidence, Outcome
+from cluster.chaos.checker.records import (
+    EXPIRED,
+    LOGGED,
+    NEVER_NS,
+    OPERATION,
+    READ,
+    Evidence,
+    Outcome,
+    Problem,
+    Rule,
+    Verdict,
+)
 
 __all__ = [
     "EXPIRED",

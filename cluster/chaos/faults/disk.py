@@ -8,8 +8,8 @@ import time
 from collections.abc import Sequence
 
 from cluster.chaos.cluster_under_test import ClusterUnderTest, wait_for
-from cluster.chaos.events import Event
 from cluster.chaos.faults.kinds import fault
+from cluster.chaos.history import Event
 from kibubu_shared.admin.layout import NODE_IDS
 from kibubu_shared.admin.nodes.health import is_serving
 

@@ -1,4 +1,7 @@
-"""Injects network faults: full, partial and one-way partitions, and lossy or slow links."""
+"""Injects network faults: full, partial and one-way partitions, and lossy or slow links.
+
+A node that has lost its majority is probed. It must acknowledge nothing, and must soon refuse definitely.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +9,47 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import numpy as np
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+
 from cluster.chaos.cluster_under_test import ClusterUnderTest
-from cluster.chaos.events import Event
 from cluster.chaos.faults.kinds import fault
-from cluster.chaos.minority_probe import probe_minority
+from cluster.chaos.history import Event
 from cluster.chaos.network import Network, every_link
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from kibubu_client.errors import KibubuError, NotAppliedError
 from kibubu_shared.admin.layout import NODE_IDS
+from kibubu_shared.admin.vocabulary import CODE_CHAOS, LEDGER_KES
+
+_FIRST_S = 2.0  # By then the node must have noticed.
+_CALL_TIMEOUT_S = 5.0
+
+
+class MinorityAnsweredError(AssertionError):
+    """A node without a majority acknowledged a transfer."""
+
+
+def probe_minority(cluster: ClusterUnderTest, node_id: str, event: Event) -> None:
+    """Send a transfer to an isolated node, and record how long its definite refusal takes."""
+    cluster.hold(_FIRST_S)
+    account = np.ones(1, np.uint64)
+    form = template(1, amount_minor=1, ledger=LEDGER_KES, code=CODE_CHAOS)
+    batch = fresh_batch(form, IdSource(), account, account + 1)
+    started_s = time.monotonic()
+    try:
+        cluster.caller.one(
+            cluster.layout.api_address(node_id),
+            lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfersPacked,
+            ledger_pb2.CreateTransfersPackedRequest(transfers=batch.tobytes()),
+            timeout_s=_CALL_TIMEOUT_S,
+        )
+    except NotAppliedError:
+        event.notes["minority_refuses_s"] = time.monotonic() - started_s
+    except KibubuError as error:
+        raise AssertionError(f"{node_id}, cut off, gives no definite answer: {error}") from error
+    else:
+        raise MinorityAnsweredError(f"{node_id} acknowledged a transfer although it was cut off from both others")
+
 
 CUT_FOR_S = 3.5
 BAD_FOR_S = 4.0

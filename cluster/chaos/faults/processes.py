@@ -9,8 +9,7 @@ from cluster.chaos.cluster_under_test import ClusterUnderTest, NotRecoveredError
 from cluster.chaos.faults.kinds import fault
 from kibubu_client.proxies import open_cluster_url
 from kibubu_shared.admin.layout import EDGE, FRAUD, NODE_IDS, PROMETHEUS
-from kibubu_shared.admin.nodes.rolling_restart import restart
-from kibubu_shared.admin.nodes.services import ClusterError
+from kibubu_shared.admin.nodes.services import ClusterError, rolling_restart
 
 DEAD_FOR_S = 0.5
 STOPPED_FOR_S = 2.0
@@ -33,7 +32,7 @@ def rolling(cluster: ClusterUnderTest) -> None:
     for node_id in [*cluster.followers(), cluster.leader()]:
         with cluster.strike(f"rolling, {node_id}", node_id):
             try:
-                restart(cluster.layout, cluster.caller, [node_id], cluster.say)
+                rolling_restart(cluster.layout, cluster.caller, [node_id], cluster.say)
             except ClusterError as error:
                 raise NotRecoveredError(str(error)) from error
 

@@ -13,7 +13,7 @@ import sqlalchemy as sa
 
 from console.database.columns import upsert
 from console.database.engine import take_lock
-from console.database.tables.cases import case_accounts, case_alerts, cases
+from console.database.tables.compliance import case_accounts, case_alerts, cases
 
 KINDS = SANCTIONS, MONITORING, THRESHOLD = "sanctions", "monitoring", "threshold"
 # The statuses of a case. Only an open case accepts further alerts.

@@ -11,8 +11,8 @@ from starlette.responses import Response
 from console.compliance.cases import casework, evidence, labels
 from console.compliance.cases.alerts import DISMISSED, REPORTING, StoredAlert, alerts_of
 from console.compliance.cases.casework import ACTIVE, path_of
-from console.compliance.cases.kinds import VIEWS
-from console.database.tables.cases import case_events, cases
+from console.compliance.cases.evidence import VIEWS
+from console.database.tables.compliance import case_events, cases
 from console.index import queries
 from console.index.writer import PAID
 from console.languages import N_

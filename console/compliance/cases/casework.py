@@ -1,4 +1,6 @@
-"""This module carries out what an officer does to a case: taking it, adding notes and deciding.
+"""This module carries out what an officer does to a case, and stores the settings that give cases their deadlines.
+
+An officer takes a case, adds notes and decides. The settings also hold the goAML schema and profile.
 
 A case is open, and then either dismissed, or reporting and later reported. Each change is an event in the case's
 history. Only that history holds notes and reasons, because an erasure cannot change the compliance log.
@@ -6,19 +8,65 @@ history. Only that history holds notes and reasons, because an erasure cannot ch
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import json
+from collections.abc import Collection, Mapping
 from typing import Any
 
 import sqlalchemy as sa
 
-from console.compliance.cases import settings
-from console.compliance.cases.alerts import DISMISSED, LOCK, OPEN, REPORTED, REPORTING, StoredAlert, alerts_of
-from console.compliance.cases.views import AlertDecision
+from console.compliance.cases.alerts import (
+    DISMISSED,
+    LOCK,
+    MONITORING,
+    OPEN,
+    REPORTED,
+    REPORTING,
+    SANCTIONS,
+    THRESHOLD,
+    StoredAlert,
+    alerts_of,
+)
+from console.compliance.cases.evidence import AlertDecision
 from console.database.columns import insert_new
-from console.database.tables.cases import case_alerts, case_events, cases, goaml_reports
+from console.database.tables.compliance import case_alerts, case_events, cases, compliance_settings, goaml_reports
 from console.errors import RefusedError, not_found
+from console.index.tables import HOUR_NS
 from console.languages import N_
 from console.web.context import RequestContext
+
+# This module stores what compliance officers configure, and computes the deadlines of cases.
+#
+# The settings are kept in the database, so that all consoles share them and a backup includes them.
+
+DEADLINES, SCHEMA, PROFILE = "deadlines", "schema", "profile"
+SAMPLE_DEADLINE_HOURS = {SANCTIONS: 24, MONITORING: 48, THRESHOLD: 120}  # samples, not legal advice
+DEADLINE_HOURS_MAX = 366 * 24
+
+
+def newest_setting(db: sa.Connection, name: str) -> sa.Row[Any] | None:
+    own = compliance_settings.select().where(compliance_settings.c.name == name)
+    return db.execute(own.order_by(compliance_settings.c.number.desc()).limit(1)).first()
+
+
+def store_setting(ctx: RequestContext, name: str, content: bytes, detail: str) -> None:
+    row = {"name": name, "content": content, "officer": ctx.login.name, "time_ns": ctx.parts.time_ns()}
+    with ctx.parts.records.transaction() as db:
+        db.execute(compliance_settings.insert(), row)
+        ctx.record("changed", f"/compliance/settings/{name}", detail)
+
+
+def deadline_hours(db: sa.Connection) -> Mapping[str, int]:
+    """Return how long after its first alert a case of each kind must be closed or its report filed."""
+    stored = newest_setting(db, DEADLINES)
+    return SAMPLE_DEADLINE_HOURS | (json.loads(stored.content) if stored is not None else {})
+
+
+def deadline_ns(db: sa.Connection) -> sa.ColumnElement[int]:
+    """Return the expression for a case's deadline. A closed case keeps the deadline that it had when it was closed."""
+    hours = sa.case(dict(deadline_hours(db)), value=cases.c.kind)
+    current = cases.c.opened_ns + sa.cast(hours, sa.BigInteger) * HOUR_NS
+    return sa.func.coalesce(cases.c.due_ns, current).label("deadline_ns")
+
 
 Case = sa.Row[Any]  # the columns of `cases`, and `deadline_ns`
 ACTIVE = (OPEN, REPORTING)
@@ -30,7 +78,7 @@ def path_of(number: int) -> str:
 
 
 def with_deadline(db: sa.Connection) -> sa.Select[Any]:
-    return sa.select(cases, settings.deadline_ns(db))
+    return sa.select(cases, deadline_ns(db))
 
 
 def case_in_path(ctx: RequestContext, db: sa.Connection) -> Case:

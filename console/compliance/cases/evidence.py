@@ -1,8 +1,13 @@
-"""This module looks up the accounts and payments that a case's alerts refer to."""
+"""This module looks up the accounts and payments that a case's alerts refer to, and defines the views of alerts.
+
+A view supplies one kind of alert's own evidence and decisions to the case page. Other kinds show their figures as a
+table.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
 
 import sqlalchemy as sa
 from kibubu.compliance.v1 import compliance_pb2
@@ -59,3 +64,33 @@ def holders_of(ctx: RequestContext, numbers: Collection[int]) -> dict[int, compl
     """Return the holders of these accounts, with their identity documents."""
     found = ctx.ask(compliance_pb2.ListAccountHoldersRequest(account_numbers=numbers)).holders
     return {one.account_number: one for one in found}
+
+
+@dataclass(frozen=True, slots=True)
+class AlertDecision:
+    """A decision about one alert. The case page asks for the reason, and stores it with the decision.
+
+    `apply` runs first, outside any transaction, and may call the ledger. It must be safe to repeat, and it raises
+    RefusedError to leave the alert undecided. The reason is never sent to the ledger.
+    """
+
+    name: str
+    label: str  # of the button, marked with N_
+    outcome: str  # what the case shows afterwards, marked with N_
+    apply: Callable[[RequestContext, StoredAlert], None]
+    warning: str = ""  # if there is one, the officer must first confirm it on a page of its own
+
+
+@dataclass(frozen=True, slots=True)
+class AlertView:
+    """`template` is included once for each alert, with the variables `stored` and `evidence`.
+
+    A case cannot be closed until each of its alerts has one of the `decisions`, if there are any.
+    """
+
+    template: str
+    evidence: Callable[[RequestContext, StoredAlert], Mapping[str, object]]
+    decisions: Sequence[AlertDecision] = ()
+
+
+VIEWS: dict[str, AlertView] = {}  # filled by console.app, because the packages that raise alerts import this one

@@ -1,4 +1,7 @@
-"""This module builds a report's XML, with its elements in the order of goAML's schema 5.
+"""This module builds a report's XML from its facts and from the operator's goAML profile.
+
+The elements are in the order of goAML's schema 5. The profile holds the operator's registration details, and the codes
+of its regulator.
 
 The subject's accounts are reported as the operator's own clients, with their holder's details. Every other party is
 reported by account number and name. An element without a value is left empty here, so that the check against the
@@ -8,17 +11,92 @@ schema can name it if it is required.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+import tomllib
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from pathlib import Path
+from typing import Annotated, NamedTuple
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from anyascii import anyascii
+from kibubu.payments.v1 import payments_pb2
+from msgspec import Meta, field
 
-from console.compliance.goaml.profile import Profile, code_in
+from console.compliance.cases.labels import RULES
 from kibubu_client.currencies import Currency
 from kibubu_shared.admin.money import plain
+from kibubu_shared.process.config import ConfigError, Table, table_of
+from kibubu_shared.process.settings import between
+
+SAMPLE_PROFILE = (Path(__file__).parent / "sample_profile.toml").read_bytes()
+DEFAULT_CODE = "default"
+PAYMENT_KINDS = {
+    number: name.removeprefix("PAYMENT_KIND_").lower() for name, number in payments_pb2.PaymentKind.items() if number
+}
+ID_KINDS = ("national_id", "passport", "alien_id", "refugee_id", "voter_card", "driving_licence")
+_Text = Annotated[str, Meta(pattern=r"\A[^\x00-\x1f]{1,255}\Z", title="one line of 1 to 255 characters")]
+_Table = dict[str, _Text]
+
+
+class Codes(Table, frozen=True, forbid_unknown_fields=True):
+    submission: _Text
+    suspicious_report: _Text
+    activity_report: _Text
+    threshold_report: _Text
+    male: _Text
+    female: _Text
+    signatory_role: _Text
+    contact_type: _Text
+    communication_type: _Text
+    account_active: _Text
+    account_frozen: _Text
+    account_closed: _Text
+    has_tax_number: _Text
+    has_no_tax_number: _Text
+
+
+class Profile(Table, frozen=True, forbid_unknown_fields=True):
+    rentity_id: Annotated[int, between(1, (1 << 31) - 1)]
+    institution_name: _Text
+    institution_code: _Text
+    branch: _Text
+    country: _Text
+    codes: Codes
+    transmode: _Table
+    funds: _Table
+    account_types: _Table
+    id_types: _Table
+    indicators: _Table
+    ascii_names: bool = True
+    reporting_person: _Table = field(default_factory=dict)
+    location: _Table = field(default_factory=dict)
+
+
+def read_profile(content: bytes) -> Profile:
+    """Return the validated profile. Raises ConfigError."""
+    try:
+        profile = table_of(tomllib.loads(content.decode("utf-8-sig")), Profile)
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
+        raise ConfigError(f"must be a TOML file in UTF-8: {error}") from error
+    keys: dict[str, Collection[str]] = {
+        "transmode": PAYMENT_KINDS.values(), "funds": PAYMENT_KINDS.values(), "id_types": ID_KINDS,
+        "account_types": ("customer", "till", "paybill", "agent"), "indicators": RULES,
+    }  # fmt: skip
+    for name, known in keys.items():
+        if DEFAULT_CODE not in (table := getattr(profile, name)):
+            raise ConfigError(f"{name}.{DEFAULT_CODE}: missing")
+        if unknown := sorted(table.keys() - {DEFAULT_CODE, *known}):
+            raise ConfigError(f"{name}.{unknown[0]}: unknown; there are {', '.join(known)}")
+    for name in ("reporting_person", "location"):
+        if odd := [tag for tag in getattr(profile, name) if not (tag.isascii() and tag.isidentifier())]:
+            raise ConfigError(f"{name}.{odd[0]}: must be the name of an XML element")
+    return profile
+
+
+def code_in(table: dict[str, str], key: str) -> str:
+    return table.get(key, table[DEFAULT_CODE])
+
 
 _NOT_IN_XML = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff]")
 _NOT_IN_NAME = re.compile("[^A-Za-z0-9.'-]+")

@@ -19,8 +19,7 @@ from console.care.accounts import holdings_of, total_minor
 from console.compliance.cases import evidence
 from console.compliance.cases.alerts import THRESHOLD, StoredAlert
 from console.compliance.cases.casework import Case
-from console.compliance.goaml.document import OwnAccount, Party, Report, Transaction
-from console.compliance.goaml.profile import ID_KINDS, PAYMENT_KINDS, Profile
+from console.compliance.goaml.document import ID_KINDS, PAYMENT_KINDS, OwnAccount, Party, Profile, Report, Transaction
 from console.compliance.goaml.schema import Problem
 from console.errors import RefusedError
 from console.index import queries

@@ -1,4 +1,6 @@
-"""This module serves a case's report, which is drafted, validated, downloaded and then marked as filed.
+"""This module serves a case's report, and the settings of reporting: deadlines, and the goAML schema and profile.
+
+A report is drafted, validated, downloaded and then marked as filed.
 
 The validated file is stored, so the console keeps exactly what the regulator received. Kibubu does not send it.
 """
@@ -6,6 +8,7 @@ The validated file is stored, so the console keeps exactly what the regulator re
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Sequence
 from typing import Any
 
@@ -13,20 +16,21 @@ import sqlalchemy as sa
 from starlette.responses import Response
 
 from console.care.accounts import ID_KINDS
-from console.compliance.cases import casework, evidence, labels, settings
-from console.compliance.cases.alerts import LOCK, REPORTED, REPORTING, THRESHOLD, alerts_of
+from console.compliance.cases import casework, evidence, labels
+from console.compliance.cases.alerts import KINDS, LOCK, REPORTED, REPORTING, THRESHOLD, alerts_of
 from console.compliance.cases.case_pages import CASE, OFFICERS
 from console.compliance.cases.casework import Case, path_of
 from console.compliance.goaml import document, draft
-from console.compliance.goaml.profile import read_profile
-from console.compliance.goaml.schema import Problem, fit_and_check, load_schema
+from console.compliance.goaml.document import SAMPLE_PROFILE, read_profile
+from console.compliance.goaml.schema import Problem, SchemaError, fit_and_check, load_schema
 from console.database.columns import upsert
-from console.database.tables.cases import case_accounts, goaml_reports
+from console.database.tables.compliance import case_accounts, goaml_reports
 from console.errors import RefusedError, not_found
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.downloads import attachment
 from console.web.routes import Pages
+from kibubu_shared.process.config import ConfigError
 
 pages = Pages()
 _CHANGED = N_("The report has changed. Validate it and download it again.")
@@ -88,7 +92,7 @@ def _validate(ctx: RequestContext, case: Case, entered: dict[str, str]) -> list[
     """Build the report, and store it if it is valid."""
     with ctx.parts.records.reading() as db:
         alerts = alerts_of(db, case.number)
-        schema, profile = settings.newest(db, settings.SCHEMA), settings.newest(db, settings.PROFILE)
+        schema, profile = casework.newest_setting(db, casework.SCHEMA), casework.newest_setting(db, casework.PROFILE)
     if schema is None or profile is None:
         raise RefusedError(N_("The draft was saved. To validate it, upload the goAML schema and profile in Settings."))
     facts = draft.report_of(ctx, case, alerts, entered, read_profile(profile.content))
@@ -132,3 +136,40 @@ def _mark_as_filed(ctx: RequestContext) -> Response:
             _update(db, case, reference=reference)
             casework.set_status(ctx, db, case, REPORTED, reference)
     return ctx.done(f"{path_of(int(ctx.in_path('case')))}/report", N_("The report is marked as filed."))
+
+
+_SETTINGS = "/compliance/settings"
+_APPLIED = N_("The change has been applied.")
+
+
+@pages.get(_SETTINGS, OFFICERS)
+def _settings(ctx: RequestContext) -> Response:
+    with ctx.parts.records.reading() as db:
+        files = {name: casework.newest_setting(db, name) for name in (casework.SCHEMA, casework.PROFILE)}
+        hours = casework.deadline_hours(db)
+    return ctx.page("compliance/settings.html", files=files, hours=hours, names=labels)
+
+
+@pages.post(f"{_SETTINGS}/deadlines", OFFICERS, back=_settings)
+def _set_deadlines(ctx: RequestContext) -> Response:
+    hours = json.dumps({kind: ctx.number(kind, low=1, high=casework.DEADLINE_HOURS_MAX) for kind in KINDS})
+    casework.store_setting(ctx, casework.DEADLINES, hours.encode(), hours)
+    return ctx.done(_SETTINGS, _APPLIED)
+
+
+@pages.post(f"{_SETTINGS}/files", OFFICERS, back=_settings, takes_file=True)
+def _upload_settings(ctx: RequestContext) -> Response:
+    name, upload = ctx.choice("name", (casework.SCHEMA, casework.PROFILE)), ctx.file()
+    try:
+        (load_schema if name == casework.SCHEMA else read_profile)(upload.content)
+    except (SchemaError, ConfigError) as error:
+        raise RefusedError(N_("The file cannot be used: {rule}"), rule=str(error)) from error
+    casework.store_setting(ctx, name, upload.content, hashlib.sha256(upload.content).hexdigest())
+    return ctx.done(_SETTINGS, _APPLIED)
+
+
+@pages.get(f"{_SETTINGS}/profile.toml", OFFICERS)
+def _download_profile(ctx: RequestContext) -> Response:
+    with ctx.parts.records.reading() as db:
+        stored = casework.newest_setting(db, casework.PROFILE)
+    return attachment(SAMPLE_PROFILE if stored is None else stored.content, "application/toml", "goaml-profile.toml")

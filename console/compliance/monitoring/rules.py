@@ -13,18 +13,21 @@ from typing import NamedTuple
 from console.compliance.cases.alerts import MONITORING, THRESHOLD, Alert
 from console.compliance.monitoring.activity import (
     AMOUNT,
+    DONE,
+    HELD,
     OTHER,
     PLACE,
+    RELEASED,
     TIME,
     Activity,
     Deposit,
     Entry,
+    Movement,
     expire,
     remember,
     take_back,
     total_minor,
 )
-from console.compliance.monitoring.movements import DONE, HELD, RELEASED, Movement
 from console.compliance.monitoring.thresholds import ENTRIES_MAX, Thresholds, ThresholdVersion, in_force
 from console.index.tables import position_and_offset
 from kibubu_client.currencies import currency_of_ledger

@@ -14,7 +14,7 @@ import msgspec
 import sqlalchemy as sa
 from msgspec import Meta
 
-from console.database.tables.monitoring import monitoring_thresholds
+from console.database.tables.compliance import monitoring_thresholds
 from kibubu_client.currencies import Currency
 from kibubu_client.default_amounts import minor_like
 

@@ -13,7 +13,7 @@ import sqlalchemy as sa
 from starlette.responses import Response
 
 from console.database.columns import insert_new
-from console.database.tables.incidents import incidents
+from console.database.tables.compliance import incidents
 from console.errors import RefusedError, not_found
 from console.languages import N_
 from console.limits import PAGE_ROWS

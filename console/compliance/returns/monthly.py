@@ -10,14 +10,11 @@ import sqlalchemy as sa
 
 from console import labels
 from console.compliance.returns import figures, incidents
-from console.compliance.returns.figures import Counted, Month
-from console.compliance.returns.tie_out import OWN_MOVES, TieOut, tie_out
-from console.finance.balances import balance_rows, obligation_of, split_rows
-from console.finance.bank.coverage import position_on
-from console.finance.bank.reports import Reports
+from console.compliance.returns.figures import OWN_MOVES, Counted, Month, TieOut, tie_out
+from console.finance.balances import TAX_TITLES, balance_rows, obligation_of, split_rows, tax_rows, tax_wording
+from console.finance.bank.coverage import Reports, position_on
 from console.finance.bank.scope import Scope
 from console.finance.books import type_name
-from console.finance.taxes import TAX_TITLES, tax_rows, tax_wording
 from console.index import queries
 from console.languages import N_
 from console.limits import RETURN_READ_S_MAX

@@ -1,20 +1,26 @@
-"""This module stores the sanctions lists. An import replaces one list as a whole, or changes nothing."""
+"""This module stores the sanctions lists, and the freezes and blocks that follow from confirmed matches.
+
+An import replaces one list as a whole, or changes nothing. The worker enforces the freezes and blocks.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
 import sqlalchemy as sa
+from kibubu.compliance.v1.compliance_pb2 import AccountHolder, SetPartyBlockRequest
 
 from console.compliance.sanctions.entries import Entry, SanctionsList
 from console.compliance.sanctions.matching import Listed
-from console.database.columns import upsert
+from console.database.columns import insert_new, upsert
 from console.database.engine import Database
-from console.database.tables.sanctions import sanctions_entries as entries
-from console.database.tables.sanctions import sanctions_imports as imports
-from console.database.tables.sanctions import sanctions_progress
+from console.database.tables.compliance import sanctions_entries as entries
+from console.database.tables.compliance import sanctions_freezes as freezes
+from console.database.tables.compliance import sanctions_imports as imports
+from console.database.tables.compliance import sanctions_progress
 from kibubu_shared.tables.problems import TableError, quoted
 
 REMOVED_PERCENT_MAX = 2  # of a list's entries or names; a file that removes more is probably incomplete
@@ -104,3 +110,46 @@ def status(db: sa.Connection) -> dict[str, Any]:
     progress = db.execute(sanctions_progress.select().filter_by(import_number=last_change(db))).first()
     figures = {"screened_accounts": "after_account", "accounts_total": "accounts_total", "finished_ns": "finished_ns"}
     return {"lists": lists} | {name: getattr(progress, column, 0) for name, column in figures.items()}
+
+
+FREEZES_LOCK = "sanctions freezes"
+OUTSIDE = 0  # the account of a row that blocks an outside party
+_OF_MATCH = ("alert", "case_number", "list_name", "reference")
+
+
+def identity_of(holder: AccountHolder) -> tuple[str, ...]:
+    """Return what two accounts of one person share, or () without a document. Numbers alone repeat across countries."""
+    return (holder.id_kind, holder.id_number, holder.birth_date) if holder.id_number else ()
+
+
+def add_freezes(db: sa.Connection, match: Mapping[Any, Any], holders: Iterable[AccountHolder], now_ns: int) -> None:
+    """Record that these accounts belong to a confirmed match, unless that match's freeze has been lifted."""
+    if db.scalar(sa.select(sa.exists().where(freezes.c.alert == match["alert"], freezes.c.lifted_ns > 0))):
+        return
+    for holder in holders:
+        own = {"account": holder.account_number, "opened_ns": holder.create_time_ns, "frozen_ns": now_ns}
+        insert_new(db, freezes, {name: match[name] for name in _OF_MATCH} | own)
+
+
+def add_block(db: sa.Connection, match: Mapping[Any, Any], marks: Iterable[str], now_ns: int) -> sa.Row[Any]:
+    """Record that a confirmed match's outside party has these marks, and return the row."""
+    own = {"alert": match["alert"], "account": OUTSIDE}
+    insert_new(db, freezes, {name: match[name] for name in _OF_MATCH} | own | {"opened_ns": 0, "frozen_ns": now_ns})
+    db.execute(freezes.update().filter_by(**own).values(party_marks=" ".join(marks)))
+    return db.execute(freezes.select().filter_by(**own)).one()
+
+
+def block_request(row: sa.Row[Any]) -> SetPartyBlockRequest:
+    """The ID includes the time, because a restore of the console's database gives alert numbers out again."""
+    marks = () if row.lifted_ns else row.party_marks.split()
+    return SetPartyBlockRequest(block_id=f"{row.alert}-{row.frozen_ns}", marks=marks)
+
+
+def all_freezes(db: sa.Connection) -> list[sa.Row[Any]]:
+    """Return every freeze, including lifted ones, newest match first."""
+    return list(db.execute(freezes.select().order_by(freezes.c.alert.desc(), freezes.c.account)))
+
+
+def is_frozen_for(db: sa.Connection, holder: AccountHolder, list_name: str, reference: str) -> bool:
+    own = {"account": holder.account_number, "opened_ns": holder.create_time_ns, "lifted_ns": 0}
+    return db.scalar(sa.select(freezes.c.alert).filter_by(**own, list_name=list_name, reference=reference)) is not None

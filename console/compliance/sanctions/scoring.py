@@ -28,7 +28,7 @@ _RARE_SCORE_MIN = 60  # If the dates neither agree nor are far apart, evidence m
 # Points that are added to or taken from the mean similarity of the words.
 _EXTRA_WORD, _EXTRA_WORD_IF_COMMON, _OTHER_WORD, _SINGLE_WORD, _WEAK_ALIAS = -5, -17, -17, -27, -15
 _OTHER_YEAR_IF_WHOLE = -12
-# The weights in bits were fitted on the tuning half of cluster/bench/sanctions_names.py.
+# The weights in bits were fitted on the tuning half of cluster/bench/sanctions.py.
 _RESPELT_BITS, _PER_POINT_BITS = 17.2, 0.95
 _LOOSE_BITS, _PER_LOOSE_POINT_BITS, _PER_LOOSE_LETTER_BITS = 9.9, 0.45, 1.06
 _RARER_SPELLING_WEIGHT, _COMMON_WORD_WEIGHT = 0.86, 0.65

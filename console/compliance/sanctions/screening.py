@@ -20,12 +20,12 @@ from kibubu.compliance.v1.compliance_pb2_grpc import ComplianceServiceStub
 from kibubu.feed.v1 import feed_pb2
 
 from console.compliance.cases.alerts import alerts_of, open_case
-from console.compliance.sanctions import freezes, lists, subjects
+from console.compliance.sanctions import lists, subjects
 from console.compliance.sanctions.matching import Match, Matcher
 from console.compliance.worker import Check, Worker
 from console.database.columns import insert_new
 from console.database.engine import take_lock
-from console.database.tables.sanctions import sanctions_progress as progress
+from console.database.tables.compliance import sanctions_progress as progress
 from console.feed_reading import reading_ahead
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
@@ -111,7 +111,7 @@ class Screening(Check):
         with self.worker.writing() as db:
             for holder, match in of_holders:
                 list_name, entry = match.listed
-                if not (holder.has_legal_freeze and freezes.is_frozen_for(db, holder, list_name, entry.reference)):
+                if not (holder.has_legal_freeze and lists.is_frozen_for(db, holder, list_name, entry.reference)):
                     open_case(db, subjects.holder_alert(secret, holder, match), now_ns)
             for payment, match in of_payments:
                 if payment.account_number and (alert := subjects.payment_alert(db, secret, payment, match)):
@@ -197,15 +197,15 @@ class Screening(Check):
             rows = await in_thread(self._freezes)
             if rows != enforced or self._needs_enforcing or time.monotonic() >= due_s:
                 self._needs_enforcing, enforced, due_s = False, rows, time.monotonic() + ENFORCE_EVERY_S
-                await self._enforce([row for row in rows if row.account != freezes.OUTSIDE])
+                await self._enforce([row for row in rows if row.account != lists.OUTSIDE])
                 with suppress(OlderReleaseError):  # Screening must go on during an upgrade.
-                    for row in (row for row in rows if row.account == freezes.OUTSIDE):
+                    for row in (row for row in rows if row.account == lists.OUTSIDE):
                         await self._enforce_block(row)
             await asyncio.sleep(LOOK_EVERY_S)
 
     def _freezes(self) -> list[sa.Row[Any]]:
         with self.worker.records.reading() as db:
-            return freezes.all_freezes(db)
+            return lists.all_freezes(db)
 
     async def _enforce(self, rows: Sequence[sa.Row[Any]]) -> None:
         """Freeze and unfreeze accounts as the rows say, and add the further accounts of each frozen person."""
@@ -220,11 +220,9 @@ class Screening(Check):
                 request = pb.SetLegalFreezeRequest(account_number=account, is_frozen=account in frozen)
                 await self.worker.leader.call(ComplianceServiceStub, "SetLegalFreeze", request, LEDGER_DEADLINE_S)
         for row in active:
-            if identity := freezes.identity_of(holders[row.account]):
+            if identity := lists.identity_of(holders[row.account]):
                 found = (await self._holders(id_number=holders[row.account].id_number)).holders
-                new = [
-                    one for one in found if freezes.identity_of(one) == identity and one.account_number not in frozen
-                ]
+                new = [one for one in found if lists.identity_of(one) == identity and one.account_number not in frozen]
                 if new:
                     await in_thread(self._add_freezes, row, new)
 
@@ -232,7 +230,7 @@ class Screening(Check):
         """Set or lift a block, and add the party's wallets. A confirmation from release 0.3.0 has no marks yet."""
         call = self.worker.leader.call
         if row.party_marks:
-            await call(ComplianceServiceStub, "SetPartyBlock", freezes.block_request(row), LEDGER_DEADLINE_S)
+            await call(ComplianceServiceStub, "SetPartyBlock", lists.block_request(row), LEDGER_DEADLINE_S)
         if not row.lifted_ns:
             request = await in_thread(self._party_request, row)
             party = await call(ComplianceServiceStub, "GetOutsidePayment", request, LEDGER_DEADLINE_S)
@@ -248,14 +246,14 @@ class Screening(Check):
 
     def _add_block(self, row: sa.Row[Any], marks: Sequence[str]) -> None:
         with self.worker.writing() as db:
-            freezes.add_block(db, row._mapping, marks, row.frozen_ns)
+            lists.add_block(db, row._mapping, marks, row.frozen_ns)
 
     def _add_freezes(self, row: sa.Row[Any], holders: Sequence[pb.AccountHolder]) -> None:
         with self.worker.writing() as db:
-            take_lock(db, freezes.LOCK)
-            freezes.add_freezes(db, row._mapping, holders, self.worker.time_ns())
+            take_lock(db, lists.FREEZES_LOCK)
+            lists.add_freezes(db, row._mapping, holders, self.worker.time_ns())
 
 
 def _marks_of(holder: pb.AccountHolder) -> list[tuple[str, ...]]:
     """Return the values by which a changed account is recognised as that of a frozen person."""
-    return [(str(holder.account_number),), *filter(None, [freezes.identity_of(holder)])]
+    return [(str(holder.account_number),), *filter(None, [lists.identity_of(holder)])]

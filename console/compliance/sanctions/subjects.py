@@ -16,7 +16,7 @@ from kibubu.feed.v1.feed_pb2 import OutsidePayment
 from console.compliance.cases.alerts import SANCTIONS, Alert
 from console.compliance.sanctions.entries import phones_in
 from console.compliance.sanctions.matching import Match, Subject
-from console.database.tables.cases import case_alerts
+from console.database.tables.compliance import case_alerts
 from console.index.tables import place_of
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from kibubu_client.operator import current_operator

@@ -3,7 +3,7 @@
 A change to a table needs a revision in `console/database/migrations/versions`.
 """
 
-from console.database.tables import access, bank, bank_formats, care, cases, incidents, monitoring, sanctions
+from console.database.tables import access, bank, care, compliance
 from console.database.tables.base import metadata
 
-__all__ = ["access", "bank", "bank_formats", "care", "cases", "incidents", "metadata", "monitoring", "sanctions"]
+__all__ = ["access", "bank", "care", "compliance", "metadata"]

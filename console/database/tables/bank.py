@@ -1,4 +1,4 @@
-"""This module declares the tables of bank statements and their reconciliation."""
+"""This module declares the tables of bank statements, the layouts of their files, and their reconciliation."""
 
 import sqlalchemy as sa
 
@@ -124,4 +124,29 @@ bank_reports = sa.Table(  # signed daily reports, which are never changed
     sa.Column("note", Text, nullable=False),
     sa.Column("person", Text, nullable=False),
     sa.Column("time_ns", Int64, nullable=False),
+)
+
+
+bank_layouts = sa.Table(
+    "bank_layouts",
+    metadata,
+    sa.Column("currency", Text, primary_key=True),
+    sa.Column("bank_account", Text, primary_key=True),
+    sa.Column("signature", Text, nullable=False),  # of the header for which the layout was chosen
+    sa.Column("layout", sa.JSON, nullable=False),
+    sa.Column("encoding", Text, nullable=False),
+    sa.Column("sheet", Text, nullable=False),
+)
+
+# Tables that were uploaded for a preview. They are here so that any console can serve the next step.
+bank_uploads = sa.Table(
+    "bank_uploads",
+    metadata,
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    sa.Column("person", Text, nullable=False),
+    sa.Column("time_ns", Int64, nullable=False),
+    sa.Column("currency", Text, nullable=False),
+    sa.Column("bank_account", Text, nullable=False),
+    sa.Column("file_name", Text, nullable=False),
+    sa.Column("content", sa.LargeBinary, nullable=False),
 )

@@ -12,7 +12,7 @@ from console.finance.bank.mt940 import is_mt940, mt940_pages
 from console.finance.bank.statement import STATEMENTS_MAX, Page, Statement, check_line_count, joined_pages
 from kibubu_shared.tables import limits, workbooks
 from kibubu_shared.tables.problems import TableError, quoted
-from kibubu_shared.tables.xls_files import is_markup_table
+from kibubu_shared.tables.workbooks import is_markup_table
 
 _NOT_STATEMENTS = (".pdf", ".db", ".ini")  # a printable copy, and what Windows leaves in a folder
 _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # zipfile does not bound the output of the others

@@ -12,7 +12,7 @@ from itertools import pairwise, permutations
 from pathlib import Path
 
 from kibubu_client.amounts import currencies_named
-from kibubu_shared.tables import cells
+from kibubu_shared.tables import values
 from kibubu_shared.tables.header import Column, folded, name_and_unit, spellings
 from kibubu_shared.tables.problems import TableError
 from kibubu_shared.tables.table import Line, ReadOptions, read_lines
@@ -131,7 +131,7 @@ def read_grid(path: Path, options: ReadOptions) -> Grid:
 
 
 def _has_date_and_number(line: Line) -> bool:
-    return any(map(cells.is_date, line.cells)) and any(map(cells.is_number, line.cells))
+    return any(map(values.is_date, line.cells)) and any(map(values.is_number, line.cells))
 
 
 def _rank_of(title: str) -> int | None:
@@ -160,7 +160,7 @@ def _find_header(lines: list[Line]) -> tuple[int | None, int]:
 
 
 def _is_words(line: Line) -> bool:
-    return not any(cells.is_date(text) or (cells.is_number(text) and not text[0].isalpha()) for text in line.cells)
+    return not any(values.is_date(text) or (values.is_number(text) and not text[0].isalpha()) for text in line.cells)
 
 
 def guess_layout(grid: Grid) -> tuple[Layout, bool]:
@@ -186,7 +186,7 @@ def guess_layout(grid: Grid) -> tuple[Layout, bool]:
     _guess_by_content(grid, roles, unknown)
     layout = Layout(tuple(roles.get(at, DESCRIPTION) for at in range(grid.width)))
     days = {cell(line, at) for at in layout.places(DATE) for line in grid.dated}
-    return replace(layout, date_order=cells.order_of(days)), is_certain and not unknown
+    return replace(layout, date_order=values.order_of(days)), is_certain and not unknown
 
 
 def _guess_by_content(grid: Grid, roles: dict[int, str], unknown: Sequence[int]) -> None:
@@ -194,11 +194,11 @@ def _guess_by_content(grid: Grid, roles: dict[int, str], unknown: Sequence[int])
     numeric = []
     for at in unknown:
         texts = grid.filled(at)[:_SAMPLE_LINES]
-        if all(map(cells.is_date, texts)):
+        if all(map(values.is_date, texts)):
             roles[at] = IGNORED if DATE in roles.values() else DATE
         elif all(len(text) == 3 and currencies_named(text) for text in texts) and CURRENCY not in roles.values():
             roles[at] = CURRENCY
-        elif all(cells.is_number(text) or text in cells.NOTHING for text in texts):
+        elif all(values.is_number(text) or text in values.NOTHING for text in texts):
             numeric.append(at)
     roles |= _balancing_roles(grid, roles, numeric[-_TRIED_COLUMNS_MAX:])
     for at in numeric:
@@ -234,6 +234,6 @@ def _balancing_roles(grid: Grid, roles: dict[int, str], numeric: list[int]) -> d
 
 def _roughly(text: str) -> int:
     """Return an amount in hundredths, in any currency and spelling. It is only used to compare columns."""
-    sign, unsigned = cells.split_sign(text)
+    sign, unsigned = values.split_sign(text)
     found = re.search(r"([0-9][0-9.,'’ ]*?)(?:[.,]([0-9]{1,2}))?[^0-9]*$", unsigned[:40])
     return (sign or 1) * int(re.sub(r"\D", "", found[1]) + (found[2] or "").ljust(2, "0")) if found else 0

@@ -35,7 +35,7 @@ from console.finance.bank.layout import (
 from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement, check_line_count
 from kibubu_client.amounts import currencies_named
 from kibubu_shared.admin.money import money
-from kibubu_shared.tables import cells, values
+from kibubu_shared.tables import values
 from kibubu_shared.tables.header import folded, name_and_unit, spellings
 from kibubu_shared.tables.problems import Problem, TableError, quoted
 from kibubu_shared.tables.table import Line, says_total
@@ -92,12 +92,12 @@ class TableReader:
         self._check_layout()
         figures = {self._text(line, role) for line in grid.dated for role in (*MONEY, BALANCE)}
         if not grid.dated:
-            figures = {text for line in (*grid.above, *grid.lines) for text in line.cells if cells.is_number(text)}
+            figures = {text for line in (*grid.above, *grid.lines) for text in line.cells if values.is_number(text)}
         self._mark = layout.decimal_mark or values.decimal_mark_of(figures, grid.separator)
-        self.date_order = layout.date_order or cells.order_of({self._text(line, DATE) for line in grid.dated})
-        self._day = cache(lambda text: cells.day_of(text, self.date_order))
+        self.date_order = layout.date_order or values.order_of({self._text(line, DATE) for line in grid.dated})
+        self._day = cache(lambda text: values.day_of(text, self.date_order))
         debit_signs = Counter(
-            cells.split_sign(text)[0] for line in grid.dated if self._has_figure(text := self._text(line, DEBIT))
+            values.split_sign(text)[0] for line in grid.dated if self._has_figure(text := self._text(line, DEBIT))
         )
         self._debit_sign = 1 if 2 * debit_signs[-1] > debit_signs.total() else -1
         self._problems: list[Problem] = []
@@ -120,7 +120,7 @@ class TableReader:
         for role, count in roles.items():
             if count > 1 and role not in (DESCRIPTION, IGNORED):
                 raise TableError(f"only one column can be the {role}")
-        if any(any(map(cells.is_number, line.cells)) for line in grid.lines) and not roles[DATE]:
+        if any(any(map(values.is_number, line.cells)) for line in grid.lines) and not roles[DATE]:
             raise TableError("choose the column that has the date")
         if grid.dated and [roles[role] for role in MONEY] not in ([1, 0, 0], [0, 1, 1]):
             raise TableError("choose either one column for the amount, or one for money in and one for money out")
@@ -143,11 +143,11 @@ class TableReader:
             if holder := self._read_stated(line, below, is_in_table=at >= above):
                 used = holder.number
             elif at < above:
-                if cells.is_date(self._text(line, DATE)) and any(
-                    cells.is_number(self._text(line, one)) for one in MONEY
+                if values.is_date(self._text(line, DATE)) and any(
+                    values.is_number(self._text(line, one)) for one in MONEY
                 ):
                     self._refuse(line, DATE, "the line looks like a row, but is above the header: move it below")
-            elif self._is_dated(line) and (self._has_amount(line) or self._text(line, BALANCE) not in cells.NOTHING):
+            elif self._is_dated(line) and (self._has_amount(line) or self._text(line, BALANCE) not in values.NOTHING):
                 if is_ragged and len(line.cells) > len(self._grid.titles) and self._grid.separator == ",":
                     self._refuse(line, AMOUNT, "the line has more fields than the header: are quotation marks missing?")
                 self._read_row(line)
@@ -163,7 +163,7 @@ class TableReader:
 
     def _read_row(self, line: Line) -> None:
         day = self._value(line, DATE, self._day)
-        balance_minor = None if self._text(line, BALANCE) in cells.NOTHING else self._minor(line, BALANCE)
+        balance_minor = None if self._text(line, BALANCE) in values.NOTHING else self._minor(line, BALANCE)
         if (named := self._text(line, CURRENCY)) and self._currency not in currencies_named(named):
             self._refuse(line, CURRENCY, f"must be {self._currency}, is {quoted(named)}")
         # The balances cannot reveal that the oldest line has lost its amount. A balance row has no reference.
@@ -188,7 +188,7 @@ class TableReader:
             return self._minor(line, CREDIT) + self._debit_sign * self._minor(line, DEBIT)
         minor, word = self._minor(line, AMOUNT), self._text(line, SIDE)
         if SIDE not in self._places or not minor:
-            is_inverted = self._layout.positive_means == DEBIT and not cells.has_side(self._text(line, AMOUNT))
+            is_inverted = self._layout.positive_means == DEBIT and not values.has_side(self._text(line, AMOUNT))
             return -minor if is_inverted else minor
         side = self._layout.side_of(word)
         if not side:
@@ -207,17 +207,17 @@ class TableReader:
         ends, holder = {at: end for at, end in ends.items() if end}, None
         for at, end in ends.items():
             figures = [line.cells[at].rpartition(":")[2].strip(), *line.cells[at + 1 :]]
-            if len(ends) == 1 and is_in_table and cells.is_number(self._text(line, BALANCE)):
+            if len(ends) == 1 and is_in_table and values.is_number(self._text(line, BALANCE)):
                 figures = [self._text(line, BALANCE)]
             elif is_in_table and len(ends) == 1 and self._has_amount(line):
                 self._state(end, line, self._amount_minor(line), is_dated)
                 return line
-            text, holder = next(filter(cells.is_number, figures), ""), line
+            text, holder = next(filter(values.is_number, figures), ""), line
             if not text and below and not is_dated and not _has_date(below):  # a summary with titles above its figures
                 text, holder = cell(below, at), below
-            if cells.is_number(text):
+            if values.is_number(text):
                 try:
-                    self._state(end, line, cells.signed_minor(text, self._currency, self._mark), is_dated)
+                    self._state(end, line, values.signed_minor(text, self._currency, self._mark), is_dated)
                 except ValueError as error:
                     self._refuse(line, f"{end} balance", str(error))
             else:
@@ -238,9 +238,9 @@ class TableReader:
             return None
 
     def _minor(self, line: Line, role: str) -> int:
-        if self._text(line, role) in cells.NOTHING:
+        if self._text(line, role) in values.NOTHING:
             return 0
-        return self._value(line, role, lambda text: cells.signed_minor(text, self._currency, self._mark)) or 0
+        return self._value(line, role, lambda text: values.signed_minor(text, self._currency, self._mark)) or 0
 
     def _refuse(self, line: Line, role: str, rule: str) -> None:
         choice = rule.partition(": choose ")[2]  # One choice in the preview answers all such lines.
@@ -257,7 +257,7 @@ class TableReader:
         return bool(_DIGIT.search(text)) and not (text[0].isalpha() and (says_total(text) or _end_named(text)))
 
     def _has_amount(self, line: Line) -> bool:
-        return any(self._text(line, role) not in cells.NOTHING for role in MONEY)
+        return any(self._text(line, role) not in values.NOTHING for role in MONEY)
 
     def _is_only_text(self, line: Line) -> bool:
         """Return whether the line continues the description of the line above."""
@@ -322,7 +322,7 @@ class TableReader:
     def _check_dates(self) -> None:
         """Refuse a file in which a spreadsheet of another country has swapped day and month wherever it could."""
         texts = {self._text(line, DATE) for line in self._grid.dated}
-        forms = {cells.depends_on_order(text) for text in texts if cells.is_date(text)}
+        forms = {values.depends_on_order(text) for text in texts if values.is_date(text)}
         days = [row.line.day for row in self._rows]
         if len(forms) > 1 and days not in (sorted(days), sorted(days, reverse=True)):
             raise TableError(
@@ -334,7 +334,7 @@ class TableReader:
         """Refuse unsigned amounts unless a balance proves the oldest line's sign, or the user has explained them."""
         if AMOUNT not in self._places or SIDE in self._places or self._layout.positive_means or is_opening_known:
             return
-        signs = {line.number: cells.split_sign(self._text(line, AMOUNT))[0] for line in self._grid.dated}
+        signs = {line.number: values.split_sign(self._text(line, AMOUNT))[0] for line in self._grid.dated}
         # If only credits have a mark, an unmarked amount is probably a debit.
         if rows and rows[0].line.amount_minor and not signs.get(rows[0].number) and -1 not in signs.values():
             raise TableError(
@@ -344,7 +344,7 @@ class TableReader:
 
 
 def _has_date(line: Line) -> bool:
-    return any(map(cells.is_date, line.cells))
+    return any(map(values.is_date, line.cells))
 
 
 def _end_named(text: str) -> str:

@@ -31,7 +31,7 @@ from kibubu_shared.admin.access.certificate_authority import (
     write_atomically,
 )
 from kibubu_shared.admin.vocabulary import CONSOLE_ROLES
-from kibubu_shared.process.master_key_file import MASTER_KEY_BYTES
+from kibubu_shared.process.key_formats import MASTER_KEY_BYTES
 
 TRUST_DOMAIN = "kibubu"
 ROLES = (

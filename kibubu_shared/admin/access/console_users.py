@@ -1,4 +1,4 @@
-"""Stores the console's users: a file of names and roles, and beside it a folder of their certificates.
+"""Stores the console's users with their roles and certificates, and the analysts who log in with a token alone.
 
 Nodes identify a user by certificate and do not trust the console to say who is acting. Each private key is encrypted
 with its owner's invitation code, which is shown once and not stored. The owner gives the code to the console, which
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import json
 import re
 import secrets
 from pathlib import Path
@@ -120,3 +121,48 @@ def secret_of(key: bytes, purpose: bytes = b"own API key") -> str:
 
 def _write(path: Path, people: dict[str, ConsoleUser]) -> None:
     write_atomically(path, msgspec.json.format(msgspec.json.encode(people)), 0o600)
+
+
+# Manages analysts who log in with a token alone, as in release 0.1.0, and can see only held payments.
+#
+# A file maps each name to the SHA-256 of the token. The certificates are stored beside it, as in console_users.py.
+
+ANALYSTS_MAX = 1_000
+
+
+def read_analysts(path: Path) -> dict[str, str]:
+    """Return each analyst's token hash by name; empty if the file does not exist. Raises ConsoleUserError."""
+    try:
+        table = json.loads(path.read_text(encoding="utf-8"))
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError) as error:
+        raise ConsoleUserError(f"{path}: {error}") from error
+    if not isinstance(table, dict) or not all(isinstance(one, str) and len(one) == 64 for one in table.values()):
+        raise ConsoleUserError(f"{path}: must be an object of names and SHA-256 hashes")
+    return table
+
+
+def new_analyst_token(path: Path, name: str) -> str:
+    """Create and return a token for this analyst, replacing any earlier token. Raises ConsoleUserError."""
+    check_name(name)
+    with folder_lock(path.parent):  # Without the lock, this could restore an analyst whom another command is removing.
+        analysts, token = read_analysts(path), new_token()
+        if name not in analysts and len(analysts) >= ANALYSTS_MAX:
+            raise ConsoleUserError(f"NAME: there are {ANALYSTS_MAX} analysts already")
+        _write_analysts(path, analysts | {name: hash_of(token)})
+    return token
+
+
+def remove_analyst(path: Path, name: str) -> None:
+    """Remove an analyst's token and certificate. Raises ConsoleUserError if there is no such analyst."""
+    with folder_lock(path.parent):
+        analysts = read_analysts(path)
+        if analysts.pop(name, None) is None:
+            raise ConsoleUserError(f"NAME: there is no analyst {name!r}")
+        _write_analysts(path, analysts)
+        remove_certificate(path, name)
+
+
+def _write_analysts(path: Path, analysts: dict[str, str]) -> None:
+    write_atomically(path, json.dumps(analysts, indent=1).encode(), 0o600)

@@ -15,9 +15,16 @@ from kibubu_shared.admin.layout import Layout, LayoutError
 from kibubu_shared.process import extras
 from kibubu_shared.process.config import ConfigError, reading
 from kibubu_shared.process.hsm import Hsm, HsmError, HsmSettings
-from kibubu_shared.process.master_key_file import master_content_of, master_keys_in
-from kibubu_shared.process.pin_key_file import KEYS_MAX, content_of, keys_in
-from kibubu_shared.process.wrapped_key_file import KeyKind, wrapped_content, wrapped_in
+from kibubu_shared.process.key_formats import (
+    KEYS_MAX,
+    KeyKind,
+    key_file_content,
+    master_content_of,
+    master_keys_in,
+    pin_keys_in,
+    wrapped_content,
+    wrapped_in,
+)
 
 HSM_FILE = "hsm.toml"
 
@@ -70,7 +77,7 @@ class KeyFolder:
         try:
             if wrapped := wrapped_in(content, kind):
                 return self._hsm.unwrap(wrapped)
-            return keys_in(content) if kind is KeyKind.PIN else master_keys_in(content)
+            return pin_keys_in(content) if kind is KeyKind.PIN else master_keys_in(content)
         except ValueError as error:
             raise KeyFolderError(f"{path} {error}") from error
         except HsmError as error:
@@ -103,7 +110,7 @@ class KeyFolder:
 
     def _content(self, kind: KeyKind, keys: Sequence[bytes], label: str | None) -> bytes:
         if label is None:
-            listed = content_of(keys) if kind is KeyKind.PIN else master_content_of(keys)
+            listed = key_file_content(keys) if kind is KeyKind.PIN else master_content_of(keys)
             return keys[0] if len(keys) == 1 else listed
         try:
             return wrapped_content(kind, self._hsm.wrap(keys, label))

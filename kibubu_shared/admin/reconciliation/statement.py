@@ -18,7 +18,7 @@ import msgspec
 
 from kibubu_client.amounts import currencies_named
 from kibubu_client.country_clock import clock_of
-from kibubu_shared.tables import cells, limits, table, values
+from kibubu_shared.tables import limits, table, values
 from kibubu_shared.tables.header import Column, Header, best_header, folded, name_and_unit, spellings
 from kibubu_shared.tables.problems import Problem, TableError, quoted
 
@@ -55,7 +55,7 @@ OUR_ID = re.compile(r"(?:20[0-9]{10})?([0-9a-fA-F]{32})")  # VTpass's request ID
 _AS_NUMBER = re.compile(r"\+?[0-9](?:(?:[.,][0-9]+[Ee]\+?|[Ee]\+)[0-9]+|[0-9]*[.,]00?)|#+|#[A-Z/0]+[!?A]")
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}(?:[,.'’ ][0-9]{3})+(?:[.,]00?)?")
 _MANGLED = "a spreadsheet has changed {}: import the file as the partner sent it"
-_ABSENT = frozenset((*cells.NOTHING, "N/A", "n/a", "NA", "None", "null", "NULL", "NOTPROVIDED"))
+_ABSENT = frozenset((*values.NOTHING, "N/A", "n/a", "NA", "None", "null", "NULL", "NOTPROVIDED"))
 _EXACT_DIGITS = 15  # a spreadsheet replaces any further digits with zeros
 _CHANCE_ZEROS_MAX = 3
 _TEXT_BYTES_MAX = 100
@@ -154,9 +154,9 @@ class _Reader:
         self._long_numbers: list[Line] = []
         self._problems: list[Problem] = []
         self._offset_minutes = clock_of(currency).offset_minutes
-        zone = choices.time_zone or cells.zone_in(header.titles[places["date"]])
+        zone = choices.time_zone or values.zone_in(header.titles[places["date"]])
         try:
-            self._zone_minutes = cells.zone_minutes(zone) if zone else self._offset_minutes
+            self._zone_minutes = values.zone_minutes(zone) if zone else self._offset_minutes
         except ValueError as error:
             raise TableError(str(error)) from error
         for title in (header.titles[places[role]] for role in ("amount", "debit", "credit") if role in places):
@@ -175,7 +175,7 @@ class _Reader:
         text.update({role: padded[at] for role, at in self._places.items() if padded[at] not in _ABSENT})
         amount, is_incoming = self._amount_and_direction(text)
         if number < self._header.line:
-            if cells.is_date(text["date"]) and cells.is_number(amount):
+            if values.is_date(text["date"]) and values.is_number(amount):
                 self._refuse(number, "date", "the line looks like a payment, but is above the header: move it below")
             return
         ours = OUR_ID.fullmatch(text["payment_id"])
@@ -196,7 +196,7 @@ class _Reader:
         factor = -1 if _RETURN.search(_word(text["type"] + text["direction"])) else 1
         factor *= status in _REVERSED or status not in _NOT_MOVED
         try:
-            day, shift = cells.split_time(text["date"], self._zone_minutes, self._offset_minutes)
+            day, shift = values.split_time(text["date"], self._zone_minutes, self._offset_minutes)
         except ValueError as error:
             self._refuse(number, "date", str(error))
             return
@@ -212,8 +212,8 @@ class _Reader:
         amount = text["amount"] or (text["credit"] if is_credit else text["debit"])
         side = _word(text["direction"] or text["type"])
         is_return = bool(_RETURN.search(_word(text["type"] + text["direction"])))
-        if cells.has_side(amount):
-            sign, amount = cells.split_sign(amount)
+        if values.has_side(amount):
+            sign, amount = values.split_sign(amount)
             is_credit = sign > 0
         elif side in _IN or side in _OUT:
             is_credit = side in _IN
@@ -221,12 +221,12 @@ class _Reader:
         elif not (is_credit or _has_figure(text["debit"])):
             if self._choices.negative_means != "out":
                 return amount, False
-            is_credit = cells.split_sign(amount)[0] >= 0
+            is_credit = values.split_sign(amount)[0] >= 0
         return amount, is_credit != is_return  # The return of an outgoing payment is a credit.
 
     def _is_no_payment(self, row: list[str], text: dict[str, str], amount: str, is_incoming: bool) -> bool:
         named = text["payment_id"] + text["reference"]
-        if not cells.is_date(text["date"]):
+        if not values.is_date(text["date"]):
             is_note = not (_has_figure(amount) or text["status"]) and (" " in row[0] or not _has_figure(row[0]))
             labels = (text["date"], text["payment_id"], text["reference"]) if text["status"] or named else row
             return is_note or not (named or text["date"] or text["status"]) or any(map(_is_summary, labels))
@@ -263,10 +263,10 @@ class _Reader:
 
     def finish(self, separator: str) -> list[Line]:
         lines, choices, dates = self._lines, self._choices, {*self._dates}
-        order = choices.date_order or cells.order_of(dates)
+        order = choices.date_order or values.order_of(dates)
         mark = choices.saved.decimal_mark or values.decimal_mark_of({*self._amounts}, separator)
-        day_of = cache(lambda text, shift: cells.day_of(text, order) + timedelta(days=shift))
-        minor_of = lru_cache(maxsize=65_536)(lambda text: cells.signed_minor(text, self._currency, mark))
+        day_of = cache(lambda text, shift: values.day_of(text, order) + timedelta(days=shift))
+        minor_of = lru_cache(maxsize=65_536)(lambda text: values.signed_minor(text, self._currency, mark))
         negatives, first_negative = Counter[bool](), 0  # negative less positive amounts, by direction
         for line, day, shift, amount in zip(lines, self._dates, self._shifts, self._amounts, strict=True):
             try:
@@ -297,7 +297,7 @@ class _Reader:
             first = self._long_numbers[0]
             self._refuse(first.number, "reference", _MANGLED.format(f"the last digits of {quoted(first.reference)}"))
         # A spreadsheet of another country swaps day and month where it can, and leaves the other dates as text.
-        if not self._problems and 0 < len(kept := {*filter(cells.depends_on_order, dates)}) < len(dates):
+        if not self._problems and 0 < len(kept := {*filter(values.depends_on_order, dates)}) < len(dates):
             others = [line for line, text in zip(self._lines, self._dates, strict=True) if text not in kept]
             if all(line.day.day <= 12 for line in others):
                 self._refuse(others[0].number, "date", _MANGLED.format("some dates, which now have two formats"))

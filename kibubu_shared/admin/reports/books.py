@@ -1,19 +1,119 @@
-"""Reads statements, past balances and trial balances from the ledger, page by page."""
+"""Reads statements and balances from the ledger, names their accounts and kinds, and writes statements as CSV."""
 
 from __future__ import annotations
 
+import csv
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime
+from pathlib import Path
+from typing import Any
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.payments.v1.payments_pb2 import Payment
 
 from kibubu_client.country_clock import Clock
-from kibubu_client.currencies import clock_of_ledger, currency_of_ledger
+from kibubu_client.currencies import Currency, clock_of_ledger, currency_of, currency_of_ledger
+from kibubu_shared.admin.atomic_file import atomic_path
 from kibubu_shared.admin.calls import Caller, ask_leader
-from kibubu_shared.admin.reports import display_names
-from kibubu_shared.admin.vocabulary import OVERDRAFTS, SAVINGS_BANK, AccountKind
+from kibubu_shared.admin.money import plain
+from kibubu_shared.admin.vocabulary import (
+    CODE_BENCH,
+    CODE_CHAOS,
+    CODE_INTEREST,
+    CODE_OPERATOR,
+    OVERDRAFTS,
+    SAVINGS_BANK,
+    TAX_MARK,
+    AccountKind,
+)
+from node.ledger.statuses import PaymentKind, TransferCode
+
+_KINDS: dict[int, str] = {
+    **{code: code.name.lower().replace("_", " ") for code in TransferCode},
+    TransferCode.ISSUE: "e-money issue",
+    TransferCode.PRINCIPAL: "payment",
+    TransferCode.VERDICT: "end of hold",
+    TransferCode.VOUCHER_END: "end of voucher",
+    TransferCode.REVERSAL_END: "end of reversal",
+    TransferCode.PROVIDER_END: "end of purchase",
+    TransferCode.CONVERTED: "remittance",
+    TransferCode.SAVINGS_RELEASED: "savings",
+    TransferCode.STOP_END: "end of wait",
+    CODE_OPERATOR: "manual transfer",
+    CODE_BENCH: "benchmark",
+    CODE_CHAOS: "chaos run",
+    CODE_INTEREST: "interest",
+}
+_NAMED_TAXES: dict[int, str] = {
+    TransferCode.EXCISE_DUTY: "tax",
+    TransferCode.PAYEE_FEE: "tax",
+    TransferCode.EXCISE_RETURNED: "tax returned",
+}
+_PAYMENT_KINDS: dict[int, str] = {kind: kind.name.lower().replace("_", " ") for kind in PaymentKind}
+_HANDLES = ("till", "paybill", "agent", "msisdn", "walletid")  # In order of preference: a shop's till before its phone.
+
+
+def kind_of(transfer: ledger_pb2.Transfer, payment_kind: int = 0) -> str:
+    """Return the display name of a transfer's kind.
+
+    Codes that ledger clients define themselves are shown as numbers.
+    """
+    code = transfer.code
+    if transfer.reference == TAX_MARK and code in _NAMED_TAXES:
+        return _NAMED_TAXES[code]
+    if code == TransferCode.PRINCIPAL and payment_kind in _PAYMENT_KINDS:
+        return _PAYMENT_KINDS[payment_kind]
+    return _KINDS.get(code, f"transfer, code {code}")
+
+
+def handle_text(account: ledger_pb2.Account) -> str:
+    """Return the account's handle in the form that commands accept, or "" for a named system account."""
+    values = {handle.key: handle.value for handle in account.handles}
+    for key in filter(values.__contains__, _HANDLES):
+        return f"{key}:{values[key]}".removeprefix("msisdn:")
+    return "" if "system" in values and account.name else f"#{account.account_number}"
+
+
+def party_text(account: ledger_pb2.Account) -> str:
+    return f"{account.name} {handle_text(account)}".strip()
+
+
+def party_fields(account: ledger_pb2.Account) -> dict[str, Any]:
+    return {
+        "account_number": account.account_number,
+        "name": account.name,
+        "currency": currency_of_ledger(account.ledger).letters,
+    }
+
+
+def accounts_numbered(caller: Caller, numbers: Collection[int]) -> dict[int, ledger_pb2.Account]:
+    """Return these accounts by number.
+
+    An account that does not exist, as in a refused transfer, has only its number.
+    """
+    found = {number: ledger_pb2.Account(account_number=number) for number in numbers}
+    if any(numbers):
+        request = ledger_pb2.LookupAccountsRequest(account_numbers=sorted(numbers))
+        answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+        found |= {account.account_number: account for account in answer.accounts}
+    return found
+
+
+def payer_name(caller: Caller, payment: Payment) -> str:
+    """Return the name of a looked-up payment's payer, or "" if the payer's current handles do not identify one."""
+    value, ledger = payment.payer_msisdn or payment.payer, currency_of(payment.currency).number
+    if not value:
+        return ""
+    keys = ("msisdn",) if payment.payer_msisdn else ("till", "paybill", "agent")
+    request = ledger_pb2.LookupAccountsRequest(
+        handles=[ledger_pb2.Handle(key=key, value=value, ledger=ledger) for key in keys]
+    )
+    answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+    names = {account.name for account in answer.accounts if account.account_number}
+    return names.pop() if len(names) == 1 else ""
+
 
 PAGE_SIZE = 500
 # These kinds include the system account that offsets the customers' balances, so their totals are about zero.
@@ -74,7 +174,7 @@ def statement(
                 account_number=account, page_size=size, page_token=token, from_time_ns=from_ns, to_time_ns=to_ns
             ),
         )
-        others = display_names.accounts_numbered(caller, {_other(stored, account) for stored in page.transfers})
+        others = accounts_numbered(caller, {_other(stored, account) for stored in page.transfers})
         kinds = page.payment_kinds or [0] * len(page.transfers)  # A node of release 0.1.0 returns no kinds.
         for stored, receipt, kind in zip(page.transfers, page.receipts, kinds, strict=True):
             yield _line(stored, account, others[_other(stored, account)], receipt, kind, clock)
@@ -106,11 +206,11 @@ def _line(
         balance_minor=result.debit_balance_minor if out else result.credit_balance_minor,
         other_account=other.account_number,
         other_name=other.name,
-        other_handle=display_names.handle_text(other),
+        other_handle=handle_text(other),
         code=entry.code,
         note=" ".join([*texts, entry.narrative]).strip(),
         receipt=receipt,
-        kind=display_names.kind_of(entry, kind),
+        kind=kind_of(entry, kind),
     )
 
 
@@ -186,3 +286,37 @@ def _trial_rows(caller: Caller, request: ledger_pb2.GetTrialBalanceRequest) -> l
         if not page.next_page_token:
             return [TrialRow(*key, *row) for key, row in sums.items()]
         request.page_token = page.next_page_token
+
+
+PDF_LINES_MAX = 5_000
+_CSV_TITLES = (
+    "time", "position", "offset", "transfer_id", "amount", "balance", "other_account", "other_name", "code", "note",
+    "receipt", "kind",
+)  # fmt: skip
+
+
+class TooLongError(Exception):
+    """The statement has too many lines for a PDF."""
+
+
+def write_csv(path: Path, lines: Iterable[BookLine], currency: Currency) -> int:
+    """Stream the lines into a CSV file and return their number. Amounts are plain decimals, and times are local."""
+    count = 0
+    with atomic_path(path) as partial, partial.open("w", encoding="utf-8", newline="") as file:
+        writer = csv.writer(file)
+        writer.writerow(_CSV_TITLES)
+        for count, line in enumerate(lines, 1):  # noqa: B007
+            writer.writerow(
+                (
+                    line.time.replace(tzinfo=None).isoformat(sep=" "), line.position, line.offset, line.transfer_id,
+                    plain(line.amount_minor, currency), plain(line.balance_minor, currency), line.other_account,
+                    no_formula(line.other_name), line.code, no_formula(line.note),
+                    line.receipt, line.kind,
+                )
+            )  # fmt: skip
+    return count
+
+
+def no_formula(text: str) -> str:
+    """Prefix a quote to text that a spreadsheet would otherwise evaluate as a formula."""
+    return f"'{text}" if text[:1] in ("=", "+", "-", "@", "\t", "\r") else text

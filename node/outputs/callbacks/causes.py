@@ -18,15 +18,13 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.layout import O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL
 from node.ledger.records import TransferFlag, asked_id
 from node.ledger.statuses import CommandStatus, PaymentKind, TransferCode
-from node.outputs.callbacks.records import VERDICT
-from node.outputs.callbacks.registrations import RETURNS, Registrations, incoming_between
+from node.outputs.callbacks.records import RETURNS, VERDICT, Registrations, incoming_between
 from node.products.rails.public import FOLLOW_UP
 from node.service.operations import stored as operations
-from node.service.operations.party_names import customers_in
+from node.service.operations.personal_data import customers_in
 from node.service.operations.stored import OPERATION
-from node.service.payments.history import receipt_text
-from node.service.payments.long_references import whole_reference
-from node.service.payments.outside import outside_party
+from node.service.payments.history import receipt_text, whole_reference
+from node.service.payments.parties import outside_party
 from node.service.payments.view import LedgerView
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import StoredPayment

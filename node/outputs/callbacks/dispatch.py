@@ -1,19 +1,24 @@
-"""Dispatches callbacks during one leadership term: hands due deliveries to edges, and records the results."""
+"""Dispatches callbacks during one leadership term: hands due deliveries to edges, and records the results.
+
+The labels of the metrics name no business and no URL.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
 
 from kibubu.business.v1 import callbacks_pb2 as pb
+from kibubu.business.v1.callbacks_pb2 import DELIVERY_STATE_PENDING, DeliveryState
 from kibubu.business.v1.operations_pb2 import Operation
+from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from kibubu_shared.process.tasks import run_together
 from node.outputs.callbacks import records
 from node.outputs.callbacks.causes import Cause, Causes
-from node.outputs.callbacks.draft import DeliveryDraft, is_skipped, is_success, waits_for
+from node.outputs.callbacks.deliveries import DeliveryDraft, DeliveryWriter, is_skipped, is_success, waits_for
 from node.outputs.callbacks.limits import (
     ATTEMPT_S,
     CLAIM_BYTES_MAX,
@@ -23,23 +28,53 @@ from node.outputs.callbacks.limits import (
     SLOW_MS,
     UNMARKED_ENTRIES_MAX,
 )
-from node.outputs.callbacks.metrics import CallbackMetrics
-from node.outputs.callbacks.queues import Item
-from node.outputs.callbacks.records import MARK, MARK_KEY
-from node.outputs.callbacks.schedule import Schedule
-from node.outputs.callbacks.signing import signing_keys
-from node.outputs.callbacks.writer import DeliveryWriter
-from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
+from node.outputs.callbacks.queues import Item, Schedule
+from node.outputs.callbacks.records import MARK, MARK_KEY, signing_keys
+from node.service.api_keys.keys import API_KEY, BUSINESS_ACCOUNT
 from node.service.operations import stored as operations
-from node.service.operations.party_names import add_payer_name
+from node.service.operations.personal_data import add_payer_name
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
-from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.errors import NotAppliedError
+from node.service.rpc.raft_waits import AppliedSignal
 from node.service.supervision import Jobs
 from node.storage.archive.catalog import ArchiveError
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
+
+
+class CallbackMetrics:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        ended = Counter(
+            "kibubu_callbacks_ended",
+            "Callback deliveries that have ended, by final state",
+            ["state"],
+            registry=registry,
+        )
+        self._ended = {
+            state: ended.labels(name.removeprefix("DELIVERY_STATE_").lower())
+            for name, state in DeliveryState.items()
+            if state > DELIVERY_STATE_PENDING
+        }
+        self.pending = Gauge(
+            "kibubu_callback_queue_length", "Callback deliveries that are still pending", registry=registry
+        )
+        self.claims = Counter(
+            "kibubu_callback_claims", "Requests by API edges for callbacks to send", registry=registry
+        )
+        self.validations = Counter(
+            "kibubu_validations",
+            "Payments that needed validation by their payee, by outcome",
+            ["outcome"],
+            registry=registry,
+        )
+        for outcome in ("accepted", "refused", "no_verdict", "no_edge"):
+            self.validations.labels(outcome)
+
+    def count_ended(self, counts: Mapping[DeliveryState.ValueType, int]) -> None:
+        for state, count in counts.items():
+            self._ended[state].inc(count)
+
 
 IDLE_S = 1.0  # the polling interval for retries and expired leases
 GATHER_S = 0.02  # the polling interval for a busy log

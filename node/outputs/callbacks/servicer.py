@@ -1,34 +1,102 @@
-"""Implements CallbacksService, which manages a business's callback deliveries, URLs and signing secrets."""
+"""Implements CallbacksService, which manages a business's callback deliveries, URLs and signing secrets.
+
+A caller reads only the deliveries that its API key may see.
+"""
 
 from __future__ import annotations
 
 import hashlib
+from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from itertools import islice
 from typing import Any, NamedTuple
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1 import callbacks_pb2_grpc
 from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key, Right
 from kibubu.raft.v1 import raft_pb2
 
 from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.dispatch import CallbackContext, Dispatcher
-from node.outputs.callbacks.history import DeliveryHistory
-from node.outputs.callbacks.registrations import MERCHANTS, ONE_URL_FOR_BOTH, Registrations, has_one_url
-from node.outputs.callbacks.signing import next_salts, signing_secrets
-from node.service.api_keys.keys import Keys
-from node.service.api_keys.limits import BUSINESS_FORM
+from node.outputs.callbacks.limits import LIST_WALK_MAX, VERSIONS_SHOWN_MAX
+from node.outputs.callbacks.records import (
+    DELIVERY,
+    MERCHANTS,
+    ONE_URL_FOR_BOTH,
+    OUTBOX,
+    Registrations,
+    delivery_key,
+    has_one_url,
+    next_salts,
+    signing_secrets,
+)
+from node.service.api_keys.keys import BUSINESS_FORM, Keys
 from node.service.operations import parties
-from node.service.operations.party_names import add_payer_name
+from node.service.operations.personal_data import add_payer_name
 from node.service.operations.refusals import RefusedError
-from node.service.records.long_reads import long_read
+from node.service.records.record_type import long_read
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import STAFF
+from node.storage.books.ledger_store import LedgerStore
+
+
+class DeliveryHistory:
+    def __init__(self, store: LedgerStore, business: str, key: Key | None) -> None:
+        """An operator passes no key, and may see all deliveries."""
+        self._store, self._business, self._key = store, business, key
+        self._accounts = {one.account_number for one in key.accounts} if key and RIGHT_READ in key.rights else set()
+
+    def one(self, number: int) -> pb.Delivery:
+        delivery = self._read(number)
+        if not delivery.number or not self._is_visible(delivery):
+            raise RefusedError(REASON_NOT_FOUND, "number", "there is no such delivery")
+        return delivery
+
+    def attempts(self, number: int) -> list[pb.Attempt]:
+        """Return the delivery's attempts, newest first."""
+        versions = DELIVERY.versions(self._store, delivery_key(self._business, number), limit=VERSIONS_SHOWN_MAX)
+        deliveries = (version.value for version in versions)
+        return list({one.attempts: one.last_attempt for one in deliveries if one.attempts}.values())
+
+    def page(
+        self, wanted: pb.ListDeliveriesRequest | pb.ResendDeliveriesRequest, size: int
+    ) -> tuple[list[pb.Delivery], int]:
+        """Return a page of deliveries, oldest first, and the number after which the next page starts, or 0 at the
+        end.
+        """
+        last = OUTBOX.read_or_empty(self._store, self._business).deliveries
+        numbers = range(wanted.after_number + 1, last + 1)
+        first = bisect_left(numbers, wanted.since_time_ns, key=lambda number: self._read(number).queue_time_ns)
+        found, number = [], last
+        for number in numbers[first : first + LIST_WALK_MAX]:
+            delivery = self._read(number)
+            if wanted.state in (pb.DELIVERY_STATE_UNSPECIFIED, delivery.state) and self._is_visible(delivery):
+                found.append(delivery)
+                if len(found) == size:
+                    break
+        return found, number if number < last else 0
+
+    def newest(self, size: int, before: int) -> tuple[list[pb.Delivery], int]:
+        """Return the latest deliveries below a number, or of all if it is 0, and the number for the next page."""
+        last = OUTBOX.read_or_empty(self._store, self._business).deliveries
+        last = min(last, before - 1) if before else last
+        numbers = range(last, max(last - LIST_WALK_MAX, 0), -1)
+        found = list(islice(filter(self._is_visible, map(self._read, numbers)), size))
+        oldest = found[-1].number if len(found) == size else min(numbers, default=0)
+        return found, oldest if oldest > 1 else 0
+
+    def _read(self, number: int) -> pb.Delivery:
+        return DELIVERY.read_or_empty(self._store, delivery_key(self._business, number))
+
+    def _is_visible(self, delivery: pb.Delivery) -> bool:
+        return self._key is None or delivery.key_id == self._key.key_id or delivery.account_number in self._accounts
+
 
 _MOVES_MONEY = (RIGHT_COLLECT, RIGHT_PAY_OUT)  # The secret can forge callbacks, so the right to read is not enough.
 

@@ -10,19 +10,16 @@ from kibubu.business.v1 import callbacks_pb2_grpc
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.outputs.callbacks.causes import Causes
-from node.outputs.callbacks.courier_servicer import CourierServicer
-from node.outputs.callbacks.dispatch import CallbackContext, Dispatcher
-from node.outputs.callbacks.metrics import CallbackMetrics
-from node.outputs.callbacks.registrations import Registrations
+from node.outputs.callbacks.courier_servicer import CourierServicer, Validations
+from node.outputs.callbacks.dispatch import CallbackContext, CallbackMetrics, Dispatcher
+from node.outputs.callbacks.records import Registrations
 from node.outputs.callbacks.servicer import CallbacksServicer
-from node.outputs.callbacks.validations import Validations
 from node.service.api_keys.keys import Keys
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
-from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import AppliedSignal, ReadBarrier
 
 FOLLOWER_PAUSE_S = 0.25
 

@@ -1,5 +1,7 @@
 """Turns applied log entries into pages of the change feed.
 
+A page can also list what sanctions screening must look at: changed accounts, and payments with outside parties.
+
 An event's offset depends only on its log entry, so it is the same on every node. Payments come first, then transfers,
 then the reservations that ended in the entry, then notifications. A page first chooses its records from all of its
 entries, and then builds the ordinary events together. single_events.py builds the others.
@@ -11,23 +13,52 @@ from dataclasses import dataclass, field
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
+from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import layout
 from node.ledger.history import Int64s
 from node.ledger.records import OFFSET_BITS, Records
-from node.outputs.feed import payment_events, transfer_events
-from node.outputs.feed.payment_events import PaymentColumns
-from node.outputs.feed.remaining_limit import add_remaining_limit
-from node.outputs.feed.screening import add_screening
+from node.outputs.feed import vectorised_events
 from node.outputs.feed.shards import WHOLE, Shard
-from node.outputs.feed.single_events import SingleEvents, ends_in, first_ending
+from node.outputs.feed.single_events import SingleEvents, add_remaining_limit, ends_in, first_ending
+from node.outputs.feed.vectorised_events import PaymentColumns
+from node.service.accounts.customer_records import CUSTOMER
+from node.service.accounts.status import account_of
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
+from node.service.payments.parties import PARTY_FINDERS
+from node.service.payments.screening import NAMED, named_payments, outside_payment
 from node.service.payments.view import LedgerView
 from node.service.rpc.columns import Columns, serialised
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books import selections
 from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.replies import stored_payment
 from node.storage.books.selections import OFFSET_MASK, Payments
+
+_CHANGES = frozenset({"set_name", "set_flags", "change_flags", "add_handle"})
+
+
+def add_screening(screening: feed_pb2.Screening, store: LedgerStore, opened: OpenBatch) -> None:
+    if opened.entry.commands:
+        commands = raft_pb2.Commands.FromString(opened.entry.commands).commands[:]
+        commands = [one for one in commands if one.put_document.kind in ("", CUSTOMER.name, NAMED.name)]
+        for put in (one.put_document for one in commands if one.put_document.kind == NAMED.name):
+            screening.outside_payments.extend(named_payments(store, int(put.key, 16)))
+        screening.changed_accounts.extend(sorted({_changed_account(store, one) for one in commands} - {0}))
+    if not PARTY_FINDERS.keys().isdisjoint((payments := opened.entry.payments)["kind"].tolist()):
+        for offset in np.flatnonzero(np.isin(payments["kind"], list(PARTY_FINDERS))).tolist():
+            if (payment := outside_payment(store, stored_payment(opened, offset))) is not None:
+                screening.outside_payments.append(payment)
+
+
+def _changed_account(store: LedgerStore, command: raft_pb2.Command) -> int:
+    action = command.WhichOneof("action")
+    if action == "create_account":
+        remembered = store.remembered(command.request_id)
+        return remembered.outcome.account_number if remembered is not None else 0
+    if command.put_document.kind == CUSTOMER.name:
+        return int(command.put_document.key)
+    return account_of(command) if action in _CHANGES else 0
 
 
 @dataclass(slots=True)
@@ -125,7 +156,7 @@ class _PageBuilder:
         return taken
 
     def _choose_transfers(self, opened: OpenBatch, offsets: Int64s) -> None:
-        is_ordinary = transfer_events.are_ordinary(opened.batch.outcomes[offsets])
+        is_ordinary = vectorised_events.are_ordinary_transfers(opened.batch.outcomes[offsets])
         if not is_ordinary.all():
             self._events += map(_item, self._single.transfers(opened, offsets[~is_ordinary]))
             offsets = offsets[is_ordinary]
@@ -137,7 +168,7 @@ class _PageBuilder:
             self._build_payments(selections.payments_in(self._payments))
         if self._transfers:
             transfers = selections.transfers_in(self._transfers)
-            columns = transfer_events.event_columns(self._store, transfers)
+            columns = vectorised_events.transfer_event_columns(self._store, transfers)
             self._add_all(transfers.references, np.concatenate(self._transfer_offsets), transfers.times_ns, columns)
         if self._ends:
             self._build_endings(selections.transfers_in(self._ends), np.concatenate(self._end_offsets))
@@ -145,11 +176,11 @@ class _PageBuilder:
         self._page.content.MergeFromString(b"".join([event for _, _, event in self._events]))
 
     def _build_payments(self, payments: Payments) -> None:
-        is_left = payment_events.are_ordinary(self._store, payments)
+        is_left = vectorised_events.are_ordinary_payments(self._store, payments)
         for reference in payments.references[~is_left].tolist():
             self._add(self._single.payment(self._opened[reference >> OFFSET_BITS], reference & OFFSET_MASK))
         if self._in_columns or (self._brief and not self._all_brief):
-            is_plain = is_left & payment_events.are_plain(payments.records)
+            is_plain = is_left & vectorised_events.are_plain_payments(payments.records)
             is_left &= ~is_plain
             if not self._in_columns:
                 self._add_payments(payments, is_plain, brief=True)
@@ -179,7 +210,7 @@ class _PageBuilder:
         differs = originals[chains] != selections.ranges(payments.first_legs, counts)
         differs |= ends.references[chains] != selections.ranges(ends.references[firsts], counts)
         differs |= (ends.records["flags"][chains] ^ payments.legs["flags"]) & layout.LINKED != 0
-        is_ordinary = payment_events.are_ordinary(self._store, payments) & (payments.sums(differs) == 0)
+        is_ordinary = vectorised_events.are_ordinary_payments(self._store, payments) & (payments.sums(differs) == 0)
         for at in firsts[~is_ordinary].tolist():
             position, end = divmod(ends.references.item(at), 1 << OFFSET_BITS)
             self._add(self._single.ending(self._opened[position], offsets.item(at), originals.item(at), end))

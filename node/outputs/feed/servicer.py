@@ -20,11 +20,10 @@ from node.outputs.feed.events import FeedReader, Page
 from node.outputs.feed.shards import shard_of
 from node.service import sources
 from node.service.limits import FEED_FOLLOWERS_MAX, FEED_GATHER_S, FEED_HEARTBEAT_S, FEED_LEADERLESS_S, FEED_THREADS
-from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.auth import role_of
 from node.service.rpc.errors import AheadOfLogError, NotAppliedError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import AppliedSignal, ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
 NO_POSITION = 1 << 47  # No log gets this far. A request from here on asks only for the log's current position.

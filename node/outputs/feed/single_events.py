@@ -1,39 +1,213 @@
-"""Builds feed events record by record: refusals, retries, notifications, and whatever else is not ordinary."""
+"""Builds feed events record by record: refusals, retries, notifications, and whatever else is not ordinary.
+
+It also computes how much of the daily limit a payer had left just after a past event.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from copy import copy
+from itertools import islice
 from typing import Any
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER
+from node.installed import PRODUCTS
+from node.ledger import usage
+from node.ledger.columns import Column
 from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.layout import O_ORIGINAL
-from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
-from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.ledger.records import OFFSET_BITS, OutcomeFlag, Records, TransferFlag, reference_of
+from node.ledger.statuses import COUNTED_CODES, CommandStatus, PaymentKind, PaymentStatus, TransferCode
 from node.ledger.tiers import NS
-from node.outputs.feed.notices import notices_in
-from node.outputs.feed.remaining_limit import add_remaining_limit
 from node.outputs.feed.shards import WHOLE, Shard
 from node.payments.kinds import BUSINESS_KEYS, KINDS
 from node.products.reversals.public import decide_by_ns
+from node.service.accounts.customer_records import ANSWER
 from node.service.accounts.sub_accounts import owner_of
-from node.service.limits import EXPORT_PAGE_BYTES_MAX
+from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_WALK_MAX
 from node.service.payments import manual_debits, waits
 from node.service.payments.history import id_of
-from node.service.payments.outside import outside_party
+from node.service.payments.manual_debits import ManualDebit, debits_in
+from node.service.payments.parties import outside_party
 from node.service.payments.stops import number_of
 from node.service.payments.stored import StoredPayments
+from node.service.payments.usage import usage_of
 from node.service.payments.view import LedgerView
+from node.service.product import Notification
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
 from node.service.rpc.codec import stored_message
 from node.storage.batch_codec import OpenBatch, open_batch
-from node.storage.books.ledger_store import StoredPayment, StoredTransfer
+from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
+from node.storage.books.personal_data import CONVERTERS
 from node.storage.books.replies import NOT_APPLIED, stored_payment, stored_transfer
-from node.storage.books.selections import transfers_in
+from node.storage.books.selections import ids_of, transfers_in
+
+# Builds the feed events that are not payments.
+#
+# Examples are a request to pay, a changed PIN, a blocked account, a disputed reversal and an operator's manual debit.
+
+TEXT_COPY = RecordType("text_copy", TEXT_KEY, BYTES)  # empty; the key is the SMS message's ID, position.offset.party
+Notice = StoredPayment | ManualDebit | feed_pb2.Event
+
+
+def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView, *, all_brief: bool = False) -> Iterator[Notice]:
+    """Yield an entry's notifications in order, skipping commands that were refused or were retries."""
+    if opened.entry.commands:
+        yield from _of_commands(opened, store, view, all_brief)
+    if len(opened.entry.payments) and not all_brief:
+        for code, build in _OF_TRANSFERS:
+            for offset in (opened.entry.transfers["code"] == code).nonzero()[0].tolist():
+                if (event := build(view, opened, offset)) is not None:
+                    yield event
+
+
+def _of_commands(opened: OpenBatch, store: LedgerStore, view: LedgerView, all_brief: bool) -> Iterator[Notice]:
+    position, section = opened.batch.position, raft_pb2.Commands.FromString(opened.entry.commands)
+    commands = [(one, kind) for one in section.commands[:] if not (kind := one.put_document.kind) or kind in _RANKS]
+    if all_brief and not section.audit and all(kind and _NOTIFICATIONS[kind].is_optional for _, kind in commands):
+        return  # Optional notifications are skipped only if the entry has no others, whose offsets would shift.
+    by_pin = set() if all(kind for _, kind in commands) else set(ids_of(opened.entry.payments))
+    # Notifications that older nodes do not publish come last, so that all nodes give the others the same offsets.
+    for command, kind in sorted(commands, key=lambda one: _RANKS.get(one[1], 0)):
+        if kind in CONVERTERS:
+            put = command.put_document
+            put.body = store.personal.body(kind, put.key, put.body, position)
+        notice = _notice(command, view, by_owner=command.request_id in by_pin)
+        if notice is not None:
+            remembered = store.remembered(command.request_id)
+            outcome = remembered.outcome if remembered is not None else None
+            if outcome is not None and (outcome.position, outcome.status) == (position, CommandStatus.OK):
+                yield notice
+    if section.audit:
+        yield from debits_in(store, opened)
+
+
+def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:
+    """Return the notification for a command, or None.
+
+    `by_owner` means that the command was logged together with a check of the owner's PIN. A permanent PIN that an
+    operator sets is the account's first PIN, and causes no notification.
+    """
+    if (notification := _NOTIFICATIONS.get(command.put_document.kind)) is not None:
+        return notification.build(view, command.put_document)
+    is_temporary = command.set_pin_verifier.temporary
+    if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
+        change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED
+        return _account(command.set_pin_verifier.account_number, change, view)
+    if command.HasField("erase_account"):
+        return feed_pb2.Event(erasure=feed_pb2.ErasureEvent(account_number=command.erase_account.account_number))
+    if command.HasField("block_account"):
+        return _account(command.block_account.account_number, feed_pb2.ACCOUNT_CHANGE_BLOCKED, view)
+    return None
+
+
+def _text_copy(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
+    position, offset, party = put.key.split(".")
+    original = feed_pb2.Event(position=int(position), offset=int(offset))
+    return feed_pb2.Event(copy=feed_pb2.TextCopy(original=original, party=party, author=put.author))
+
+
+def _customer_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
+    notice = customer_notice(put, view)
+    if notice is None:
+        return None
+    # Older readers of the field `account` do not know these changes.
+    is_new_change = notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED
+    return feed_pb2.Event(customer=notice) if is_new_change else feed_pb2.Event(account=notice)
+
+
+def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.Event:
+    msisdn, language = view.parties.handle_of(number, "msisdn"), view.parties.language_of(number)
+    event = feed_pb2.AccountEvent(account_number=number, change=change, msisdn=msisdn, language=language)
+    if msisdn and (currency := BY_NUMBER.get(int(view.store.columns[number, Column.LEDGER]))):
+        event.currency = currency.letters
+    return feed_pb2.Event(account=event)
+
+
+def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.AccountEvent | None:
+    """Return the account event that a `customer_answer` record contains, or None."""
+    notice = ANSWER.decode(put.body).notice
+    if notice is None:
+        return None
+    return feed_pb2.AccountEvent(
+        account_number=notice.account,
+        change=feed_pb2.AccountChange.ValueType(notice.change),
+        # Use the account's current number, because an earlier number may now belong to somebody else.
+        msisdn=view.parties.handle_of(notice.account, "msisdn") if notice.account else notice.msisdn,
+        language=view.parties.language_of(notice.account) or notice.language,
+        due_time_ns=notice.due_time_ns,
+        currency=notice.currency,
+    )
+
+
+_NOTIFICATIONS = {
+    one.record_name: one
+    for one in (
+        Notification(ANSWER.name, _customer_event, rank=1),
+        Notification(TEXT_COPY.name, _text_copy, rank=3),
+        *(one for product in PRODUCTS.values() for one in product.notifications),
+    )
+}
+_OF_TRANSFERS = [(int(code), build) for one in PRODUCTS.values() for code, build in one.transfer_notifications.items()]
+_RANKS = {name: one.rank for name, one in _NOTIFICATIONS.items()}
+
+
+# Computes how much of the daily limit a payer had left just after a past event.
+#
+# The account's row holds the current figure, so the payments made since the event are added back.
+
+_COUNTED = COUNTED_CODES | {TransferCode.PAYEE_FEE}
+_PAID = (feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_RELEASED)
+
+
+def add_remaining_limit(store: LedgerStore, event: feed_pb2.Event) -> None:
+    if (payment := event.payment).state in _PAID:
+        left_minor = can_send_minor(store, payment.payer_account, event.position, event.timestamp_ns)
+        if left_minor is not None:
+            payment.payer_can_send_today_minor = left_minor
+
+
+def can_send_minor(store: LedgerStore, account: int, position: int, timestamp_ns: int) -> int | None:
+    """Return the payer's remaining daily limit after the event, or None if it is unlimited or no longer known."""
+    if not store.columns.item(account, usage.TIER) & usage.TIER_MASK:
+        return None
+    # The tiers cache the last day that was queried, and the ledger relies on that being today, so use a copy.
+    row, tiers = store.applied_row(account), copy(store.tiers)
+    used = usage_of(row, tiers, timestamp_ns)
+    if used is None or used.left_today_minor < 0:
+        return None
+    if usage.last_day(int(row[usage.TIER])) > tiers.rows_at(timestamp_ns)[used.tier, usage.TODAY]:
+        return None
+    since_minor = _counted_since(store, account, int(row[Column.LAST_REFERENCE]), position)
+    return used.left_today_minor + since_minor if since_minor is not None else None
+
+
+def _counted_since(store: LedgerStore, account: int, newest: int, position: int) -> int | None:
+    """Return how much of the daily limit the account has used since `position`.
+
+    Returns None if there are too many later transfers, or if one of them gave some of the limit back.
+    """
+    if newest >> OFFSET_BITS <= position:
+        return 0
+    sum_minor = 0
+    for transfer in islice(store.history(account, newest), FEED_WALK_MAX + 1):
+        if transfer.position <= position:
+            return sum_minor
+        record = transfer.record
+        code, flags = int(record["code"]), int(record["flags"])
+        if flags & TransferFlag.VOID or code in (TransferCode.REVERSAL, TransferCode.REVERSAL_END):
+            return None
+        if int(record["debit_account"]) == account and not flags & TransferFlag.POST and code in _COUNTED:
+            sum_minor += int(record["amount_minor"])
+    return None
+
 
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 

@@ -17,8 +17,7 @@ from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, 
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import CURRENCY_RULE
 from node.ledger.statuses import PaymentKind
-from node.payments.prices import NO_LIMIT, Table, parse_table
-from node.payments.taxes import Tax, TaxDue, parse_taxes, taxed, taxes_of_kind
+from node.payments.prices import NO_LIMIT, Table, Tax, TaxDue, parse_table, parse_taxes, taxed, taxes_of_kind
 
 _KINDS = {
     "send_money": PaymentKind.SEND_MONEY,

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from node.consensus.contract import Consensus
-from node.products.airtime.delivery import POLL_S, AirtimeRunner
-from node.products.airtime.providers import PROVIDERS
+from node.products.airtime.jobs import POLL_S, PROVIDERS, AirtimeRunner
 from node.service.config import NodeConfig
 from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, Product

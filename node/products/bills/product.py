@@ -6,16 +6,15 @@ from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
-from node.payments import billers
+from node.payments import fee_policies
 from node.payments.tariff_changes import Changes
-from node.products.bills.keys import BILL, BILLS, BillNotes
-from node.products.bills.presenting import PresentBillKind
-from node.products.bills.reading import Bills
+from node.products.bills.api import PresentBillKind
+from node.products.bills.records import BILL, BILLS, BillNotes, Bills
 from node.service.operations.paging import EVER, appended
 from node.service.payments.holdings import Holdings
 from node.service.payments.view import LedgerView
 from node.service.product import Product, Setting
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 
 
 def _describe_biller(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
@@ -33,7 +32,7 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 
 PRODUCT = Product(
     holdings=Holdings(export=_export),
-    settings=[Setting(billers.KIND, billers.check_document, _describe_biller)],
+    settings=[Setting(fee_policies.BILLER_KIND, fee_policies.check_biller_document, _describe_biller)],
     api_orders=lambda parts: {"present_bill": PresentBillKind(parts.view)},
     merchant_notes=[BillNotes],
 )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from kibubu.bulk.v1 import bulk_pb2_grpc
 
-from node.products.bulk.api_orders import DecideBatchKind, SubmitBatchKind
-from node.products.bulk.batches import Batches
-from node.products.bulk.engine import TERMS, Engine
+from node.products.bulk.api import DecideBatchKind, SubmitBatchKind
+from node.products.bulk.jobs import TERMS, Engine
+from node.products.bulk.records import Batches
 from node.products.bulk.servicer import BULK, BulkServicer
 from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, PaymentType, Product, Service

@@ -1,5 +1,5 @@
 """What other products may use of bulk payments."""
 
-from node.products.bulk.time_slices import TimeSlicer
+from node.products.bulk.jobs import TimeSlicer
 
 __all__ = ["TimeSlicer"]

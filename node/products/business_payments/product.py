@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from node.products.business_payments.notices import NoticeKind, RefusedKind
-from node.products.business_payments.outside import OutsidePayees
-from node.products.business_payments.pay import PayKind
-from node.products.business_payments.paying import OperationPayer
-from node.products.business_payments.quotations import QuotationKind
-from node.products.business_payments.reverse import ReverseKind
+from node.products.business_payments.api import NoticeKind, PayKind, QuotationKind, RefusedKind, ReverseKind
+from node.products.business_payments.orders import OutsidePayees
+from node.products.business_payments.rules import OperationPayer
 from node.products.mandates.public import ConsentPayments
 from node.service.operations import stored
 from node.service.operations.kinds import OrderKind

@@ -1,4 +1,7 @@
-"""Implements ComplianceService."""
+"""Implements ComplianceService.
+
+The service also reports which accounts belong to one person, so that transaction monitoring never needs an ID number.
+"""
 
 from __future__ import annotations
 
@@ -11,28 +14,50 @@ from kibubu.compliance.v1 import compliance_pb2_grpc
 from kibubu.feed.v1.feed_pb2 import OutsidePayment
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.currencies import currency_of_ledger
 from kibubu_client.phones import normalised
+from node.ledger import usage
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.documents import KEY_FORM
 from node.ledger.usage import TIER_MASK
-from node.products.compliance.owners import account_owners
 from node.products.customers.public import CustomerStates
 from node.service import sources
 from node.service.accounts.customer_records import CUSTOMER
-from node.service.accounts.freezes import FREEZE, LEGAL_FREEZE, LegalFreeze, changes_freeze, has_legal_freeze
-from node.service.accounts.suspensions import takeovers
+from node.service.accounts.freezes import FREEZE, LEGAL_FREEZE, LegalFreeze, changes_freeze, has_legal_freeze, takeovers
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.limits import HOLDERS_PAGE_DEFAULT, HOLDERS_PAGE_MAX
-from node.service.payments import blocked_parties
-from node.service.payments.blocked_parties import BLOCK, Block
-from node.service.payments.outside_payments import named_payments, outside_payment
+from node.service.payments import screening
+from node.service.payments.screening import BLOCK, Block, named_payments, outside_payment
 from node.service.product import NodeParts
 from node.service.rpc.codec import check_count, id_from_bytes, page_size
 from node.service.rpc.errors import InvalidRequestError
 
-_COLUMNS = [int(one) for one in (Column.LEDGER, Column.KIND, Column.FLAGS, Column.TIER, Column.CREATED_NS)]
-_HOLDERS, _FROZEN = frozenset(map(int, HOLDERS)), int(AccountFlag.FROZEN)
+_OWNER_COLUMNS = [int(one) for one in (Column.LEDGER, Column.KIND, Column.TIER, Column.CREATED_NS)]
+_HOLDERS = frozenset(map(int, HOLDERS))
 _ROWS_AT_ONCE = 256  # Copying rows delays the applying of entries.
+
+
+def account_owners(states: CustomerStates, numbers: Sequence[int]) -> list[pb.AccountOwner]:
+    store, owners = states.store, []
+    limits_minor = {
+        number: min(tier.payment_maximum_minor, tier.day_minor, tier.week_minor, tier.month_minor)
+        for number, tier in store.tiers.by_number.items()
+    }
+    for first in range(0, len(numbers), _ROWS_AT_ONCE):
+        for number, row in store.applied_rows(numbers[first : first + _ROWS_AT_ONCE]).items():
+            ledger, kind, tier, created_ns = row.take(_OWNER_COLUMNS).tolist()
+            if kind in _HOLDERS:
+                limit_minor = limits_minor.get(tier & usage.TIER_MASK, usage.NO_LIMIT)
+                owners.append(pb.AccountOwner(
+                    account_number=number, ledger=ledger, kind=kind, create_time_ns=created_ns,
+                    owner_account=states.first_account(currency_of_ledger(ledger).letters, number),
+                    payment_limit_minor=0 if limit_minor == usage.NO_LIMIT else limit_minor,
+                ))  # fmt: skip
+    return owners
+
+
+_COLUMNS = [int(one) for one in (Column.LEDGER, Column.KIND, Column.FLAGS, Column.TIER, Column.CREATED_NS)]
+_FROZEN = int(AccountFlag.FROZEN)
 
 
 class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
@@ -90,11 +115,11 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
             payment = outside_payment(store, stored)
         if payment is None:
             return pb.GetOutsidePaymentResponse()
-        numbers = blocked_parties.marks_to_block(payment.number, payment.currency)
+        numbers = screening.marks_to_block(payment.number, payment.currency)
         return pb.GetOutsidePaymentResponse(
             payment=payment,
             number_marks=sorted(numbers),
-            name_marks=blocked_parties.name_marks(payment.name),
+            name_marks=screening.name_marks(payment.name),
             wallets=self._wallets(payment),
         )
 
@@ -115,8 +140,8 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
         async with self._guard.call("UpdateAccounts", context, leader_only=True), self._freezing:
             if not KEY_FORM.fullmatch(request.block_id):
                 raise InvalidRequestError("block_id: must have 1 to 64 letters, digits and hyphens")
-            check_count("marks", len(request.marks), blocked_parties.MARKS_MAX)
-            if not all(map(blocked_parties.MARK.fullmatch, request.marks)):
+            check_count("marks", len(request.marks), screening.MARKS_MAX)
+            if not all(map(screening.MARK.fullmatch, request.marks)):
                 raise InvalidRequestError("marks: each must be 32 hexadecimal digits, from GetOutsidePayment")
             await self._barrier()
             if (block := Block(tuple(sorted(request.marks)))) != BLOCK.read_or_empty(self._store, request.block_id):

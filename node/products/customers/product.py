@@ -7,20 +7,17 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.tariff_changes import Changes
-from node.products.customers.api_orders import ChangeAccountKind, RegisterCustomerKind
-from node.products.customers.decisions import DecisionLog
-from node.products.customers.erasing import ERASURE
-from node.products.customers.legal_holds import RELEASE
-from node.products.customers.personal_data_servicer import PersonalDataServicer
-from node.products.customers.persons import other_open_wallets
-from node.products.customers.registration_state import CustomerStates
-from node.products.customers.servicer import CustomersServicer
+from node.products.customers.api import ChangeAccountKind, RegisterCustomerKind
+from node.products.customers.records import CustomerStates, DecisionLog
+from node.products.customers.rules.personal_data import ERASURE, HOLD_RELEASE, other_open_wallets
+from node.products.customers.servicer.customers import CustomersServicer
+from node.products.customers.servicer.personal_data import PersonalDataServicer
 from node.service.accounts import customer_settings
 from node.service.operations.kinds import OrderKind
 from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, Product, Service, Setting
 from node.service.rpc.roles import ALL_METHODS, CARE
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 
 
 def _servicer(parts: NodeParts) -> CustomersServicer:
@@ -48,7 +45,7 @@ PRODUCT = Product(
         Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer),
         Service(personal_data_pb2_grpc.add_PersonalDataServiceServicer_to_server, PersonalDataServicer),
     ],
-    approval_policies=[RELEASE, ERASURE],
+    approval_policies=[HOLD_RELEASE, ERASURE],
     permissions={
         "kibubu.customers.v1.CustomersService": {
             ALL_METHODS: {"operator"},

@@ -5,13 +5,13 @@ from __future__ import annotations
 from kibubu.raft.v1 import raft_pb2
 
 from node.payments.tariff_changes import Changes
-from node.products.fraud_review import labels
-from node.products.fraud_review.lists import FRAUD_LIST
-from node.products.fraud_review.queue import FRAUD
+from node.products.fraud_review.rules import labels
+from node.products.fraud_review.rules.lists import FRAUD_LIST
+from node.products.fraud_review.rules.queue import FRAUD
 from node.service.payments.holdings import Holdings
 from node.service.product import Product, Setting
 from node.service.rpc.roles import ANALYST, CONSOLE
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 
 
 def _describe_label(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.holdings.v1 import holdings_pb2_grpc
 
 from node.ledger.statuses import TransferCode
-from node.products.holdings import court_holds, number_changes, wait_releases
+from node.products.holdings import rules
 from node.products.holdings.servicer import HoldingsServicer
 from node.service.payments import waits
 from node.service.payments.holdings import Holdings
@@ -13,9 +13,9 @@ from node.service.product import Product, Service
 from node.service.rpc.roles import ALL_METHODS, APPROVERS, AUDITOR, CARE, COMPLIANCE, STAFF
 
 PRODUCT = Product(
-    holdings=Holdings(items=court_holds.listed, check_closing=waits.check_closing),
+    holdings=Holdings(items=rules.listed_court_holds, check_closing=waits.check_closing),
     services=[Service(holdings_pb2_grpc.add_HoldingsServiceServicer_to_server, HoldingsServicer)],
-    approval_policies=[court_holds.END, number_changes.POLICY, wait_releases.POLICY],
+    approval_policies=[rules.COURT_HOLD_END, rules.NUMBER_CHANGE, rules.WAIT_RELEASE],
     permissions={
         "kibubu.holdings.v1.HoldingsService": {
             ALL_METHODS: {"operator"},

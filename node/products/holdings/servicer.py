@@ -12,7 +12,7 @@ from kibubu.holdings.v1 import holdings_pb2_grpc
 
 from node.ledger.columns import AccountKind, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
-from node.products.holdings import court_holds, number_changes, wait_releases
+from node.products.holdings import rules
 from node.protection import allowances
 from node.service.approvals.proposals import Proposals
 from node.service.approvals.staff_rules import HOLDERS, kind_of
@@ -48,7 +48,7 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
         async with self._guard.call("PlaceCourtHold", context, leader_only=True), self._placing:
             request_id, reference = (
                 id_from_bytes(request.request_id, "request_id"),
-                court_holds.checked_reference(request.reference),
+                rules.checked_reference(request.reference),
             )
             if request.amount_minor <= 0:
                 raise InvalidRequestError("amount_minor: must be positive")
@@ -57,10 +57,8 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
                 raise InvalidRequestError(
                     "reference: some node still runs an older release, which has no court holds; upgrade it first"
                 )
-            await court_holds.place(view, self._admission, request_id, holder, reference, request.amount_minor)
-            return pb.PlaceCourtHoldResponse(
-                held_minor=court_holds.sum_minor(court_holds.holds_of(view, holder)[reference])
-            )
+            await rules.place_court_hold(view, self._admission, request_id, holder, reference, request.amount_minor)
+            return pb.PlaceCourtHoldResponse(held_minor=rules.sum_minor(rules.court_holds_of(view, holder)[reference]))
 
     async def ProposeCourtHoldEnd(
         self, request: pb.ProposeCourtHoldEndRequest, context: Any
@@ -70,10 +68,12 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
                 id_from_bytes(request.request_id, "request_id"),
                 await self._holder(request.account_number),
             )
-            if not (legs := court_holds.holds_of(self._view, holder)[court_holds.checked_reference(request.reference)]):
+            if not (legs := rules.court_holds_of(self._view, holder)[rules.checked_reference(request.reference)]):
                 raise InvalidRequestError(f"reference: account {holder} has no court hold with this reference")
-            transfers = court_holds.ending(request_id, legs, pays_out=request.pays_out)
-            proposal = await self._proposals.propose(court_holds.END, person_of(context.auth_context()), (), transfers)
+            transfers = rules.court_hold_ending(request_id, legs, pays_out=request.pays_out)
+            proposal = await self._proposals.propose(
+                rules.COURT_HOLD_END, person_of(context.auth_context()), (), transfers
+            )
             return pb.ProposeCourtHoldEndResponse(proposal_id=proposal.request_id)
 
     async def ProposeNumberChange(
@@ -82,8 +82,8 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
         async with self._guard.call("ProposeNumberChange", context, leader_only=True):
             id_from_bytes(request.request_id, "request_id")
             wallet = await self._holder(request.account_number)
-            commands = number_changes.proposed_commands(self._view.store, request.request_id, wallet, request.msisdn)
-            proposal = await self._proposals.propose(number_changes.POLICY, person_of(context.auth_context()), commands)
+            commands = rules.number_change_commands(self._view.store, request.request_id, wallet, request.msisdn)
+            proposal = await self._proposals.propose(rules.NUMBER_CHANGE, person_of(context.auth_context()), commands)
             return pb.ProposeNumberChangeResponse(proposal_id=proposal.request_id)
 
     async def ProposeWaitRelease(
@@ -92,8 +92,8 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
         async with self._guard.call("ProposeWaitRelease", context, leader_only=True):
             await self._barrier()
             maker = person_of(context.auth_context())
-            command = wait_releases.proposed_command(self._view, request, maker)
-            proposal = await self._proposals.propose(wait_releases.POLICY, maker, [command])
+            command = rules.wait_release_command(self._view, request, maker)
+            proposal = await self._proposals.propose(rules.WAIT_RELEASE, maker, [command])
             return pb.ProposeWaitReleaseResponse(proposal_id=proposal.request_id)
 
     async def _holder(self, account: int) -> int:

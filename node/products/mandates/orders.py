@@ -1,192 +1,168 @@
-"""Carries out the API orders that request or change a consent. Any wider permission needs the customer's PIN."""
+"""Authorises payments under a consent, and counts them against its terms.
+
+A payment is counted in the log entry that accepts its operation, and is uncounted only once it has finally failed.
+Neither concurrent requests nor a change of leader can therefore exceed what the customer allowed.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.accounts_pb2 import AskConsent, ChangeConsent, Consent, StoredConsent
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key
-from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, WAIT_CUSTOMER, Operation
+from kibubu.business.v1.accounts_pb2 import StoredConsent
+from kibubu.business.v1.common_pb2 import REASON_NO_CONSENT, REASON_RATE_LIMITED, Party
+from kibubu.business.v1.keys_pb2 import Key
+from kibubu.business.v1.operations_pb2 import Operation, Pay, Transaction
 from kibubu.consents.v1 import consents_pb2 as pb
 
-from node.ledger.columns import Column
+from kibubu_client.country_clock import clock_of
+from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import NS
-from node.payments.kinds import BUSINESS_KEYS
-from node.products.mandates import terms as rules
-from node.products.mandates.reading import named_consent
-from node.products.mandates.store import IN_FORCE, OPEN, ConsentStore
-from node.service.accounts.blocks import SHUT
-from node.service.limits import CODE_REDEEMERS_MAX, CONSENT_WAIT_S, CONSENTS_OPEN_MAX, CONSENTS_WAITING_MAX
-from node.service.operations import account_lookup, parties
-from node.service.operations.draft import Draft
-from node.service.operations.kinds import Next, OrderKind
+from node.products.mandates.records import ConsentStore, is_held_by
+from node.products.mandates.terms import last_due_day
+from node.service.limits import WRONG_CODES_HOUR_MAX
+from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
+from node.service.operations.stored import Draft
 from node.service.payments.view import LedgerView
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
+
+_WRONG_CODES = RecordType("consent-wrong-codes", TEXT_KEY, BYTES)  # the version counts the wrong codes
+_HOUR_S = 3_600
 
 
-class _ConsentKind(OrderKind):
-    """The base of both consent orders, which implements waiting for the customer's approval."""
+class _WrongCodeError(RefusedError):
+    def __init__(self, tally_key: str) -> None:
+        super().__init__(REASON_NO_CONSENT, "code", "this payer has no such one-time code")
+        self._tally_key = tally_key
 
-    def __init__(self, view: LedgerView, wake: Callable[[bytes], None]) -> None:
-        self._view, self._wake = view, wake
+    def record(self, draft: Draft) -> None:
+        draft.append(_WRONG_CODES, self._tally_key, b"")
 
-    def _ask_phone(self, book: ConsentStore, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
-        self._check_phone(book, stored)
-        operation.wait, operation.expire_time_ns = WAIT_CUSTOMER, book.draft.now_ns + CONSENT_WAIT_S * NS
-        request = StoredConsent.Request(
-            terms=terms, operation_id=operation.operation_id, expire_time_ns=operation.expire_time_ns
-        )
-        stored.request.CopyFrom(request)
-        book.list_on_phone(stored)
-        book.save(stored, book.for_phone(stored, is_request=True))
-        operation.consent.CopyFrom(book.described(stored))
-        return Next(operation.expire_time_ns)
 
-    def _check_phone(self, book: ConsentStore, stored: StoredConsent) -> None:
-        account = stored.consent.account.account_number
-        if self._view.store.columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(
-            account, "msisdn"
-        ):
-            raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "is frozen or closed, or has no phone number")
-        if self._view.store.columns[stored.consent.payee.account_number, Column.FLAGS] & SHUT:
-            raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "is frozen or closed")
-        others = [one for one in book.open_of(account) if one.consent.consent_id != stored.consent.consent_id]
-        if len(others) >= CONSENTS_OPEN_MAX:
-            raise RefusedError(
-                common.REASON_PAYER_BUSY,
-                "account",
-                f"already has the maximum of {CONSENTS_OPEN_MAX} pending or active consents",
-            )
-        if sum(book.waits(one) and one.business == stored.business for one in others) >= CONSENTS_WAITING_MAX:
-            sentence = f"already has {CONSENTS_WAITING_MAX} pending consent requests from this business"
-            raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
+class ConsentPayments:
+    """Implements the `Consents` interface, through which a Pay order uses a mandate, a link or a one-time code."""
 
-    def advance(self, draft: Draft, operation: Operation) -> Next | None:
-        book, operation_id = ConsentStore(self._view, draft), operation.operation_id
-        stored = book.find(operation.consent.consent_id) or StoredConsent()
-        if stored.approved_operation_id == operation_id:
-            _complete(book, stored, operation)
-            return None
-        if stored.declined_operation_id == operation_id:
-            raise RefusedError(common.REASON_DECLINED, "", "the customer declined the consent")
-        if stored.request.operation_id != operation_id:
-            raise RefusedError(
-                common.REASON_CANCELLED, "", "the consent request was cancelled, or replaced by one with other terms"
-            )
-        if not book.waits(stored):
-            raise RefusedError(common.REASON_EXPIRED, "", "the customer did not approve the consent in time")
-        return Next(operation.expire_time_ns)
+    def __init__(self, view: LedgerView) -> None:
+        self._view = view
 
-    def may_cancel(self, operation: Operation) -> bool:
-        return True
+    def with_parties(self, draft: Draft, key: Key, pay: Pay) -> Pay:
+        if not pay.consent_id and pay.payee.kind != parties.BY_CONSENT:
+            return pay
+        book, named = ConsentStore(self._view, draft), Pay()
+        named.CopyFrom(pay)
+        if pay.payee.kind == parties.BY_CONSENT:
+            link = _mandate_or_link(book, key, pay.payee.number, "payee")
+            if obstacle := book.obstacle(link) or _not_pushed(link, pay):
+                raise RefusedError(REASON_NO_CONSENT, "payee", obstacle)
+            named.payee.CopyFrom(parties.require_account(self._view, key, pay.payee, field="payee"))
+        if pay.consent_id:
+            stored = _mandate_or_link(book, key, pay.consent_id, "consent_id")
+            if not pay.payee.number:
+                named.payee.CopyFrom(stored.consent.payee)
+            if stored.is_own and not pay.payer.number:
+                named.payer.CopyFrom(stored.consent.account)
+        return named
+
+    def take(self, draft: Draft, key: Key, operation: Operation) -> int:
+        book, pay, transaction = ConsentStore(self._view, draft), operation.order.pay, operation.transaction
+        if pay.code:
+            stored = _by_code(book, key, pay.code, transaction.payer.account_number)
+        else:
+            stored = _mandate_or_link(book, key, pay.consent_id, "consent_id")
+        if obstacle := book.obstacle(stored) or _not_covered(key, stored, transaction) or _not_due(book, stored):
+            raise RefusedError(REASON_NO_CONSENT, "code" if pay.code else "consent_id", obstacle)
+        pay.consent_id = stored.consent.consent_id
+        stored.consent.payments += 1
+        stored.last_draw_time_ns, stored.last_draw_operation_id = draft.now_ns, operation.operation_id
+        book.save(stored)
+        return stored.consent.account.account_number
+
+    def check(self, operation: Operation) -> PaymentStatus:
+        stored = ConsentStore(self._view).find(operation.order.pay.consent_id)
+        is_in_force = stored is not None and stored.consent.state == pb.CONSENT_STATE_ACTIVE
+        return PaymentStatus.OK if is_in_force else PaymentStatus.REQUEST_WAS_DECLINED
 
     def release(self, draft: Draft, operation: Operation) -> None:
         book = ConsentStore(self._view, draft)
-        stored = book.find(operation.consent.consent_id) or StoredConsent()
-        if stored.request.operation_id == operation.operation_id and book.waits(stored):
-            book.drop_request(stored, pb.CONSENT_STATE_CANCELLED)
-        operation.consent.CopyFrom(book.described(stored))
-
-    def show(self, operation: Operation) -> None:
-        book = ConsentStore(self._view)
-        if (stored := book.find(operation.consent.consent_id)) is not None:
-            book.reveal(stored, operation.consent)
-
-
-class AskConsentKind(_ConsentKind):
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, order = ConsentStore(self._view, draft), operation.order.ask_consent
-        consent = self._new(book, key, order)
-        consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
-        # A phone always needs approval, because a person signing up could enter the business's own number or wallet ID.
-        is_own = consent.account.kind in BUSINESS_KEYS and bool(
-            parties.own_account(key, consent.account.account_number)
-        )
-        stored = StoredConsent(consent=consent, business=key.business, is_own=is_own, is_paused=order.is_paused)
-        book.index(stored)
-        if not is_own:
-            return self._ask_phone(book, stored, consent.terms, operation)
-        stored.consent.state, stored.approve_time_ns = pb.CONSENT_STATE_ACTIVE, draft.now_ns
+        if (stored := book.find(operation.order.pay.consent_id)) is None:
+            return
+        if book.state(stored) == pb.CONSENT_STATE_USED_UP and not stored.is_own:
+            book.list_on_phone(stored)  # The consent is active again, but may have been removed from the phone's list.
+        stored.consent.payments -= 1
+        if stored.last_draw_operation_id == operation.operation_id:
+            stored.last_draw_time_ns = 0
         book.save(stored)
-        _complete(book, stored, operation)
-        return None
 
-    def _new(self, book: ConsentStore, key: Key, order: AskConsent) -> Consent:
-        if not order.kind or order.kind not in pb.ConsentKind.values():
-            raise RefusedError(common.REASON_INVALID, "kind", "must be a mandate, a link or a code")
-        require_rights(key, order.kind, order.terms)
-        redeemers_max = CODE_REDEEMERS_MAX if order.kind == pb.CONSENT_KIND_CODE else 0
-        if len(order.redeemers) > redeemers_max:
-            raise RefusedError(common.REASON_INVALID, "redeemers", f"must have at most {redeemers_max} entries")
-        account = account_lookup.needed(self._view, key, order.account, order.currency)
-        currency = account_lookup.currency_of(self._view, account.account_number)
-        return Consent(
-            kind=order.kind,
-            state=pb.CONSENT_STATE_WAITING,
-            terms=rules.completed(order.kind, order.terms, book.today(currency)),
-            currency=currency,
-            account=account,
-            payee=account_lookup.own(self._view, key, order.payee, currency, "payee"),
-            redeemers=[self._redeemer(key, one, currency) for one in order.redeemers],
-            create_time_ns=book.draft.now_ns,
+
+def _mandate_or_link(book: ConsentStore, key: Key, consent_id: str, field: str) -> StoredConsent:
+    stored = book.find(consent_id)
+    if stored is None or not is_held_by(key, stored) or stored.consent.kind == pb.CONSENT_KIND_CODE:
+        raise RefusedError(REASON_NO_CONSENT, field, "this API key has no such mandate or link")
+    return stored
+
+
+def _by_code(book: ConsentStore, key: Key, code: str, payer: int) -> StoredConsent:
+    """Find a consent by its one-time code, limiting wrong guesses per hour.
+
+    Guesses are counted per business and payer, so an attacker locks out neither a shop's other customers nor a
+    customer's other shops. All guesses that name no payer share one count.
+    """
+    hour, second = divmod(book.draft.now_ns // NS, _HOUR_S)
+    tally_key = f"{key.business}/{payer}/{hour}"
+    if book.draft.version(_WRONG_CODES, tally_key) >= WRONG_CODES_HOUR_MAX:
+        raise RefusedError(
+            REASON_RATE_LIMITED,
+            "code",
+            "too many wrong codes were sent in this hour; try again later",
+            retry_after_s=_HOUR_S - second,
         )
-
-    def _redeemer(self, key: Key, party: common.Party, currency: str) -> common.Party:
-        if not party.number and party.kind in BUSINESS_KEYS:
-            return common.Party(kind=party.kind)
-        return account_lookup.needed(self._view, key, party, currency, "redeemers")
-
-
-class ChangeConsentKind(_ConsentKind):
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, order = ConsentStore(self._view, draft), operation.order.change_consent
-        code, order.code = order.code, ""  # Remove the secret code, because the order is stored even if it fails.
-        stored = named_consent(self._view, book, key, order.account, order.consent_id, code)
-        consent = stored.consent
-        require_rights(key, consent.kind, consent.terms)
-        order.consent_id, operation.account_number = consent.consent_id, consent.payee.account_number
-        if stored.HasField("request"):
-            self._wake(stored.request.operation_id)
-        if (state := book.state(stored)) not in OPEN:
-            if not state == order.state == pb.CONSENT_STATE_CANCELLED:
-                raise RefusedError(common.REASON_WRONG_STATE, "consent_id", book.obstacle(stored))
-        elif order.state == pb.CONSENT_STATE_CANCELLED:
-            book.cancel(stored)
-        elif (wider := _change(book, stored, order)) is not None:
-            require_rights(key, consent.kind, wider)
-            return self._ask_phone(book, stored, wider, operation)
-        _complete(book, stored, operation)
-        return None
+    stored = book.by_code(code)
+    if stored is None or payer not in (0, stored.consent.account.account_number):
+        raise _WrongCodeError(tally_key)
+    return stored
 
 
-def _change(book: ConsentStore, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
-    """Apply the change and return None, or return the new terms if the customer must approve them first."""
+def _not_pushed(link: StoredConsent, pay: Pay) -> str:
+    if (pay.payee_currency or pay.currency) != link.consent.currency:
+        return f"the consent is for {link.consent.currency}"
+    return "" if link.consent.terms.may_push else "the consent does not allow payments into the account"
+
+
+def _not_covered(key: Key, stored: StoredConsent, transaction: Transaction) -> str:
+    consent, terms = stored.consent, stored.consent.terms
+    if not terms.may_pull:
+        return "the consent does not allow debiting the account"
+    # No PIN backs this consent, so it must not bypass the right to pay out or maker-checker approval.
+    if stored.is_own and parties.own_account(key, transaction.payer.account_number) is None:
+        return (
+            "the consent is for one of the business's own accounts, so the payer must be named and be an "
+            "account of this API key"
+        )
+    if transaction.currency != consent.currency:
+        return f"the consent is for {consent.currency}"
+    if not _is_for(key, stored, transaction.payee):
+        return "the consent is for another payee"
+    if terms.is_amount_exact and transaction.amount_minor != terms.amount_max_minor:
+        return "the consent is for a different, exact amount"
+    return ("the amount is above the consent's limit") if 0 < terms.amount_max_minor < transaction.amount_minor else ""
+
+
+def _is_for(key: Key, stored: StoredConsent, payee: Party) -> bool:
     consent = stored.consent
-    if order.state and order.state not in IN_FORCE:
-        raise RefusedError(common.REASON_INVALID, "state", "must be active, paused or cancelled")
-    if order.state:
-        stored.is_paused = order.state == pb.CONSENT_STATE_PAUSED
-    if order.changed_terms and consent.kind == pb.CONSENT_KIND_CODE:
-        raise RefusedError(common.REASON_INVALID, "terms", "the terms of a one-time code cannot be changed")
-    changed = rules.changed(consent.terms, order.terms, order.changed_terms)
-    terms = rules.completed(consent.kind, changed, book.today(consent.currency))
-    if terms != consent.terms and consent.state == pb.CONSENT_STATE_WAITING:
-        consent.terms.CopyFrom(terms)
-        return terms
-    if not stored.is_own and rules.allows_more(terms, consent.terms):
-        return terms
-    consent.terms.CopyFrom(terms)
-    book.save(stored)
-    return None
+    if consent.kind != pb.CONSENT_KIND_CODE:
+        return payee.account_number == consent.payee.account_number
+    fits = [
+        one.account_number == payee.account_number if one.account_number else one.kind == payee.kind
+        for one in consent.redeemers
+    ]
+    return parties.own_account(key, payee.account_number) is not None and (not fits or any(fits))
 
 
-def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
-    """Require the key's right for the strongest action that the consent allows. Each use is checked again."""
-    may_pull = terms.may_pull or kind != pb.CONSENT_KIND_LINK
-    parties.require(key, RIGHT_COLLECT if may_pull else RIGHT_PAY_OUT if terms.may_push else RIGHT_READ)
-
-
-def _complete(book: ConsentStore, stored: StoredConsent, operation: Operation) -> None:
-    operation.state = STATE_COMPLETED
-    operation.consent.CopyFrom(book.described(stored))
+def _not_due(book: ConsentStore, stored: StoredConsent) -> str:
+    terms, currency = stored.consent.terms, stored.consent.currency
+    if not terms.frequency.days and not terms.frequency.months:
+        return ""
+    due = last_due_day(terms, book.today(currency))
+    if due is None:
+        return "the mandate's first payment is not due yet"
+    is_drawn = stored.last_draw_time_ns >= clock_of(currency).start_ns(due)
+    return f"the payment that was due on {due} has already been collected" if is_drawn else ""

@@ -12,11 +12,10 @@ from kibubu.feed.v1.feed_pb2 import ConsentEvent
 from kibubu.holdings.v1.holdings_pb2 import Holding
 from kibubu.raft.v1 import raft_pb2
 
-from node.products.mandates.orders import AskConsentKind, ChangeConsentKind
-from node.products.mandates.reading import account_of_consent, link_allows_reading
+from node.products.mandates.api import AskConsentKind, ChangeConsentKind, account_of_consent, link_allows_reading
+from node.products.mandates.records import CONSENT, ConsentStore
 from node.products.mandates.servicer import ConsentsServicer
-from node.products.mandates.store import CONSENT, ConsentStore
-from node.service.operations.account_lookup import Delegation
+from node.service.operations.parties import Delegation
 from node.service.payments.holdings import Holdings, scheduled
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts, Notification, Product, Service

@@ -12,16 +12,16 @@ from kibubu.consents.v1.consents_pb2 import PhoneConsentResponse
 from node.ledger.statuses import PaymentStatus
 from node.payments import pin as pin_rules
 from node.payments.kinds import PIN_ALONE
-from node.products.mandates.store import IN_FORCE, ConsentStore
-from node.service.accounts.blocks import is_locked
-from node.service.operations.draft import Draft
+from node.products.mandates.records import IN_FORCE, ConsentStore
+from node.service.accounts.status import is_locked
 from node.service.operations.operations import Operations
+from node.service.operations.stored import Draft
 from node.service.payments.order import OK, Order
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import keyed_hash
 
 

@@ -11,7 +11,7 @@ from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu.consents.v1.consents_pb2 import Terms
 
 from node.service.limits import CODE_LIFETIME_S_DEFAULT, CONSENT_LIFETIME_S_MAX, EVERY_DAYS_MAX, EVERY_MONTHS_MAX
-from node.service.operations.checks import read_day
+from node.service.operations.payment_orders import read_day
 from node.service.operations.refusals import RefusedError
 
 _FRIDAY = 5

@@ -10,7 +10,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import Column
 from node.ledger.records import AMOUNT_MINOR_MAX
 from node.payments.plan import derived_id, funding_id
-from node.products.overdraft.customers import CONSENT, WRITE_OFF
+from node.products.overdraft.records import CONSENT, WRITE_OFF
 from node.service.payments.history import receipt_text
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import ID_KEY, NUMBER_KEY, JsonRecord, versioned_json

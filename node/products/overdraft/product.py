@@ -7,10 +7,9 @@ from kibubu.overdraft.v1 import overdraft_pb2_grpc
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import TransferCode
-from node.products.overdraft import drawing, notices, reminders, terms, write_offs
-from node.products.overdraft.collecting import JOB, POLL_S, REPAYMENT, Collector
-from node.products.overdraft.customers import CONSENT, WRITE_OFF, overdraft_of
-from node.products.overdraft.metrics import LenderFunds
+from node.products.overdraft import jobs, notices, orders, servicer, terms
+from node.products.overdraft.jobs import COLLECTION_JOB, POLL_S, REPAYMENT, Collector, LenderFunds
+from node.products.overdraft.records import CONSENT, WRITE_OFF, overdraft_of
 from node.products.overdraft.servicer import OverdraftServicer
 from node.service import daily_run
 from node.service.payments.holdings import Holdings
@@ -29,7 +28,7 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 PRODUCT = Product(
     holdings=Holdings(debts={AccountKind.DEBT: "overdraft"}, export=_export),
     payment_types=[PaymentType(REPAYMENT, ("Overdraft repaid", "Overdraft repayment"))],
-    payment_rules=[drawing.RULE],
+    payment_rules=[orders.RULE],
     settings=[Setting(terms.TERMS.record.name, terms.TERMS.check_document, terms.describe_change)],
     notifications=[
         Notification(notices.NOTICE.name, notices.payment_event, is_optional=True),
@@ -37,7 +36,7 @@ PRODUCT = Product(
         Notification(notices.REMINDER.name, notices.reminder_event, is_optional=True),
         Notification(WRITE_OFF.name, notices.write_off_event),
     ],
-    approval_policies=[write_offs.POLICY],
+    approval_policies=[servicer.WRITE_OFF_POLICY],
     collectors=lambda parts: [LenderFunds(parts.view)],
     transfer_notifications={TransferCode.OVERDRAFT_DRAW: notices.draw_event},
     services=[Service(overdraft_pb2_grpc.add_OverdraftServiceServicer_to_server, OverdraftServicer)],
@@ -51,10 +50,10 @@ PRODUCT = Product(
             "ListOverdrafts GetLoanBook": {"api", BUSINESS, FINANCE},
         }
     },
-    paused_by_restore={JOB: terms.TERMS.record.name},
+    paused_by_restore={COLLECTION_JOB: terms.TERMS.record.name},
     jobs={
-        JOB: lambda parts, *_: Job(Collector(parts.view, parts.admission, parts.pipeline).look, POLL_S),
-        reminders.JOB: lambda parts, *_: Job(reminders.Reminders(parts.view, parts.admission).look, daily_run.POLL_S),
+        COLLECTION_JOB: lambda parts, *_: Job(Collector(parts.view, parts.admission, parts.pipeline).look, POLL_S),
+        jobs.REMINDER_JOB: lambda parts, *_: Job(jobs.Reminders(parts.view, parts.admission).look, daily_run.POLL_S),
     },
     transfer_texts={
         TransferCode.OVERDRAFT_DRAW: ("Overdraft lent", "Overdraft used"),

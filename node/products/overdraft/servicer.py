@@ -1,4 +1,7 @@
-"""Implements OverdraftService: customers opt in and out, the lender sets limits, and staff write debts off."""
+"""Implements OverdraftService: customers opt in and out, the lender sets limits, and staff write debts off.
+
+A write-off needs maker-checker approval. One atomic group clears the debt and sets the limit to zero.
+"""
 
 from __future__ import annotations
 
@@ -12,33 +15,126 @@ from kibubu.overdraft.v1 import overdraft_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from kibubu_client.currencies import CURRENCIES
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import AMOUNT_MINOR_MAX
-from node.ledger.statuses import CommandStatus, PaymentStatus
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
 from node.payments import pin as pin_rules
 from node.payments.kinds import PIN_ALONE
-from node.payments.plan import derived_id
-from node.products.overdraft import write_offs
-from node.products.overdraft.customers import CONSENT, LIMIT, Consent, CustomerOverdraft, Limit, overdraft_of
-from node.products.overdraft.debts import owed_minor
-from node.products.overdraft.drawing import SHUT
-from node.products.overdraft.loan_book import LoanBookPage
+from node.payments.plan import Leg, derived_id, pack_chain
+from node.products.overdraft.jobs import COLLECTION_JOB, has_charged_yesterday
+from node.products.overdraft.orders import FROZEN_OR_CLOSED
+from node.products.overdraft.records import (
+    CONSENT,
+    LIMIT,
+    WRITE_OFF,
+    Consent,
+    CustomerOverdraft,
+    Limit,
+    LoanBookPage,
+    WriteOff,
+    overdraft_of,
+    owed_minor,
+    read_debt,
+)
 from node.products.overdraft.terms import CONTROL, TermsVersions, lender_of, terms_now
-from node.service.accounts.blocks import is_locked
+from node.service.accounts.status import is_locked
 from node.service.accounts.sub_accounts import SubAccounts, opening
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
-from node.service.approvals.proposals import Proposals
+from node.service.approvals.proposals import ProposalPolicy, Proposals
+from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
+from node.service.payments.holdings import funds_minor
 from node.service.payments.order import OK, Order
 from node.service.product import NodeParts
 from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
-from node.service.rpc.roles import FINANCE
+from node.service.rpc.roles import APPROVERS, FINANCE
 from node.service.settings.key_ring import keyed_hash
+from node.storage.books.ledger_store import LedgerStore
+
+_ENDED = Limit()  # Unlike a lender's own limit of zero, it names no lender.
+_CAUSES: dict[int, str] = {
+    pb.CAUSE_UNRECOVERABLE: "it cannot be recovered",
+    pb.CAUSE_DEATH: "the customer has died",
+    pb.CAUSE_FRAUD: "it results from fraud",
+}
+
+
+def write_off_commands(
+    store: LedgerStore, own: CustomerOverdraft, request_id: int, cause: int, maker: str
+) -> list[raft_pb2.Command]:
+    """Return the writes of a proposal. Raises InvalidRequestError."""
+    if cause not in _CAUSES:
+        raise InvalidRequestError("cause: must be unrecoverable, death or fraud")
+    if store.rules < ATOMIC_GROUPS:
+        raise InvalidRequestError("a node still runs an older release, which has no write-offs; upgrade it first")
+    if not own.debt.entries:
+        raise InvalidRequestError("account_number: this customer owes nothing")
+    write_off = WriteOff(
+        lender=own.debt.lender or own.lender, debt_account=own.debt_account, drawn_ns=own.debt.drawn_ns,
+        amount_minor=own.debt.owed_minor, cause=cause,
+    )  # fmt: skip
+    return [
+        WRITE_OFF.put(own.wallet, write_off, request_id=request_id, author=maker),
+        LIMIT.put(own.wallet, _ENDED, request_id=derived_id(request_id, "limit"), author=maker),
+    ]
+
+
+def awaits_lender(store: LedgerStore, wallet: int, lender: int) -> bool:
+    """Return whether this lender has set no limit since its debt was written off."""
+    write_off = WRITE_OFF.read(store, wallet)
+    return write_off is not None and write_off.lender == lender and LIMIT.read(store, wallet) == _ENDED
+
+
+def _summarise_write_off(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
+    put = proposed.commands[0].put_document
+    wallet, write_off = int(put.key), WRITE_OFF.decode(put.body)
+    amounts_minor = write_off.amount_minor, owed_minor(store, write_off.debt_account), funds_minor(store, wallet)
+    then, now, balance = (money_text(store.columns.item(wallet, Column.LEDGER), one) for one in amounts_minor)
+    return Summary(
+        f"Write off the overdraft of {account_text(store, wallet)}, {then} when proposed",
+        f"owes {now} to {account_text(store, write_off.lender)}\nhas {balance} in the wallet and savings\n",
+        f"the whole debt is written off, because {_CAUSES[write_off.cause]}\nthe limit is zero\n",
+    )
+
+
+def _check_write_off_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
+    """Wait for the daily run, because a fee that is on its way would begin a new debt."""
+    currency = BY_NUMBER[store.columns.item(int(proposed.commands[0].put_document.key), Column.LEDGER)]
+    if not has_charged_yesterday(store, currency.letters, now_ns):
+        raise InvalidRequestError(
+            f"proposal_id: the job {COLLECTION_JOB} has not yet charged yesterday's fees; try again later"
+        )
+
+
+def _complete_write_off(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
+    """Add the transfer of the present debt, which the checker has seen. Fees and repayments may have changed it."""
+    done = raft_pb2.Proposed(commands=proposed.commands)
+    record, limit = (one.put_document for one in done.commands)
+    write_off = WRITE_OFF.decode(record.body)
+    account, currency = write_off.debt_account, BY_NUMBER[store.columns.item(int(record.key), Column.LEDGER)]
+    debt = read_debt(store, account, currency.clock)
+    if debt.drawn_ns != write_off.drawn_ns:
+        raise InvalidRequestError("proposal_id: the debt has ended, or more was borrowed; reject this proposal")
+    if store.columns.item(account, Column.FLAGS) & FROZEN_OR_CLOSED:
+        raise InvalidRequestError(f"proposal_id: the debt account #{account} is frozen; unfreeze it first")
+    record.body = WRITE_OFF.encode(replace(write_off, amount_minor=debt.owed_minor))
+    limit.ClearField("replaces_version")  # A limit that the lender has set meanwhile ends too.
+    control = store.account_by_handle(currency.number, "system", f"{currency.letters}/{CONTROL}")
+    leg = Leg(account, control, debt.owed_minor, TransferCode.OVERDRAFT_WRITE_OFF, currency.number)
+    done.transfers = pack_chain(derived_id(int.from_bytes(done.commands[0].request_id), "write-off"), [leg])
+    return done
+
+
+WRITE_OFF_POLICY = ProposalPolicy(
+    "overdraft-write-off", _summarise_write_off, APPROVERS, _check_write_off_approval, _complete_write_off
+)
+
 
 LIMITS_IN_CALL_MAX = 1_000
 ACCOUNTS_IN_PAGE_MAX = 500
@@ -100,7 +196,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             return OK
         if opts_in and not own.terms.limit_max_minor:
             return PaymentStatus.TARIFF_MISSING
-        if opts_in and self._store.columns.item(wallet, Column.FLAGS) & SHUT:
+        if opts_in and self._store.columns.item(wallet, Column.FLAGS) & FROZEN_OR_CLOSED:
             return PaymentStatus.PAYER_FROZEN
         if opts_in and not own.debt_account:
             commands = [_control_account(own.currency), opening(self._store, wallet, AccountKind.DEBT, "Overdraft")]
@@ -137,8 +233,8 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             if not self._is_customer(request.account_number):
                 raise InvalidRequestError("account_number: must be a customer's wallet")
             own = self._overdraft(request.account_number)
-            commands = write_offs.proposed_commands(self._store, own, request_id, request.cause, maker)
-            proposal = await self._proposals.propose(write_offs.POLICY, maker, commands)
+            commands = write_off_commands(self._store, own, request_id, request.cause, maker)
+            proposal = await self._proposals.propose(WRITE_OFF_POLICY, maker, commands)
             return pb.ProposeWriteOffResponse(proposal_id=proposal.request_id)
 
     async def GetLoanBook(self, request: pb.GetLoanBookRequest, context: Any) -> pb.GetLoanBookResponse:
@@ -233,7 +329,7 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             elif not 0 <= row.limit_minor <= limit_max_minor:
                 rule = f"must be from 0 to {CURRENCIES[request.currency].text(limit_max_minor)}"
                 problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
-            elif row.limit_minor and write_offs.awaits_lender(self._store, wallet, lender):
+            elif row.limit_minor and awaits_lender(self._store, wallet, lender):
                 rule = "must be 0, because this customer's debt was written off; after that it can be raised again"
                 problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
             limits[wallet] = row.limit_minor

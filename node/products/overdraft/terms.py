@@ -17,8 +17,8 @@ from node.payments.tariff_changes import Changes
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
-from node.service.settings.changes import DocumentChanges
 from node.service.settings.dated import Dated, DatedSetting
+from node.service.settings.documents import DocumentChanges
 from node.storage.books.ledger_store import LedgerStore
 
 WHOLE_BPS = 10_000

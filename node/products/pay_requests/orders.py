@@ -1,4 +1,4 @@
-"""Builds the order with which a customer pays a merchant's request. requests.py stores the requests."""
+"""Builds the order with which a customer pays a merchant's request. records.py stores the requests."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import CHECK_BALANCE, PIN_ALONE
 from node.payments.plan import content_hash, derived_id
-from node.products.pay_requests.requests import REFUSED, PayRequests, payment_hash, problem_of, request_of
+from node.products.pay_requests.records import REFUSED, PayRequests, payment_hash, problem_of, request_of
 from node.service.operations import payment_orders, stored
 from node.service.payments.order import OK, Order, Posting, Request, Signing
 from node.service.payments.view import LedgerView

@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from node.products.pay_requests import orders
-from node.products.pay_requests.requests import REQUEST, PayRequests, request_of
+from node.products.pay_requests.records import REQUEST, PayRequests, request_of
 from node.products.pay_requests.servicer import PayRequestsServicer
 from node.products.pay_requests.terms import PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL
 from node.service.operations import stored

@@ -8,9 +8,9 @@ from typing import Any
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
 from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
-from node.payments.gsma import gsma_error
+from node.payments.status_categories import gsma_error
 from node.products.pay_requests.orders import pin_of_merchant
-from node.products.pay_requests.requests import (
+from node.products.pay_requests.records import (
     EXPIRE_S_MAX,
     EXPIRE_S_MIN,
     OPEN_REQUESTS_MAX,
@@ -29,7 +29,7 @@ from node.service.rpc.auth import role_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
 _Response = payments_pb2.RequestPaymentResponse

@@ -1,5 +1,5 @@
 """The only names of the QR payments product that other products may import."""
 
-from node.products.qr.paying import QR_CODE, fill_from_code
+from node.products.qr.api import QR_CODE, fill_from_code
 
 __all__ = ["QR_CODE", "fill_from_code"]

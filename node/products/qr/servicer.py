@@ -13,11 +13,11 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.payments.kinds import BUSINESS_KEYS
-from node.products.qr import codes
+from node.products.qr import rules
 from node.products.qr.terms import EXPIRE_S_MAX, needed_terms
 from node.service import sources
-from node.service.accounts.blocks import SHUT
-from node.service.operations import account_lookup, parties
+from node.service.accounts.status import SHUT
+from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.product import NodeParts
 from node.service.rpc.auth import role_of
@@ -43,7 +43,7 @@ class QrServicer(qr_pb2_grpc.QrServiceServicer):
     def _own_account(self, request: pb.GetQrCodeRequest) -> common.Party:
         key = parties.key_of(self._keys, request.credential)
         parties.require(key, RIGHT_COLLECT, *(() if request.amount_minor else (RIGHT_READ,)))
-        return account_lookup.own(self._view, key, request.account, request.currency, "account")
+        return parties.require_own_account(self._view, key, request.account, request.currency, "account")
 
     def _any_outlet(self, request: pb.GetQrCodeRequest) -> common.Party:
         if request.amount_minor:
@@ -60,27 +60,27 @@ class QrServicer(qr_pb2_grpc.QrServiceServicer):
         _check(request)
         if view.store.columns[payee.account_number, Column.FLAGS] & SHUT:
             raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "account", "the account is frozen or closed")
-        code = codes.Code(terms.currency, payee.kind, payee.number, request.reference)
+        code = rules.Code(terms.currency, payee.kind, payee.number, request.reference)
         if request.amount_minor:
             code = code._replace(
-                amount_minor=request.amount_minor, serial=sources.random_bytes(codes.SERIAL_BYTES).hex(),
+                amount_minor=request.amount_minor, serial=sources.random_bytes(rules.SERIAL_BYTES).hex(),
                 expire_time_s=view.time_ns() // NS + (request.expire_s or terms.expire_s),
             )  # fmt: skip
-            code = code._replace(signature=codes.signature_of(code, payee.account_number, view.key_ring.current))
+            code = code._replace(signature=rules.signature_of(code, payee.account_number, view.key_ring.current))
         return pb.GetQrCodeResponse(
-            code=codes.write(code, payee.name, terms), payee=payee, expire_time_ns=code.expire_time_s * NS,
+            code=rules.write_code(code, payee.name, terms), payee=payee, expire_time_ns=code.expire_time_s * NS,
             ussd_code=terms.ussd_code, has_payer_app=bool(terms.payer_apps),
             menu_key=terms.menu_keys(payee.kind)[0], submenu_keys=terms.menu_keys(payee.kind)[1:],
         )  # fmt: skip
 
 
 def _check(request: pb.GetQrCodeRequest) -> None:
-    reference, length_max = request.reference, codes.REFERENCE_CHARACTERS_MAX
+    reference, length_max = request.reference, rules.REFERENCE_CHARACTERS_MAX
     if len(reference) > length_max or not (reference.isascii() and reference.isprintable()):
         raise RefusedError(
             common.REASON_INVALID, "reference", f"must be at most {length_max} printable ASCII characters"
         )
-    if reference == codes.ASK_PAYER:
+    if reference == rules.ASK_PAYER:
         raise RefusedError(common.REASON_INVALID, "reference", f"must not be {reference}, which stands for none")
     if not 0 <= request.amount_minor <= AMOUNT_UNITS_MAX * CURRENCIES[request.currency].minor_per_unit:
         raise RefusedError(common.REASON_INVALID, "amount_minor", f"must be from 0 to {AMOUNT_UNITS_MAX:,} whole units")

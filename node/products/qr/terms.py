@@ -11,13 +11,13 @@ from msgspec import Meta
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.payments.document_rules import parse_toml
 from node.payments.tariff_changes import Changes
-from node.service.api_keys.limits import BUSINESS_FORM
+from node.service.api_keys.keys import BUSINESS_FORM
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
-from node.service.settings.changes import DocumentChanges
 from node.service.settings.dated import Dated, DatedSetting
+from node.service.settings.documents import DocumentChanges
 
 EXPIRE_S_MAX = 30 * 86_400
 _Identifier = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9.-]{0,31}\Z")]

@@ -1,36 +1,63 @@
-"""Builds the orders of outgoing payments. Each reserves its money in the account of the partner that delivers it."""
+"""Builds and quotes the orders of outgoing payments, which reserve their money in the delivering partner's account.
+
+A quote runs the node's own checks and fee first, and then a look-up: the partner's name check and rate. Look-ups
+pass from waiting payers to the connectors and back in memory only.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from decimal import ROUND_DOWN, Context, Decimal
 from typing import NamedTuple
 
 import msgspec
 from kibubu.payments.v1 import payments_pb2
 from kibubu.payments.v1.payments_pb2 import Payment
+from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import MERCHANT_KEYS, NOT_AGENTS
+from node.payments.kinds import KINDS, MERCHANT_KEYS, NOT_AGENTS
 from node.payments.plan import content_hash
-from node.products.rails import kinds
-from node.products.rails.bank_accounts import BANK_ACCOUNT
-from node.products.rails.destinations import (
+from node.payments.status_categories import gsma_error
+from node.products.rails.records.destinations import (
+    BANK_ACCOUNT,
     DESTINATION,
+    HOLDER_LENGTH_MAX,
     QUOTE_VALID_S,
     Destination,
+    PartnerQuote,
     account_number,
     verified_quote,
 )
-from node.products.rails.plan import Institution, Partner, Plan
-from node.products.rails.routes import ACCOUNT_PREFIX, routes_of
+from node.products.rails.records.outgoing import printable
+from node.products.rails.rules.schedule import add_parties
+from node.products.rails.terms import (
+    ACCOUNT_PREFIX,
+    SEND_ABROAD,
+    SETTLE_TO_BANK,
+    TO_INSTITUTIONS,
+    Institution,
+    Partner,
+    Plan,
+    routes_of,
+)
+from node.service import sources
 from node.service.payments import plain_orders
-from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.extensions import RoutedOrders
 from node.service.payments.order import Order, Posting, Promise, Request
+from node.service.payments.quotes import quote_of
+from node.service.payments.screening import BlockedParties
 from node.service.payments.view import LedgerView
+from node.service.product import NodeParts
+from node.service.rpc.errors import InvalidRequestError
 
 _RESERVED = Posting(waits_as=PaymentStatus.PROVIDER_HAS_NOT_ANSWERED)  # without a time-out
 
@@ -97,7 +124,7 @@ def pay_institution(view: LedgerView, request: Request) -> Order | PaymentStatus
             order = order.refused(PaymentStatus.QUOTE_HAS_EXPIRED)
         else:
             destination = replace(destination, name=quote.name, receive_minor=quote.receive_minor, code=quote.code)
-    elif order.terms is kinds.SEND_ABROAD and not request.is_quote:  # Otherwise the partner could choose any rate.
+    elif order.terms is SEND_ABROAD and not request.is_quote:  # Otherwise the partner could choose any rate.
         order = order.refused(PaymentStatus.QUOTE_MALFORMED)
     order = _unless_blocked(view, order, destination.account, destination.name)
     destination = replace(destination, payer_account=order.payer_account)
@@ -142,7 +169,7 @@ def route(view: LedgerView, request: Request) -> Routed | PaymentStatus:
     institution, destination = found
     order = replace(
         order, payee_account=view.parties.system(ledger, ACCOUNT_PREFIX + institution.partner),
-        terms=terms if destination.receive_currency == payment.currency else kinds.SEND_ABROAD,
+        terms=terms if destination.receive_currency == payment.currency else SEND_ABROAD,
         reference=destination.account.encode()[:REFERENCE_BYTES_MAX], whole_reference=destination.account,
     )  # fmt: skip
     if not order.payee_account:
@@ -193,3 +220,157 @@ def _limited(order: Order, limits: Partner | Institution) -> Order:
     if possible_minor == order.amount_minor:
         return order
     return replace(order, promise=Promise(possible_minor=possible_minor)).refused(PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
+
+
+LOOKUP_ANSWER_S = 5.0  # how long a payer waits for the partner
+CLAIM_WAIT_S = 1.0  # how long a connector's call waits for a look-up
+LOOKUP_REPEATED_NS = 120 * 10**9  # how long an answer is repeated, so that all screens of a USSD session show the same
+LOOKUPS_WAITING_MAX = 2_000  # for each partner, so that one that hangs cannot crowd out the others
+LOOKUPS_REMEMBERED_MAX = 100_000
+_UNAVAILABLE = pb.LookupAnswer(result=pb.LOOKUP_RESULT_UNAVAILABLE)
+
+
+class Asked(NamedTuple):
+    time_ns: int
+    answer: asyncio.Future[pb.LookupAnswer]
+
+
+class Lookups:
+    def __init__(self, time_ns: Callable[[], int]) -> None:
+        self._time_ns = time_ns
+        self._asked: OrderedDict[bytes, Asked] = OrderedDict()  # by subject, oldest first
+        self._unclaimed: defaultdict[str, dict[bytes, tuple[pb.Claim, float]]] = defaultdict(dict)  # by look-up ID
+        self._waiting: dict[bytes, tuple[str, bytes, Asked]] = {}  # the partner and the subject, by look-up ID
+        self._waiting_counts: defaultdict[str, int] = defaultdict(int)
+        self._arrived = asyncio.Event()
+
+    def earlier(self, subject: bytes) -> Asked | None:
+        """Return a recent or running look-up of the same subject."""
+        asked = self._asked.get(subject)
+        return asked if asked is not None and self._time_ns() < asked.time_ns + LOOKUP_REPEATED_NS else None
+
+    def ask(self, subject: bytes, payment: pb.Claim) -> Asked:
+        """Queue a look-up. Its answer arrives within ANSWER_S, and other payers may share it, so never cancel it."""
+        loop, partner = asyncio.get_running_loop(), payment.partner
+        asked = Asked(self._time_ns(), loop.create_future())
+        if self._waiting_counts[partner] >= LOOKUPS_WAITING_MAX:
+            asked.answer.set_result(_UNAVAILABLE)
+            return asked
+        self._asked[subject] = asked
+        self._asked.move_to_end(subject)
+        while len(self._asked) > LOOKUPS_REMEMBERED_MAX or self.earlier(next(iter(self._asked))) is None:
+            self._asked.popitem(last=False)
+        lookup_id = sources.random_bytes(16)
+        self._unclaimed[partner][lookup_id] = payment, loop.time() + LOOKUP_ANSWER_S
+        self._waiting[lookup_id] = partner, subject, asked
+        self._waiting_counts[partner] += 1
+        timer = loop.call_later(LOOKUP_ANSWER_S, self._end, lookup_id, _UNAVAILABLE)
+        asked.answer.add_done_callback(lambda _: timer.cancel())
+        self._arrived.set()
+        self._arrived = asyncio.Event()
+        return asked
+
+    async def claim(self, partners: Sequence[str], count_max: int) -> list[pb.Lookup]:
+        """Take the oldest look-ups of these partners. If there are none, wait for up to CLAIM_WAIT_S."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CLAIM_WAIT_S):
+                while not any(self._unclaimed.get(partner) for partner in partners):
+                    await self._arrived.wait()
+        now_s, taken = asyncio.get_running_loop().time(), list[pb.Lookup]()
+        for partner in partners:
+            queue = self._unclaimed.get(partner, {})
+            for lookup_id in [*queue][: count_max // len(partners)]:
+                payment, end_s = queue.pop(lookup_id)
+                taken.append(
+                    pb.Lookup(lookup_id=lookup_id, payment=payment, timeout_ms=max(int(1e3 * (end_s - now_s)), 1))
+                )
+        return taken
+
+    def answer(self, answers: Iterable[pb.LookupAnswer]) -> None:
+        for answer in answers:
+            self._end(answer.lookup_id, answer)
+
+    def _end(self, lookup_id: bytes, answer: pb.LookupAnswer) -> None:
+        if lookup_id not in self._waiting:
+            return
+        partner, subject, asked = self._waiting.pop(lookup_id)
+        self._waiting_counts[partner] -= 1
+        self._unclaimed[partner].pop(lookup_id, None)
+        if answer.result not in (pb.LOOKUP_RESULT_FOUND, pb.LOOKUP_RESULT_NOT_FOUND):  # The next attempt may succeed.
+            self._asked.pop(subject, None)
+        kept = pb.LookupAnswer()
+        kept.CopyFrom(answer)  # A part of a message would keep the whole request in memory.
+        asked.answer.set_result(kept)
+
+
+_RATE_DIGITS = Context(prec=5, rounding=ROUND_DOWN)  # Never show a better rate than the one that applies.
+_CODE_LENGTH_MAX = 64
+
+
+class OutgoingQuotes:
+    def __init__(self, parts: NodeParts) -> None:
+        self._view, self._admission = parts.view, parts.admission
+        self.lookups = Lookups(parts.view.time_ns)
+
+    async def quote(self, payment: payments_pb2.Payment, *, limits_names: bool) -> payments_pb2.QuotePaymentResponse:
+        """Return the quote. With `limits_names`, the look-up counts against the payer's daily number of names."""
+        view = self._view
+        if int(payment.kind) not in TO_INSTITUTIONS:
+            raise InvalidRequestError("payment.kind: must be a utility bill, another wallet, a bank or a settlement")
+        payment.ClearField("quote")
+        quote = quote_of(view, payment)
+        routed = route(view, Request(1, KINDS[payment.kind], payment, is_quote=True))
+        if quote.status or isinstance(routed, PaymentStatus) or routed.order.terms is SETTLE_TO_BANK:
+            return quote
+        order, destination = routed.order, routed.destination
+        number = f"{destination.institution}:{destination.account}"
+        if limits_names and not await view.name_lookups.may_show(order.payer_account, number, self._admission):
+            quote.is_name_withheld = True
+        quote.payee_name = ""
+        if quote.is_name_withheld and order.terms is not SEND_ABROAD:  # Partners charge for look-ups.
+            return quote
+        asked = self.lookups.earlier(routed.subject) or self._ask(routed, payment.currency)
+        _add_answer(quote, await asyncio.shield(asked.answer), routed, payment.currency)
+        if view.cached(BlockedParties).has(name=quote.payee_name):
+            _refuse(quote, PaymentStatus.PAYEE_FROZEN)
+        if not quote.status:
+            quote.expire_time_ns = asked.time_ns + QUOTE_VALID_S * 10**9
+            code = destination.code or printable(asked.answer.result().code, _CODE_LENGTH_MAX)
+            promised = PartnerQuote(quote.payee_name, quote.payee_amount_minor, code, quote.expire_time_ns)
+            quote.quote = promised.sealed(view.pin_key, routed.subject)
+        return quote
+
+    def _ask(self, routed: Routed, currency: str) -> Asked:
+        order = routed.order
+        claim = pb.Claim(
+            partner=routed.partner, amount_minor=order.amount_minor, currency=currency,
+            create_time_ns=self._view.time_ns(),
+        )  # fmt: skip
+        add_parties(claim, self._view, order.terms.kind, order.payer_account, routed.destination)
+        return self.lookups.ask(routed.subject, claim)
+
+
+def _add_answer(
+    quote: payments_pb2.QuotePaymentResponse, answer: pb.LookupAnswer, routed: Routed, currency: str
+) -> None:
+    amount_minor, target = routed.order.amount_minor, routed.destination.receive_currency
+    receive_minor = answer.receive_minor or (amount_minor if target == currency else 0)
+    if answer.result == pb.LOOKUP_RESULT_NOT_FOUND:
+        _refuse(quote, PaymentStatus.PAYEE_NOT_FOUND)
+    elif amount_minor < answer.amount_min_minor:
+        _refuse(quote, PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
+        quote.payer_limit_minor = answer.amount_min_minor
+    elif answer.result != pb.LOOKUP_RESULT_FOUND or receive_minor <= 0:
+        _refuse(quote, PaymentStatus.PROVIDER_REFUSED)
+    else:
+        quote.payee_name = "" if quote.is_name_withheld else printable(answer.name, HOLDER_LENGTH_MAX).strip()
+        quote.payee_amount_minor, quote.payee_currency = receive_minor, target
+        if target != currency:
+            exponents = CURRENCIES[currency].exponent - CURRENCIES[target].exponent
+            rate = _RATE_DIGITS.divide(Decimal(receive_minor).scaleb(exponents), amount_minor)
+            quote.rate = f"{rate.normalize():f}"
+
+
+def _refuse(quote: payments_pb2.QuotePaymentResponse, status: PaymentStatus) -> None:
+    quote.status, quote.status_name = status, status.name.lower()
+    quote.gsma_category, quote.gsma_code = gsma_error(status)

@@ -6,29 +6,15 @@ from kibubu.rails.v1 import rails_pb2_grpc, reconciliation_pb2_grpc
 
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KindTerms
-from node.products.rails import (
-    bank_accounts,
-    booking,
-    destinations,
-    incoming,
-    incoming_review,
-    incoming_states,
-    kinds,
-    orders,
-    review,
-    routes,
-    settling,
-    suspense,
-    take_backs,
-    tokens,
-)
-from node.products.rails.connector_servicer import ConnectorServicer
-from node.products.rails.destinations_servicer import DestinationsServicer
-from node.products.rails.engine import JOB, POLL_S, OutgoingEngine
-from node.products.rails.metrics import RailsMetrics
-from node.products.rails.reconciliation_servicer import ReconciliationServicer
-from node.products.rails.staff_servicer import RailsServicer
-from node.products.rails.states import FOLLOW_UP, is_taken_back
+from node.products.rails import orders, terms
+from node.products.rails.jobs.crediting import INCOMING_JOB, INCOMING_POLL_S, IncomingPayments
+from node.products.rails.jobs.engine import JOB, POLL_S, OutgoingEngine
+from node.products.rails.jobs.monitoring import RailsMetrics
+from node.products.rails.records import destinations, incoming
+from node.products.rails.records.outgoing import FOLLOW_UP, is_taken_back
+from node.products.rails.rules import booking, incoming_review, review, settling
+from node.products.rails.servicer.payments import ConnectorServicer, DestinationsServicer
+from node.products.rails.servicer.staff import RailsServicer, ReconciliationServicer
 from node.service.config import NodeConfig
 from node.service.payments.extensions import OrderMaker
 from node.service.payments.holdings import Holdings
@@ -48,29 +34,27 @@ def _outgoing(terms: KindTerms, text: str) -> PaymentType:
 PRODUCT = Product(
     holdings=Holdings(none_because="it keeps only reserved payments"),
     payment_types=[
-        _outgoing(kinds.PAY_UTILITY, "Utility bill paid"),
-        _outgoing(kinds.SEND_TO_WALLET, "Sent to another provider"),
-        _outgoing(kinds.SEND_TO_BANK, "Sent to a bank"),
-        _outgoing(kinds.SETTLE_TO_BANK, "Settled to the bank"),
-        PaymentType(
-            kinds.RECEIVE_FROM_PARTNER, ("Money sent", "Money received"), find_outside_party=incoming_states.party_of
-        ),
+        _outgoing(terms.PAY_UTILITY, "Utility bill paid"),
+        _outgoing(terms.SEND_TO_WALLET, "Sent to another provider"),
+        _outgoing(terms.SEND_TO_BANK, "Sent to a bank"),
+        _outgoing(terms.SETTLE_TO_BANK, "Settled to the bank"),
+        PaymentType(terms.RECEIVE_FROM_PARTNER, ("Money sent", "Money received"), find_outside_party=incoming.party_of),
     ],
     order_makers=_order_makers,
     reference_finders=[destinations.whole_account],
     reversal_finders=[is_taken_back],
-    settings=[Setting(routes.RAILS.name, routes.check_document, routes.describe_change)],
+    settings=[Setting(terms.RAILS.name, terms.check_document, terms.describe_change)],
     notifications=[
         Notification(FOLLOW_UP.name, booking.refund_event),
-        Notification(tokens.TOKENS.name, tokens.token_event),
-        Notification(take_backs.RECOVERY.name, take_backs.recovery_event),
+        Notification(booking.TOKENS.name, booking.token_event),
+        Notification(incoming.RECOVERY.name, incoming.recovery_event),
     ],
     approval_policies=[
         review.RESOLUTION,
-        suspense.ALLOCATION,
+        incoming_review.ALLOCATION,
         settling.SETTLEMENT,
         incoming_review.RESOLUTION,
-        bank_accounts.REGISTRATION,
+        destinations.BANK_ACCOUNT_REGISTRATION,
     ],
     services=[
         Service(rails_pb2_grpc.add_ConnectorServiceServicer_to_server, ConnectorServicer),
@@ -100,8 +84,8 @@ PRODUCT = Product(
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.
     jobs={
         JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).look, POLL_S, looks_while_paused=True),
-        incoming.JOB: lambda parts, *_: Job(parts.shared(incoming.IncomingPayments).look, incoming.POLL_S),
+        INCOMING_JOB: lambda parts, *_: Job(parts.shared(IncomingPayments).look, INCOMING_POLL_S),
     },
-    paused_by_restore={JOB: routes.RAILS.name},
+    paused_by_restore={JOB: terms.RAILS.name},
     collectors=lambda parts: [RailsMetrics(parts)],
 )

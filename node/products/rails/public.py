@@ -1,13 +1,11 @@
 """The only names of the rails product that other products and the outputs may import."""
 
-from node.products.rails.bank_accounts import registered
-from node.products.rails.booking import refund_claim
-from node.products.rails.plan import Plan
-from node.products.rails.quoting import OutgoingQuotes
-from node.products.rails.routes import routes_of
-from node.products.rails.states import FOLLOW_UP, is_refunded
-from node.products.rails.tokens import tokens_of_payment
-from node.products.rails.waiting import cancel_in, waiting_payments
+from node.products.rails.orders import OutgoingQuotes
+from node.products.rails.records.destinations import registered_bank_account as registered
+from node.products.rails.records.outgoing import FOLLOW_UP, is_refunded
+from node.products.rails.rules.booking import refund_claim, tokens_of_payment
+from node.products.rails.rules.waiting import cancel_in, waiting_payments
+from node.products.rails.terms import Plan, routes_of
 
 __all__ = [
     "FOLLOW_UP",

@@ -16,19 +16,12 @@ from msgspec.structs import replace
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
-from node.payments.kinds import NOT_AGENTS, KindTerms
+from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.plan import Leg, content_hash
 from node.payments.rates import VALID_S_MAX, Quote, Rate, converted_minor, parse_rate, verified_quote
+from node.products.remittances.terms import RATES, REMITTANCE
 from node.service.payments.order import NOT_PRICED, Order, Posting, Promise, Request
 from node.service.payments.view import LedgerView
-
-REMITTANCE = KindTerms(
-    PaymentKind.REMITTANCE, "", payee_is_number=True, reference_is_payee=True, payee_kinds=NOT_AGENTS,
-    scored_as=int(PaymentKind.SEND_MONEY), ends_abroad=True, is_correctable=True,
-)  # fmt: skip
-
-RATES = "rates"  # the kind of configuration document
 
 
 def send(view: LedgerView, request: Request) -> Order | PaymentStatus:

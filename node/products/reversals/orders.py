@@ -7,11 +7,11 @@ There are three ways to reverse a payment:
 - An operator proposes the reversal, which reserves the money, and another operator decides. It takes what the wallet
   lacks from the receiver's savings and locks, directly, so that no overdraft repayment can come between.
 
-A setting determines whether the payer's fee is returned (returned_fees.py). The payee's share of a fee is never
+A setting determines whether the payer's fee is returned (`reversal_fees`). The payee's share of a fee is never
 returned. An agent's commission is always taken back, because repeated deposits and reversals would otherwise earn
 unlimited commission.
 
-The payer cannot ask again after an operator has refused, nor for money that the receiver has sent back (sent_back.py).
+The payer cannot ask again after an operator has refused, nor for money that the receiver has sent back (records.py).
 Only the payee or two operators can reverse a withdrawal or a remittance. A remittance is reversed at its original rate,
 and the amounts of its reversals are in the receiver's currency.
 """
@@ -27,19 +27,71 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import Records, TransferFlag
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.payments.fee_policies import REVERSAL_FEES_KIND, FeeReturn, parse_reversal_fees
 from node.payments.kinds import MERCHANT_KEYS, Agent, KindTerms, terms_of
 from node.payments.plan import Leg, content_hash, derived_id
-from node.payments.reversal_fees import FeeReturn
-from node.products.reversals import returned_fees
-from node.products.reversals.sent_back import sent_back
+from node.products.reversals.records import sent_back
 from node.products.reversals.terms import REVERSAL_BY_OPERATOR, REVERSAL_BY_PAYER
 from node.service.payments import waits
 from node.service.payments.history import REVERSALS_OF_A_PAYMENT_MAX, id_as_reference, id_of, reference_text
 from node.service.payments.holdings import recovery_of
+from node.service.payments.named_taxes import tax_name
 from node.service.payments.order import OK, Freed, Order, Posting, Request
 from node.service.payments.view import LedgerView
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment
+
+_REFUNDS = (
+    (TransferCode.FEE, TransferCode.FEE_RETURNED, "fee", "fee_minor"),
+    (TransferCode.EXCISE_DUTY, TransferCode.EXCISE_RETURNED, "excise", "excise_minor"),
+)
+
+
+def _fee_setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
+    record = view.past.paid_by(original).record
+    document = view.store.document(REVERSAL_FEES_KIND, view.tariffs.currency_of(int(record["ledger"])))
+    settings = parse_reversal_fees(document.body, is_stored=True) if document is not None else {}
+    return settings.get(int(record["kind"]), FeeReturn.ON_REQUEST)
+
+
+def _returned_fee_legs(
+    view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int
+) -> list[Leg]:
+    """Return the legs that refund the payer's fee and taxes from where they went. `number` is the reversal's number."""
+    paid = view.past.paid_by(original)
+    # The record caps each refund, because release 0.1.0 put the payee's duty into the payer's excise leg.
+    return [
+        Leg(int(leg["credit_account"]), order.payee_account, minor, returned_as, int(leg["ledger"]),
+            reserved_s, transfer_id=derived_id(id_of(original), f"{purpose}-returned{at or ''}", number),
+            narrative=tax_name(leg).encode(), reference=int(leg["reference"]))
+        for code, returned_as, purpose, total in _REFUNDS
+        for at, leg in enumerate(paid.transfers[paid.transfers["code"] == code])
+        if (minor := min(int(leg["amount_minor"]), int(paid.record[total])))
+    ]  # fmt: skip
+
+
+def _returned_fee_legs_unasked(
+    view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int
+) -> list[Leg]:
+    """Return the fee refund legs that apply automatically, if the setting is `always`.
+
+    Only the reversal that completes the whole amount refunds the fee, or returning one cent would make any payment
+    free. The refund is skipped if the operator's accounts cannot cover it, so that it never blocks the reversal itself.
+    """
+    if (
+        order.refusal
+        or order.terms.kind is not PaymentKind.REVERSAL
+        or _fee_setting(view, original) is not FeeReturn.ALWAYS
+    ):
+        return []
+    whole_minor = view.past.received(original).amount_minor
+    is_whole = view.past.returned_minor(id_of(original)) + order.amount_minor == whole_minor
+    if not is_whole or view.past.was_fee_returned(id_of(original), number):
+        return []
+    due = _returned_fee_legs(view, order, original, number, reserved_s)
+    needed = {leg.debit: sum(one.amount_minor for one in due if one.debit == leg.debit) for leg in due}
+    return due if all(view.past.available_minor(account) >= minor for account, minor in needed.items()) else []
+
 
 WINDOW_S = 24 * 3_600  # the time in which the payer may request a reversal without an operator
 RESERVED_S = 72 * 3_600  # how long the money stays reserved while awaiting a decision
@@ -120,7 +172,7 @@ def _ask(view: LedgerView, payment_id: int, original: StoredPayment, amount_mino
     if order.refusal in (OK, PaymentStatus.REVERSALS_EXCEED_ORIGINAL):
         order = _without_sent_back(view, order, original, taken, is_open=not amount_minor)
     legs = _legs(view, order, original, taken, b"payer", RESERVED_S)
-    legs += returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S)
+    legs += _returned_fee_legs_unasked(view, order, original, taken.number, RESERVED_S)
     return _from_own_wait(view, _reserved(view, order, legs), original)
 
 
@@ -171,7 +223,7 @@ def _back(
     if _is_soon_final(original) and _is_over(view, original):
         order = order.refused(PaymentStatus.REVERSAL_WINDOW_IS_OVER)
     legs = _legs(view, order, original, taken, b"payee", 0)
-    legs += returned_fees.legs_unasked(view, order, original, taken.number, 0)
+    legs += _returned_fee_legs_unasked(view, order, original, taken.number, 0)
     return _from_own_wait(view, replace(order, posting=Posting(legs)), original)
 
 
@@ -193,15 +245,15 @@ def propose_reversal(
     )
     legs = _legs(view, order, original, taken, b"maker:" + maker, RESERVED_S)
     if return_fee:
-        if returned_fees.setting(view, original) is FeeReturn.NEVER and view.past.payment(payment_id) is None:
+        if _fee_setting(view, original) is FeeReturn.NEVER and view.past.payment(payment_id) is None:
             raise InvalidRequestError(
                 "return_fee: the reversal_fees setting does not allow returning the fee for this kind of payment"
             )
         if taken.sum_minor or amount_minor not in (0, view.past.received(original).amount_minor):
             order = order.refused(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
-        legs += returned_fees.legs(view, order, original, taken.number, RESERVED_S)
+        legs += _returned_fee_legs(view, order, original, taken.number, RESERVED_S)
     else:
-        legs += returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S)
+        legs += _returned_fee_legs_unasked(view, order, original, taken.number, RESERVED_S)
     parts, freeing = _beyond_available(view, payment_id, original, order.amount_minor)
     if order.refusal or not parts:
         return _from_own_wait(view, _reserved(view, order, legs), original)

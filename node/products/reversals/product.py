@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.payments import reversal_fees
+from node.payments import fee_policies
 from node.products.reversals import orders
-from node.products.reversals.disputes import DISPUTE
-from node.products.reversals.review import REVERSAL
+from node.products.reversals.records import DISPUTE
+from node.products.reversals.rules import REVERSAL
 from node.products.reversals.terms import REFUND, REVERSAL_BY_OPERATOR, REVERSAL_BY_PAYEE, REVERSAL_BY_PAYER
 from node.service.payments.holdings import Holdings
 from node.service.product import Notification, PaymentType, Product, Setting
@@ -19,7 +19,7 @@ PRODUCT = Product(
         ),
         PaymentType(REFUND, ("Refund given", "Refund received"), orders.reverse),
     ],
-    settings=[Setting(reversal_fees.KIND, reversal_fees.check_document)],
+    settings=[Setting(fee_policies.REVERSAL_FEES_KIND, fee_policies.check_reversal_fees_document)],
     notifications=[Notification(DISPUTE.name, lambda view, put: view.store.lookup_payment(int(put.key, 16)), rank=1)],
     approval_policies=[REVERSAL],
     permissions={

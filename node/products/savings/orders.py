@@ -18,8 +18,8 @@ from node.payments.fast_path import AMOUNT, PAYER
 from node.payments.kinds import KindTerms, new_kind
 from node.payments.limits import limit_broken
 from node.payments.plan import Leg, content_hash
-from node.products.savings.choices import CHOICES, balance_minor, today
-from node.products.savings.interest import Mask
+from node.products.savings.records import CHOICES, balance_minor, today
+from node.products.savings.rules import Mask
 from node.products.savings.terms import terms_now
 from node.service.accounts.sub_accounts import OWN_MOVE, SubAccounts
 from node.service.payments.extensions import RoutedOrders

@@ -7,7 +7,7 @@ from kibubu.savings.v1 import savings_pb2_grpc
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import TransferCode
-from node.products.savings import choices, daily, orders, pages, terms
+from node.products.savings import jobs, orders, records, terms
 from node.products.savings.servicer import SavingsServicer
 from node.service.daily_run import POLL_S
 from node.service.payments.holdings import Holdings
@@ -18,7 +18,7 @@ from node.service.supervision import Job
 
 
 def _export(view: LedgerView, account: PersonalAccount) -> None:
-    if (savings := choices.savings_of(view, account.account_number)).ByteSize():
+    if (savings := records.savings_of(view, account.account_number)).ByteSize():
         account.savings.CopyFrom(savings)
 
 
@@ -26,7 +26,7 @@ PRODUCT = Product(
     holdings=Holdings(
         funds={AccountKind.SAVINGS: "savings", AccountKind.LOCKED_SAVINGS: "locked_savings"},
         export=_export,
-        check_closing=pages.check_closing,
+        check_closing=records.check_closing,
     ),
     payment_types=[
         PaymentType(orders.SAVE, ("Moved to savings", "Saved"), orders.make_deposit),
@@ -35,7 +35,7 @@ PRODUCT = Product(
     ],
     payment_rules=orders.RULES,
     settings=[Setting(terms.SAVINGS.name, terms.TERMS.check_document, terms.describe_change)],
-    notifications=[Notification(choices.NOTICE.name, choices.notice_event)],
+    notifications=[Notification(records.NOTICE.name, records.notice_event)],
     services=[Service(savings_pb2_grpc.add_SavingsServiceServicer_to_server, SavingsServicer)],
     permissions={
         "kibubu.savings.v1.SavingsService": {
@@ -45,8 +45,8 @@ PRODUCT = Product(
             "GetSavings": {AUDITOR, COMPLIANCE},
         }
     },
-    paused_by_restore={daily.JOB: terms.SAVINGS.name},
-    jobs={daily.JOB: lambda parts, *_: Job(daily.daily_run(parts.view, parts.admission).look, POLL_S)},
+    paused_by_restore={jobs.JOB: terms.SAVINGS.name},
+    jobs={jobs.JOB: lambda parts, *_: Job(jobs.daily_run(parts.view, parts.admission).look, POLL_S)},
     transfer_texts={
         TransferCode.INTEREST: ("Interest paid", "Interest"),
         TransferCode.WITHHOLDING_TAX: ("Withholding tax", "Withholding tax"),

@@ -15,19 +15,11 @@ from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments import pin as pin_rules
 from node.payments.kinds import PIN_ALONE
 from node.payments.plan import derived_id
-from node.products.savings.choices import (
-    CHOICES,
-    NOTICE,
-    Lock,
-    SavingsNotice,
-    release_time_ns,
-    savings_of,
-    today,
-)
-from node.products.savings.daily import daily_run
-from node.products.savings.posting import last_posting_day
+from node.products.savings.jobs import daily_run
+from node.products.savings.records import CHOICES, NOTICE, Lock, SavingsNotice, release_time_ns, savings_of, today
+from node.products.savings.rules import last_posting_day
 from node.products.savings.terms import BALANCE_MINOR_MAX, BANK, SavingsTerms, system_account, terms_now
-from node.service.accounts.blocks import is_locked
+from node.service.accounts.status import is_locked
 from node.service.accounts.sub_accounts import opening
 from node.service.payments.order import OK, Order
 from node.service.product import NodeParts

@@ -16,8 +16,8 @@ from node.payments.tariff_changes import Changes
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
-from node.service.settings.changes import DocumentChanges
 from node.service.settings.dated import Dated, DatedSetting
+from node.service.settings.documents import DocumentChanges
 from node.storage.books.ledger_store import LedgerStore
 
 BANK, TAX = "savings-bank", "withholding-tax"  # the system accounts, such as KES/savings-bank
@@ -50,7 +50,7 @@ class SavingsTerms(Dated, frozen=True, kw_only=True, forbid_unknown_fields=True)
     locks: Annotated[tuple[LockTerm, ...], Meta(max_length=5)] = ()
     unlock_wait_days: Annotated[int, Meta(ge=0, le=90)] = 2
     tiers: tuple[TierMaximum, ...] = ()
-    interest_posting: Literal["daily", "monthly"] | None = None  # None keeps the earlier rule; see posting.py
+    interest_posting: Literal["daily", "monthly"] | None = None  # None keeps the earlier rule; see rules.py
 
     def balance_max_of(self, tier: int) -> int:
         """Return the largest balance that deposits from a wallet of this KYC tier may reach."""

@@ -11,13 +11,13 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 from kibubu.standing_orders.v1.standing_orders_pb2_grpc import add_StandingOrdersServiceServicer_to_server
 
-from node.products.standing_orders import schedule
-from node.products.standing_orders.api_orders import AskStandingOrderKind
-from node.products.standing_orders.instalments import NOTICE, event_of, payee_name
-from node.products.standing_orders.run import JOB, POLL_S, OrderRun
+from node.products.standing_orders import rules
+from node.products.standing_orders.api import AskStandingOrderKind
+from node.products.standing_orders.jobs import JOB, POLL_S, OrderRun
+from node.products.standing_orders.orders import NOTICE, event_of, payee_name
+from node.products.standing_orders.records import ORDER, OrderStore, key_of
 from node.products.standing_orders.servicer import StandingOrdersServicer
-from node.products.standing_orders.settings import SETTINGS, settings_now
-from node.products.standing_orders.store import ORDER, OrderStore, key_of
+from node.products.standing_orders.terms import SETTINGS, settings_now
 from node.service.payments.holdings import Holdings, scheduled
 from node.service.payments.view import LedgerView
 from node.service.product import Notification, Product, Service, Setting
@@ -42,7 +42,7 @@ def _noticed(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
 
 def _state_changed(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
     stored = ORDER.decode(put.body)
-    day = schedule.next_day(stored.terms, stored.active_from_day) if stored.state == pb.ORDER_STATE_ACTIVE else 0
+    day = rules.next_due_day(stored.terms, stored.active_from_day) if stored.state == pb.ORDER_STATE_ACTIVE else 0
     return _addressed(view, event_of(view, stored, pb.OCCASION_STATE_CHANGED, stored.state, day))
 
 

@@ -17,10 +17,10 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments import pin as pin_rules
 from node.payments.kinds import PIN_ALONE
 from node.payments.plan import derived_id
-from node.products.standing_orders import instalments, schedule
-from node.products.standing_orders.store import RUN, OrderStore, digest_of
-from node.service.accounts.blocks import is_locked
-from node.service.operations.draft import Draft
+from node.products.standing_orders import orders, rules
+from node.products.standing_orders.records import RUN, OrderStore, digest_of
+from node.service.accounts.status import is_locked
+from node.service.operations.stored import Draft
 from node.service.payments.order import OK, Order
 from node.service.payments.stored import StoredPayments
 from node.service.product import NodeParts
@@ -63,7 +63,7 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
             )
             if not account:
                 return _response(PaymentStatus.PAYER_NOT_FOUND)
-            credentials = instalments.credentials_of(self._view, account)
+            credentials = orders.credentials_of(self._view, account)
             if refusal := await self._check_pin(account, request.terms.currency, request, credentials):
                 return refusal
             hides_name = await self._hides_name(account, request.terms)
@@ -118,7 +118,7 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
             account = self._view.parties.customer(request.currency, request.msisdn)
             if OrderStore(self._view).by_number(account, request.number) is None:
                 return _response(PaymentStatus.REQUEST_NOT_FOUND)
-            credentials = instalments.credentials_of(self._view, account)
+            credentials = orders.credentials_of(self._view, account)
             if request.state == pb.ORDER_STATE_ACTIVE:
                 id_from_bytes(request.request_id, "request_id")
                 if refusal := await self._check_pin(account, request.currency, request, credentials):
@@ -150,11 +150,11 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
         if book.is_over(stored):
             is_done = request.state == pb.ORDER_STATE_CANCELLED
             return _response(OK if is_done else PaymentStatus.REQUEST_EXPIRED, book.shown(stored))
-        if not draft.claim(instalments.claim_of(stored)):
+        if not draft.claim(orders.claim_of(stored)):
             return None
         is_request = stored.state == pb.ORDER_STATE_REQUESTED
         if request.state == pb.ORDER_STATE_ACTIVE:
-            own_id = instalments.id_of(stored, f"approval {request.request_id.hex()}").to_bytes(16, "big")
+            own_id = orders.id_of(stored, f"approval {request.request_id.hex()}").to_bytes(16, "big")
             if book.created_by(own_id) is not None:  # A late retry must not undo a pause.
                 return _response(OK, book.shown(stored))
             status, _, fee = book.quote(stored)
@@ -197,9 +197,9 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
     def _instalments(self, stored: pb.StoredOrder, today: int) -> Iterator[pb.Instalment]:
         terms, payments = stored.terms, StoredPayments(self._view)
         last = min(today, terms.last_day or today) if terms.every_days or terms.every_months else terms.first_day
-        first = max(terms.first_day, last - INSTALMENTS_LISTED_MAX * schedule.interval_days_max(terms))
-        for day in (day for day in range(last, first - 1, -1) if schedule.is_due(terms, day)):
-            number = instalments.payment_id(stored, day)
+        first = max(terms.first_day, last - INSTALMENTS_LISTED_MAX * rules.interval_days_max(terms))
+        for day in (day for day in range(last, first - 1, -1) if rules.is_due(terms, day)):
+            number = orders.payment_id(stored, day)
             if (payment := self._view.past.payment(number)) is not None:
                 outcome = payments.outcome_in(payment)
                 yield pb.Instalment(
@@ -217,7 +217,7 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
 
 
 def _drafted(book: OrderStore, account: int, terms: pb.Terms) -> pb.StoredOrder | Response:
-    if problem := schedule.problem(terms, book.today(terms.currency)):
+    if problem := rules.schedule_problem(terms, book.today(terms.currency)):
         raise InvalidRequestError(f"terms.{problem}")
     new = book.drafted(account, terms)
     if isinstance(new, PaymentStatus):

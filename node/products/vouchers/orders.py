@@ -1,4 +1,4 @@
-"""Builds the orders that send money to a person without an account, and that redeem it.
+"""Builds the orders that send money to a person without an account and that redeem it, and counts wrong secrets.
 
 The amount and the fee stay reserved for a week. The payment's receipt code identifies the voucher. Its six-digit
 secret, which the sender passes on separately, is derived from the payment's ID and the PIN key, and is never stored.
@@ -16,6 +16,7 @@ from __future__ import annotations
 import hmac
 from functools import partial
 
+import msgspec
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
@@ -30,27 +31,71 @@ from node.ledger.statuses import PaymentStatus, TransferCode
 from node.ledger.tiers import NS
 from node.payments.kinds import KindTerms
 from node.payments.plan import Leg, content_hash, derived_id
-from node.products.vouchers import wrong_secrets
 from node.products.vouchers.terms import VOUCHER_TO_ACCOUNT
-from node.service.accounts.blocks import is_blocked
+from node.service.accounts.customer_records import notice_command
 from node.service.accounts.freezes import has_legal_freeze
-from node.service.accounts.notices import notice_command
+from node.service.accounts.status import is_blocked
 from node.service.limits import VOUCHERS_SHOWN_MAX
 from node.service.payments import plain_orders, waits
-from node.service.payments.blocked_parties import BlockedParties
 from node.service.payments.history import id_as_reference, id_of, receipt_text, reference_text
 from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
+from node.service.payments.screening import BlockedParties
 from node.service.payments.view import LedgerView
+from node.service.records.codecs import NUMBER_KEY, plain_json
+from node.service.records.record_type import RecordType
 from node.service.settings.key_ring import ON_ITS_WAY_S
-from node.storage.books.ledger_store import StoredPayment
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+# Counts wrong voucher secrets for each account that enters them.
+#
+# A voucher locks after five wrong secrets. One account may use only three of those attempts, so that no single agent
+# can lock a voucher, and only ten a day across all vouchers.
+
+WRONG_FOR_A_VOUCHER_MAX, WRONG_IN_A_DAY_MAX = 3, 10
+_DAY_NS = 86_400 * NS
+_KEPT_NS = 7 * _DAY_NS  # as long as a voucher lasts
+
+
+class WrongSecret(msgspec.Struct, frozen=True):
+    voucher: str  # the payment's ID, in hex
+    time_ns: int
+
+
+_WRONG_SECRETS = RecordType("wrong_secrets", NUMBER_KEY, plain_json(list[WrongSecret]))  # by account
+
+
+def is_account_barred(store: LedgerStore, account: int, voucher_id: int, now_ns: int) -> bool:
+    """Return whether the account has used up its attempts, either for this voucher or for the last 24 hours."""
+    tries = _recent_wrong_secrets(store, account, now_ns)
+    for_voucher = sum(int(one.voucher, 16) == voucher_id for one in tries)
+    return (
+        for_voucher >= WRONG_FOR_A_VOUCHER_MAX
+        or sum(one.time_ns > now_ns - _DAY_NS for one in tries) >= WRONG_IN_A_DAY_MAX
+    )
+
+
+def wrong_secret_command(
+    store: LedgerStore, account: int, voucher_id: int, number: int, now_ns: int
+) -> raft_pb2.Command:
+    """Return the command that counts a wrong secret for the account. `number` is the voucher's attempt number.
+
+    The caller must hold the account's lock until the command is applied.
+    """
+    tries = [*_recent_wrong_secrets(store, account, now_ns), WrongSecret(f"{voucher_id:032x}", now_ns)]
+    return _WRONG_SECRETS.put(account, tries, request_id=derived_id(voucher_id, _WRONG_SECRETS.name, number))
+
+
+def _recent_wrong_secrets(store: LedgerStore, account: int, now_ns: int) -> list[WrongSecret]:
+    return [one for one in _WRONG_SECRETS.read_or_empty(store, account) if one.time_ns > now_ns - _KEPT_NS]
+
 
 VOUCHER_S = 7 * 24 * 3_600
 SECRET_DIGITS = 6
 SECRET_TRIES_MAX = 5
 _FIRST_TRY_WITHOUT_NUMBER = SECRET_TRIES_MAX
 _NOTICES = {  # the notification to the sender, by the number of wrong secrets
-    wrong_secrets.FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
-    _FIRST_TRY_WITHOUT_NUMBER + wrong_secrets.FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
+    WRONG_FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
+    _FIRST_TRY_WITHOUT_NUMBER + WRONG_FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
     SECRET_TRIES_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED,
 }
 _ENDED = {layout.POSTED: PaymentStatus.VOUCHER_ALREADY_REDEEMED, layout.VOIDED: PaymentStatus.VOUCHER_EXPIRED,
@@ -193,7 +238,7 @@ def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret:
     voucher_id, tries = id_of(voucher), _tries(view, id_of(voucher))
 
     def lock() -> PaymentStatus:
-        is_barred = wrong_secrets.is_barred(view.store, order.signer_account, voucher_id, view.time_ns())
+        is_barred = is_account_barred(view.store, order.signer_account, voucher_id, view.time_ns())
         return PaymentStatus.VOUCHER_LOCKED if is_barred or tries >= SECRET_TRIES_MAX else OK
 
     if order.refusal:
@@ -213,7 +258,7 @@ def _counting(view: LedgerView, voucher: StoredPayment, account: int, tries: int
     note = raft_pb2.NoteWrongSecret(payment_id=voucher_id.to_bytes(16, "big"), number=tries)
     commands = [
         raft_pb2.Command(request_id=_try_id(voucher_id, tries), note_wrong_secret=note),
-        wrong_secrets.command(view.store, account, voucher_id, tries, view.time_ns()),
+        wrong_secret_command(view.store, account, voucher_id, tries, view.time_ns()),
     ]
     if change := _NOTICES.get(tries + 1):
         number = derived_id(voucher_id, "wrong-secret-notice", tries)

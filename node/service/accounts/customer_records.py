@@ -1,15 +1,25 @@
-"""The records that the ledger keeps about customers. ConfigService cannot write them."""
+"""The records that the ledger keeps about customers, such as identities, PIN changes, notices and legal holds.
+
+ConfigService cannot write them. A notice of an account change contains no name and no ID data. A legal hold prevents
+the erasure of a person's data while a court or an authority needs it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
+from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
 from msgspec.structs import replace
 
+from kibubu_client.currencies import BY_NUMBER
+from node.ledger.columns import Column
+from node.payments.plan import derived_id
 from node.service.records.codecs import BYTES, BYTES_KEY, NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, always, never
+from node.service.rpc.errors import InvalidRequestError
+from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import Fields
 
 
@@ -178,3 +188,60 @@ SUSPENSION = RecordType("account_suspension", NUMBER_KEY, versioned_json(Suspens
 ANSWER = RecordType("customer_answer", BYTES_KEY, versioned_json(Answer), is_finished=always)
 # Empty, by account, or under 0 for a person without one. Writing it puts the export into the audit log.
 EXPORT = RecordType("customer_export", NUMBER_KEY, BYTES)
+
+
+# Distinguishes a PIN that was changed with the old PIN from one that was reset.
+#
+# The ledger stores one timestamp for both. A reset requires the customer's ID and a change does not, so a thief must
+# not be able to get an easier step-up challenge by changing the PIN.
+
+
+def last_reset_ns(store: LedgerStore, account: int) -> int:
+    """Return when the account's PIN was last set without the previous PIN being entered."""
+    pin_set_ns, change = int(store.columns[account, Column.PIN_SET_NS]), PIN_CHANGE.newest(store, account)
+    if change is None or change.timestamp_ns != pin_set_ns:
+        return pin_set_ns
+    return change.value.last_reset_ns
+
+
+def note_of_pin_change(store: LedgerStore, account: int) -> raft_pb2.Command:
+    """Return the command that records a PIN change. It must be logged in the same entry as the new PIN."""
+    number = derived_id(account, "PIN changed", int(store.columns[account, Column.PIN_SET_NS]))
+    return PIN_CHANGE.put(account, PinChange(last_reset_ns(store, account)), request_id=number)
+
+
+def notice_command(request_id: int, change: int, account: int, ledger: int, due_time_ns: int = 0) -> raft_pb2.Command:
+    """Return a command whose only effect is to notify an account's owner.
+
+    Nodes of older releases publish it in the change feed at the same offset.
+    """
+    currency = BY_NUMBER[ledger].letters if ledger in BY_NUMBER else ""
+    key = request_id.to_bytes(16, "big")
+    return ANSWER.put(key, Answer(0, notice=Notice(change, currency, "", account, due_time_ns)), request_id=key)
+
+
+# An approver must not learn of a compliance case, so this gives no reason.
+NOT_ERASABLE = "person: the data cannot be erased at present"
+
+
+class LegalHolds(JsonRecord, frozen=True):
+    """The holds on one thing that an erasure can destroy. The key is an account number, or a key's ID in hex."""
+
+    references: tuple[str, ...] = ()
+
+
+LEGAL_HOLD = RecordType("legal_hold", TEXT_KEY, versioned_json(LegalHolds))
+
+
+def erased_by(commands: Iterable[raft_pb2.Command]) -> set[str]:
+    """Return the keys of the holds that would forbid these commands."""
+    return {str(one.erase_account.account_number or one.destroy_key.key_id.hex()) for one in commands} - {""}
+
+
+def check_unapplied_holds(
+    commands: Iterable[raft_pb2.Command], unapplied: Callable[[], Iterable[raft_pb2.Command]]
+) -> None:
+    """Raise InvalidRequestError if a hold on what the commands erase is on its way to the log."""
+    keys = erased_by(commands)
+    if keys and any(one.put_document.key in keys and LEGAL_HOLD.written_by(one) for one in unapplied()):
+        raise InvalidRequestError(NOT_ERASABLE)

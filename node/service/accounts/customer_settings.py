@@ -40,7 +40,7 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
     reserved_names: tuple[str, ...] = ("Customer Care", "Customer Service")  # forbidden within names, like the brand
     unverified_mark: str = ""  # appended to the name of a customer whose ID has not been verified
     id_forms: dict[str, str] = msgspec.field(default_factory=dict)  # a regular expression for each kind of ID
-    # If true, deposits to unproven accounts earn commission as one pooled deposit (node/service/payments/deposits.py).
+    # If true, deposits to unproven accounts earn commission as one pooled deposit (payments/stages/pricing.py).
     pool_deposit_commissions: bool = False
     # How long personal data is retained after an account is closed. If it is omitted, no account can be erased.
     retention_years: Annotated[int, between(0, 100)] | None = None

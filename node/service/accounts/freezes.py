@@ -14,9 +14,8 @@ from node.ledger.records import Records, TransferFlag
 from node.ledger.rules import GIVEN_BACK
 from node.ledger.statuses import Status, TransferCode
 from node.payments.plan import derived_id
-from node.service.accounts.blocks import account_of
-from node.service.accounts.closings import is_closed
-from node.service.accounts.customer_records import SUSPENSION
+from node.service.accounts.customer_records import SUSPENSION, Suspension
+from node.service.accounts.status import account_of, is_closed
 from node.service.accounts.sub_accounts import owner_of
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType
@@ -181,3 +180,19 @@ def freeze_records(
 
 def _is_staffs(store: LedgerStore, account: int) -> bool:
     return (freeze := freeze_of(store, account)) is not None and freeze.role != BUSINESS
+
+
+# Prevents a business from unfreezing an account that the operator wants frozen.
+#
+# The ledger has one frozen flag, whoever set it. When an operator sets or clears that flag, a business that had frozen
+# the account therefore loses its right to unfreeze it.
+
+
+def takeovers(store: LedgerStore, commands: Iterable[raft_pb2.Command]) -> Iterator[raft_pb2.Command]:
+    """Yield the commands that end a business's right to unfreeze, to be logged with an operator's flag changes."""
+    for command in commands:
+        change, account = command.change_flags, account_of(command)
+        is_touched = command.HasField("set_flags") or (change.add | change.remove) & AccountFlag.FROZEN
+        if is_touched and SUSPENSION.version(store, account):
+            request_id = derived_id(int.from_bytes(command.request_id, "big"), "takeover")
+            yield SUSPENSION.put(account, Suspension(), request_id=request_id)

@@ -1,15 +1,30 @@
-"""Validates changes to API keys and business accounts, and detects the changes that grant more access."""
+"""Validates changes to API keys and business accounts, and detects the changes that grant more access.
+
+When a key takes effect, claims reserve its secret for that key, and its accounts for its business.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutBusinessAccountRequest, PutKeyRequest, Repeats, Right
+from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import CURRENCY_RULE
 from node.payments.kinds import BUSINESS_KEYS
-from node.service.api_keys import limits
-from node.service.api_keys.records import BoundAccount, BusinessAccount, StoredKey, hash_of
+from node.service.api_keys import keys
+from node.service.api_keys.keys import (
+    API_KEY,
+    BUSINESS_ACCOUNT,
+    SECRET_OWNER,
+    BoundAccount,
+    BusinessAccount,
+    SecretOwner,
+    StoredKey,
+    hash_of,
+)
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore
 
@@ -36,7 +51,7 @@ def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | No
         accounts=tuple(dict.fromkeys(bound_account(store, account) for account in key.accounts)),
         rights=tuple(Right.Name(right) for right in sorted(set(key.rights))),
         daily_max_minor=dict(key.daily_max_minor),
-        requests_per_s_max=key.requests_per_s_max or limits.REQUESTS_PER_S_DEFAULT,
+        requests_per_s_max=key.requests_per_s_max or keys.REQUESTS_PER_S_DEFAULT,
         withdrawn=key.withdrawn,
     )
     if key.repeats:
@@ -47,31 +62,29 @@ def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | No
 
 
 def _check_form(key: Key) -> None:
-    if not limits.KEY_ID_FORM.fullmatch(key.key_id):
+    if not keys.KEY_ID_FORM.fullmatch(key.key_id):
         raise InvalidRequestError("key_id: must be 8 to 64 letters, digits, _ and -")
     _check_business(key.business)
-    if not (key.holder.isprintable() and 0 < len(key.holder.strip().encode()) <= limits.HOLDER_BYTES_MAX):
-        raise InvalidRequestError(f"holder: must be a person's name of 1 to {limits.HOLDER_BYTES_MAX} bytes")
-    if not 0 < len(key.accounts) <= limits.KEY_ACCOUNTS_MAX:
-        raise InvalidRequestError(
-            f"accounts: must list 1 to {limits.KEY_ACCOUNTS_MAX} accounts, not {len(key.accounts)}"
-        )
+    if not (key.holder.isprintable() and 0 < len(key.holder.strip().encode()) <= keys.HOLDER_BYTES_MAX):
+        raise InvalidRequestError(f"holder: must be a person's name of 1 to {keys.HOLDER_BYTES_MAX} bytes")
+    if not 0 < len(key.accounts) <= keys.KEY_ACCOUNTS_MAX:
+        raise InvalidRequestError(f"accounts: must list 1 to {keys.KEY_ACCOUNTS_MAX} accounts, not {len(key.accounts)}")
     if not key.rights or not set(key.rights) <= set(Right.values()[1:]):
         raise InvalidRequestError(f"rights: must be at least one of {', '.join(Right.keys()[1:])}")
     if key.repeats not in Repeats.values():
         raise InvalidRequestError(f"repeats: must be one of {', '.join(Repeats.keys()[1:])}")
-    if key.requests_per_s_max > limits.REQUESTS_PER_S_MAX:
-        raise InvalidRequestError(f"requests_per_s_max: must be at most {limits.REQUESTS_PER_S_MAX}")
+    if key.requests_per_s_max > keys.REQUESTS_PER_S_MAX:
+        raise InvalidRequestError(f"requests_per_s_max: must be at most {keys.REQUESTS_PER_S_MAX}")
     if any(currency not in CURRENCIES or minor < 0 for currency, minor in key.daily_max_minor.items()):
         raise InvalidRequestError("daily_max_minor: must map known currencies to amounts of 0 or more")
 
 
 def _with_secret(key: StoredKey, request: PutKeyRequest, author: str) -> StoredKey:
     secret_hash, lifetime_s = hash_of(request.secret), request.former_secret_lifetime_s
-    if not limits.SECRET_FORM.fullmatch(request.secret):
+    if not keys.SECRET_FORM.fullmatch(request.secret):
         raise InvalidRequestError("secret: must be 16 to 128 visible ASCII characters")
-    if lifetime_s > limits.FORMER_SECRET_LIFETIME_S_MAX:
-        raise InvalidRequestError(f"former_secret_lifetime_s: must be at most {limits.FORMER_SECRET_LIFETIME_S_MAX}")
+    if lifetime_s > keys.FORMER_SECRET_LIFETIME_S_MAX:
+        raise InvalidRequestError(f"former_secret_lifetime_s: must be at most {keys.FORMER_SECRET_LIFETIME_S_MAX}")
     if secret_hash == key.secret_hash:
         return key
     return replace(
@@ -101,7 +114,7 @@ def account_after(
 
 
 def _check_business(name: str) -> None:
-    if not limits.BUSINESS_FORM.fullmatch(name):
+    if not keys.BUSINESS_FORM.fullmatch(name):
         raise InvalidRequestError("business: must be 2 to 32 lowercase letters, digits and hyphens, such as mama-mboga")
 
 
@@ -167,3 +180,27 @@ def widens_account(before: BusinessAccount | None, after: BusinessAccount) -> bo
 def _is_raised(before_minor: int | None, after_minor: int | None) -> bool:
     """Return whether a limit has been raised or removed. None means unlimited."""
     return before_minor is not None and (after_minor is None or after_minor > before_minor)
+
+
+def claims_for(store: LedgerStore, key_id: str, key: StoredKey, author: str) -> Iterator[raft_pb2.Command]:
+    """Yield the missing claims. Raises InvalidRequestError if the secret or an account is already taken."""
+    owner = SECRET_OWNER.read(store, key.secret_hash)
+    if owner is None:
+        yield SECRET_OWNER.put(key.secret_hash, SecretOwner(key_id), author=author, replaces_version=0)
+    elif owner.key_id != key_id:
+        raise InvalidRequestError("secret: must not have been used for any other key")
+    for account in key.accounts:
+        owned = BUSINESS_ACCOUNT.read(store, account.account_number)
+        if owned is None:
+            owned = BusinessAccount(account, key.business, has_validation=False)
+            yield BUSINESS_ACCOUNT.put(account.account_number, owned, author=author, replaces_version=0)
+        elif owned.business != key.business:
+            raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {owned.business}")
+
+
+def claims_on_approval(store: LedgerStore, proposed: raft_pb2.Proposed) -> Iterator[raft_pb2.Command]:
+    """Yield the claims of a proposed key, unless the key has changed since, so that the ledger will refuse it."""
+    for command in proposed.commands:
+        put, key = command.put_document, API_KEY.written_by(command)
+        if key is not None and put.replaces_version == API_KEY.version(store, put.key):
+            yield from claims_for(store, put.key, key, put.author)

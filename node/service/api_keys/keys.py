@@ -1,4 +1,6 @@
-"""Authenticates API credentials against the key records that this node has applied.
+"""Defines the formats, limits and records of API keys, and authenticates credentials against the applied records.
+
+ConfigService cannot write these records.
 
 Tokens are not stored. A token contains its key ID and expiry time, and is signed together with the hash of the secret
 for which it was issued. Every node can therefore verify it, and it stops working when that secret or the key does.
@@ -6,6 +8,7 @@ for which it was issued. Every node can therefore verify it, and it stops workin
 
 from __future__ import annotations
 
+import hashlib
 import hmac
 import re
 from collections.abc import Callable
@@ -14,13 +17,89 @@ from dataclasses import dataclass
 import msgspec
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import Key, Repeats, Right
+from msgspec import Struct
 
 from kibubu_client.currencies import CURRENCIES
-from node.service.api_keys.limits import CREDENTIALS_REMEMBERED_MAX, KEY_ID_FORM, TOKEN_LIFETIME_S
-from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT, SECRET_OWNER, BusinessAccount, StoredKey, hash_of
-from node.service.records.record_type import RecordVersion
+from node.service.records.codecs import NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType, RecordVersion
 from node.service.settings.key_ring import PIN_KEY_FINGERPRINT, KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
+
+KEY_ID_FORM = re.compile(r"[0-9A-Za-z_-]{8,64}")
+BUSINESS_FORM = re.compile(r"[a-z0-9][a-z0-9-]{1,31}")
+SECRET_FORM = re.compile(r"[!-~]{16,128}")
+HOLDER_BYTES_MAX = 64
+KEY_ACCOUNTS_MAX = 100
+REQUESTS_PER_S_DEFAULT = 100
+REQUESTS_PER_S_MAX = 1_000_000
+FORMER_SECRET_LIFETIME_S_MAX = 30 * 86_400
+TOKEN_LIFETIME_S = 3_600
+KEYS_PAGE = 100
+CREDENTIALS_REMEMBERED_MAX = 10_000
+
+
+class BoundAccount(Struct, frozen=True):
+    """An account that an API key may use, by its short code and its account number."""
+
+    kind: str
+    number: str
+    currency: str
+    account_number: int
+
+
+class StoredKey(JsonRecord, frozen=True):
+    """An API key as it is stored, keyed by key ID."""
+
+    business: str
+    holder: str
+    accounts: tuple[BoundAccount, ...]
+    rights: tuple[str, ...]  # names of the enum Right in keys.proto
+    daily_max_minor: dict[str, int]
+    requests_per_s_max: int
+    secret_hash: str
+    former_secret_hash: str = ""
+    former_secret_lifetime_s: int = 0
+    # The version of this record that introduced the current secret. The previous secret's lifetime starts there.
+    secret_version: int = 1
+    withdrawn: bool = False
+    secret_makers: tuple[str, ...] = ()  # everyone who has seen one of its secrets; see `Keys.hands_on`
+    # These defaults are the behaviour of keys that release 0.2.0 stored. New keys get those of `changes.key_after`.
+    repeats: str = "REPEATS_RETRY"  # a name of the enum Repeats in keys.proto
+    collects_from_own_accounts: bool = True
+
+
+class SecretOwner(JsonRecord, frozen=True):
+    """Maps the hash of a secret to its key, so that a secret alone identifies the key.
+
+    The key's own record determines whether the secret is still valid.
+    """
+
+    key_id: str
+
+
+class BusinessAccount(JsonRecord, frozen=True):
+    """Assigns an account to a business. It is keyed by account number, so an account has at most one business."""
+
+    account: BoundAccount
+    business: str
+    approval_above_minor: int | None = None
+    # Whether a registered validation URL is called. None is an account that release 0.2.0 stored: the URL is called,
+    # and it may equal the confirmation URL.
+    has_validation: bool | None = None
+    # Whether the approval limit also applies to batches that the operator's staff submit. It is false for a limit that
+    # release 0.2.0 stored, so that an upgrade stops no payroll.
+    limits_staff_batches: bool = False
+
+
+API_KEY = RecordType("api_key", TEXT_KEY, versioned_json(StoredKey, indented=True, sorts_maps=True))
+SECRET_OWNER = RecordType("api_secret", TEXT_KEY, versioned_json(SecretOwner, indented=True))
+BUSINESS_ACCOUNT = RecordType("api_account", NUMBER_KEY, versioned_json(BusinessAccount, indented=True))
+
+
+def hash_of(secret: str) -> str:
+    """Return the SHA-256 hash of a secret. Secrets are long and random, so a slow hash would add no protection."""
+    return hashlib.sha256(b"kibubu api key\x1f" + secret.encode()).hexdigest()
+
 
 _TOKEN = re.compile(rf"({KEY_ID_FORM.pattern})\.([0-9]{{1,12}})\.[0-9a-f]{{40}}")
 _OF_KEY = "key/"  # cannot collide with a name in a certificate, which never contains a slash

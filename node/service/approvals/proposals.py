@@ -27,11 +27,11 @@ from node.ledger.history import Int64s
 from node.ledger.records import TRANSFER, TRANSFER_WORDS, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
 from node.service import sources
-from node.service.accounts.closings import closing_records
-from node.service.api_keys.claims import claims_on_approval
+from node.service.accounts.status import closing_records
+from node.service.api_keys.changes import claims_on_approval
 from node.service.approvals import staff_rules
-from node.service.approvals.listing import STATES, rejection_reason
 from node.service.approvals.maker_checker import (
+    STATES,
     ApprovalRequest,
     Decision,
     Objection,
@@ -39,6 +39,7 @@ from node.service.approvals.maker_checker import (
     State,
     derived_request_id,
     objections,
+    rejection_reason,
     write_once,
 )
 from node.service.approvals.summaries import Summary, float_movement, texts_of

@@ -24,8 +24,8 @@ from node.service.accounts.sub_accounts import owner_of
 from node.service.approvals.maker_checker import State
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import InvalidRequestError
-from node.storage.books.held_chains import HeldChain
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.reservations import HeldChain
 
 _ID_IS_USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
 _STATES = {layout.POSTED: State.APPROVED, layout.VOIDED: State.REJECTED, layout.EXPIRED: State.EXPIRED}

@@ -16,7 +16,7 @@ from node.ledger.ruleset import RELATIONS
 from node.ledger.usage import SIM_SHIFT
 from node.service.accounts.customer_records import CUSTOMER, ID_CLAIMS
 from node.service.accounts.freezes import is_above_care
-from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
+from node.service.api_keys.keys import API_KEY, BUSINESS_ACCOUNT
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.records.codecs import NUMBER_KEY, TEXT
 from node.service.records.record_type import RecordType

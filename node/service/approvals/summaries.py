@@ -20,7 +20,7 @@ from node.ledger.records import TRANSFER, Records, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.freezes import freeze_of
-from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
+from node.service.api_keys.keys import API_KEY, BUSINESS_ACCOUNT
 from node.service.approvals.reservations import present_handles
 from node.service.records.codecs import ID_KEY, plain_json
 from node.service.records.record_type import RecordType, always

@@ -1,5 +1,8 @@
 """Calls the fraud sidecar to score a batch of payments, with a deadline and a circuit breaker.
 
+Requests share one long-lived gRPC stream. `InFlight` tracks the payments and raw transfers that have been sent for
+scoring but not yet applied.
+
 A response is used only if it is fully valid. Otherwise the payments are unscored, and `policy` decides them. After
 several consecutive failures the breaker opens, so that payments do not each wait for the deadline.
 
@@ -10,7 +13,9 @@ connection while there are no payments.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -27,11 +32,91 @@ from kibubu_client.currencies import CURRENCIES, currency_of_ledger
 from kibubu_client.default_amounts import reference_minor
 from kibubu_shared.process.payment_tracing import Step
 from node.ledger import features
+from node.ledger.overlay import FIELDS, Payments
 from node.ledger.statuses import FraudDecision
 from node.service import sources
-from node.service.fraud.score_stream import ScoreStream
 from node.service.fraud.thresholds import Thresholds
 from node.service.rpc.metrics import NodeMetrics
+
+# Sends scoring requests to the fraud sidecar over one long-lived gRPC stream.
+#
+# In Python, a separate call for each request takes about twice as long; `kibubu bench --fraud-cost` measures both.
+# Responses arrive in the order of the requests. A request that timed out keeps its place in the queue, and its late
+# response is discarded.
+
+LAST_SHARE = 0.1  # the share of the timeout that is reserved for reading a response that has already arrived
+Waiting = deque[asyncio.Future[fraud_pb2.ScoreResponse]]
+
+
+class ScoreStream:
+    def __init__(self, open_call: Callable[[], Any]) -> None:
+        """`open_call` starts the bidirectional gRPC call, and is called again whenever the stream has ended."""
+        self._open_call = open_call
+        self._call: Any = None
+        self._waiting: Waiting = deque()
+        self._writing = asyncio.Lock()  # gRPC allows only one write at a time on a stream.
+        self._readers: set[asyncio.Task[None]] = set()
+
+    async def ask(
+        self, question: fraud_pb2.ScoreRequest, timeout_s: float, meanwhile: Callable[[], None]
+    ) -> fraud_pb2.ScoreResponse:
+        """Send a request and return its response. `meanwhile` is called once the request has been sent.
+
+        Raises TimeoutError, or AioRpcError if the stream ends first.
+        """
+        loop = asyncio.get_running_loop()
+        answer: asyncio.Future[fraud_pb2.ScoreResponse] = loop.create_future()
+        async with asyncio.timeout(None) as limit:
+            # If this process stalls, the timeout could expire while the response is waiting unread. The last part of
+            # the timeout therefore starts only when the event loop runs again, which leaves time to read the response.
+            last = LAST_SHARE * timeout_s
+            timer = loop.call_later(timeout_s - last, lambda: limit.reschedule(loop.time() + last))
+            try:
+                async with self._writing:
+                    call = self.open()
+                    self._waiting.append(answer)
+                    await call.write(question)  # A timeout during this write ends the stream.
+                meanwhile()
+                return await answer
+            finally:
+                timer.cancel()
+                answer.cancel()
+
+    def open(self) -> Any:
+        """Return the open stream, starting a new one if necessary."""
+        if self._call is None or self._call.done():
+            self._call, self._waiting = self._open_call(), deque()
+            reader = asyncio.create_task(_hand_out(self._call, self._waiting))
+            self._readers.add(reader)
+            reader.add_done_callback(self._readers.discard)
+        return self._call
+
+    async def close(self) -> None:
+        if self._call is not None:
+            self._call.cancel()
+        await asyncio.gather(*self._readers)
+
+
+async def _hand_out(call: Any, waiting: Waiting) -> None:
+    """Pass each response to the oldest waiting request. When the stream ends, fail all requests that still wait."""
+    try:
+        while (answer := await call.read()) is not grpc.aio.EOF:
+            # After an unparsable or unrequested response, later responses cannot be trusted.
+            if answer is None or not waiting:
+                call.cancel()
+                break
+            first = waiting.popleft()
+            if not first.done():
+                first.set_result(answer)
+    except (grpc.aio.AioRpcError, asyncio.CancelledError):
+        pass  # The status code is passed to the waiting requests below.
+    error = grpc.aio.AioRpcError(
+        await call.code(), grpc.aio.Metadata(), grpc.aio.Metadata(), details=await call.details()
+    )
+    for other in waiting:
+        if not other.done():
+            other.set_exception(error)
+
 
 MISSES_TO_OPEN = 5
 OPEN_S = 1.0  # how long the breaker stays open before one trial call
@@ -285,3 +370,29 @@ def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_versio
         thresholds_version,
         np.frombuffer(challenges, np.uint8),
     )
+
+
+# Tracks the payments and raw transfers that have been sent for scoring but not yet applied.
+#
+# The features of later payments must include them. Use this only on the service's event loop.
+
+_NONE: Payments = np.zeros((0, FIELDS), dtype=np.int64)
+
+
+class InFlight:
+    def __init__(self) -> None:
+        self._parts: dict[int, Payments] = {}
+        self._keys = itertools.count(1)
+
+    def add(self, payments: Payments) -> int:
+        """Add payments, and return the key with which to remove them once they are applied or have certainly failed."""
+        key = next(self._keys)
+        self._parts[key] = payments
+        return key
+
+    def remove(self, key: int) -> None:
+        del self._parts[key]
+
+    def rows(self) -> Payments:
+        """Return all in-flight payments in scoring order, as an int64 array of shape (n, FIELDS)."""
+        return np.concatenate([*self._parts.values()]) if self._parts else _NONE

@@ -1,4 +1,4 @@
-"""Applies the operator's fraud rules, which supplement the model.
+"""Applies the operator's fraud rules, which supplement the model, and gives their amounts a value in each currency.
 
 The rules are lists of phone numbers with expiry dates, cool-downs after a PIN reset or SIM swap, and an amount cap.
 They come from the `fraud_rules` setting or, until that exists, from the node's configuration file. Rules only make a
@@ -7,20 +7,63 @@ decision stricter. The allow-list is the exception, but it overrides neither the
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime
 from enum import IntEnum
-from typing import Any
+from typing import Any, TypeVar
 
 from kibubu_client.country_clock import clock_of
+from kibubu_client.currencies import CURRENCIES, currency_of_ledger
+from kibubu_client.default_amounts import minor_like
+from kibubu_client.operator import CURRENCY_RULE
 from kibubu_client.phones import currency_of_phone
 from node.ledger.features import FIRST_PIN_NS
+from node.ledger.fraud_costs import COST_MAX
 from node.ledger.statuses import FraudDecision
 from node.payments.document_rules import check_only_key, parse_toml
-from node.service.fraud.amounts import BY_CURRENCY, CurrencyAmounts, DefaultAmount, amount_in, currency_amounts
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
+
+# Gives each amount in the fraud settings its value in a currency.
+#
+# An amount in the table `currencies.GHS` applies to that currency. An amount at the top of a setting applies to every
+# other currency, in that currency's own minor units. An amount that is not set is a default, which is scaled.
+
+BY_CURRENCY = "currencies"
+CurrencyAmounts = tuple[tuple[int, str, int], ...]  # the ledger, name and value of each amount
+Minor = TypeVar("Minor", int, float)
+
+
+class DefaultAmount(int):
+    """An amount in minor units of KES that the operator has not set."""
+
+
+def amount_in(ledger: int, name: str, general: Minor, amounts: CurrencyAmounts) -> Minor:
+    """Return a named amount in a ledger's currency. `general` is its value at the top of the setting."""
+    for its_ledger, its_name, minor in amounts:
+        if (its_ledger, its_name) == (ledger, name):
+            return minor
+    return minor_like(general, currency_of_ledger(ledger)) if isinstance(general, DefaultAmount) else general
+
+
+def currency_amounts(tables: Any, names: Sequence[str]) -> CurrencyAmounts:
+    """Parse the table `currencies`. Raise ValueError, naming the field and the rule, if it is invalid."""
+    if not isinstance(tables, dict) or not all(isinstance(table, dict) for table in tables.values()):
+        raise ValueError(f"{BY_CURRENCY}: must have a table for each currency, such as [{BY_CURRENCY}.GHS]")
+    found = []
+    for letters, table in tables.items():
+        if letters not in CURRENCIES:
+            raise ValueError(f"{BY_CURRENCY}.{letters[:40]}: must be {CURRENCY_RULE}")
+        for name, minor in table.items():
+            field = f"{BY_CURRENCY}.{letters}.{name[:40]}"
+            if name not in names:
+                raise ValueError(f"{field}: unknown setting; must be one of {', '.join(names)}")
+            if type(minor) is not int or not 0 <= minor <= COST_MAX:
+                raise ValueError(f"{field}: must be a whole number from 0 to {COST_MAX:,}, not {str(minor)[:40]!r}")
+            found.append((CURRENCIES[letters].number, name, minor))
+    return tuple(found)
+
 
 KIND, KEY = "fraud_rules", "all"
 RULE_REASON_FIRST = 200  # Reason codes below this are model features; the others are rules.

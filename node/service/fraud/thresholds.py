@@ -1,4 +1,6 @@
-"""Parses the `fraud_thresholds` setting, which holds the costs and thresholds of the fraud check.
+"""Parses the settings that turn scores into decisions: `fraud_thresholds` (costs and thresholds) and `fraud_mode`.
+
+If the sidecar does not score a payment in time, a small amount is allowed and a larger one is held.
 
 The setting is a TOML document in the ledger, so all nodes share it. Each version records its author, and each payment
 records the version that decided it. Until the setting exists, the costs in the model card apply.
@@ -9,16 +11,63 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
 from functools import lru_cache
+from typing import NamedTuple
 
+import numpy as np
+import numpy.typing as npt
+
+from node.ledger.columns import Column
 from node.ledger.fraud_costs import FIRST_COSTS, Costs, costs_from
 from node.ledger.fraud_stops import REMEMBERED_S
-from node.ledger.statuses import Answer
+from node.ledger.history import Document, Int64s
+from node.ledger.statuses import Answer, FraudDecision
 from node.payments.document_rules import check_only_key, parse_toml
-from node.service.fraud import mode
-from node.service.fraud.amounts import BY_CURRENCY, CurrencyAmounts, DefaultAmount, amount_in, currency_amounts
-from node.service.fraud.rules import FraudRules
+from node.service.fraud.rules import (
+    BY_CURRENCY,
+    CurrencyAmounts,
+    DefaultAmount,
+    FraudRules,
+    amount_in,
+    currency_amounts,
+)
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
+
+# Parses the `fraud_mode` setting, which says whether the fraud model decides payments or only observes them.
+#
+# A new cluster starts in watch (shadow) mode. Without the setting, as in a cluster that an earlier release created, the
+# model decides.
+
+MODE_KIND, MODE_KEY = "fraud_mode", "all"
+WATCH_MODE = b'mode = "watch"\n'
+
+
+class Mode(NamedTuple):
+    is_watching: bool = False
+    is_upgraded: bool = True  # true if the ledger had accounts before the mode was first set
+
+
+def mode_of(store: LedgerStore, document: Document) -> Mode:
+    """Return the mode that a `fraud_mode` document sets. Raise ValueError if the document is invalid."""
+    (first,) = store.document_versions(MODE_KIND, MODE_KEY, before_version=2)
+    is_upgraded = store.accounts_total > 0 and int(store.columns[1, Column.CREATED_NS]) < first.timestamp_ns
+    return Mode(is_watching(document.body), is_upgraded)
+
+
+def is_watching(body: bytes) -> bool:
+    """Return whether a `fraud_mode` document selects watch mode. Raise ValueError if it is invalid."""
+    table = parse_toml(body)
+    if table not in ({"mode": "watch"}, {"mode": "decide"}):
+        raise ValueError("mode: must be watch or decide, and must be the only field")
+    return bool(table["mode"] == "watch")
+
+
+def check_mode_document(key: str, body: bytes) -> str:
+    """Validate a `fraud_mode` document and return its key. Raise ValueError if it is invalid."""
+    check_only_key(key, MODE_KEY)
+    is_watching(body)
+    return MODE_KEY
+
 
 KIND, KEY = "fraud_thresholds", "all"
 TWO_PERSON = "two_person_above_minor"
@@ -43,7 +92,7 @@ class Thresholds:
     # the owner from a thief.
     pin_cool_down: str = AUTO
     challenge_spares_h: int = SPARES_H  # for how long a correct answer exempts the payer from further challenges
-    is_watching: bool = False  # from the `fraud_mode` setting (mode.py)
+    is_watching: bool = False  # from the `fraud_mode` setting
     is_upgraded: bool = False  # also from the `fraud_mode` setting
     currencies: CurrencyAmounts = ()
 
@@ -97,12 +146,12 @@ def thresholds_from(body: bytes, version: int = 0) -> Thresholds:
 
 def thresholds_in_force(store: LedgerStore) -> Callable[[], Thresholds]:
     thresholds = InForce(store, KIND, KEY, lambda one: thresholds_from(one.body, one.version), Thresholds())
-    modes = InForce(store, mode.KIND, mode.KEY, lambda one: mode.mode_of(store, one), mode.Mode())
+    modes = InForce(store, MODE_KIND, MODE_KEY, lambda one: mode_of(store, one), Mode())
     return lambda: _in_mode(thresholds(), modes())
 
 
 @lru_cache(maxsize=1)
-def _in_mode(thresholds: Thresholds, in_force: mode.Mode) -> Thresholds:
+def _in_mode(thresholds: Thresholds, in_force: Mode) -> Thresholds:
     return replace(thresholds, is_watching=in_force.is_watching, is_upgraded=in_force.is_upgraded)
 
 
@@ -111,3 +160,13 @@ def check_document(key: str, body: bytes) -> str:
     check_only_key(key, KEY)
     thresholds_from(body)
     return KEY
+
+
+def decision_without_score(amount_minor: int, allow_max_minor: int) -> FraudDecision:
+    return FraudDecision.ALLOW_UNSCORED if amount_minor <= allow_max_minor else FraudDecision.HOLD_UNSCORED
+
+
+def decisions_without_score(amounts_minor: Int64s, allow_max_minor: Int64s) -> npt.NDArray[np.uint8]:
+    """Return `decision_without_score` for each amount in an array."""
+    allow, hold = int(FraudDecision.ALLOW_UNSCORED), int(FraudDecision.HOLD_UNSCORED)
+    return np.where(amounts_minor <= allow_max_minor, allow, hold).astype(np.uint8)

@@ -15,11 +15,10 @@ from node.service.api_keys.keys import Keys
 from node.service.approvals import maker_checker
 from node.service.approvals.maker_checker import ApprovalRequest, Objection, Policy, State, id_in, objections
 from node.service.approvals.summaries import account_text, money_text
-from node.service.operations.draft import Draft
 from node.service.operations.operation_limits import APPROVAL_S, AWAITING_APPROVAL_MAX
 from node.service.operations.parties import CREDENTIAL, own_account, require
 from node.service.operations.refusals import RefusedError
-from node.service.operations.stored import ID_BYTES, OPERATION
+from node.service.operations.stored import ID_BYTES, OPERATION, Draft
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType, never
 from node.service.rpc.auth import is_same_person

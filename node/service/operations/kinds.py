@@ -14,7 +14,7 @@ from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import BatchSlice, Operation, Pay
 
 from node.ledger.statuses import PaymentStatus
-from node.service.operations.draft import Draft
+from node.service.operations.stored import Draft
 
 
 class Next(NamedTuple):

@@ -14,25 +14,23 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
 from kibubu.business.v1.operations_pb2 import Answer, DecideOperationRequest, Decision, Operation, Submission
 
-from kibubu_shared.process.pin_key_file import KEYS_MAX, fingerprint_of
+from kibubu_shared.process.key_formats import KEYS_MAX, fingerprint_of
 from node.service.api_keys.keys import Keys
 from node.service.operations import approvals, parties, stored
 from node.service.operations import operation_limits as limits
 from node.service.operations.kinds import OrderKind
 from node.service.operations.lifecycle import Lifecycle, OperationBatch
-from node.service.operations.operation_ids import OperationIds, has_secret
 from node.service.operations.parties import shown_to
-from node.service.operations.party_names import add_names
-from node.service.operations.personal_context import add_details
+from node.service.operations.personal_data import add_details, add_names
 from node.service.operations.refusals import RefusedError
-from node.service.operations.stored import OPERATION
+from node.service.operations.stored import OPERATION, OperationIds, has_id_secret
 from node.service.operations.writer import OperationWriter
-from node.service.payments.named_parties import NAMES_MAX
 from node.service.payments.scheduling import Claims
+from node.service.payments.screening import NAMES_MAX
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import KeyRing
 
 T = TypeVar("T")
@@ -171,7 +169,7 @@ class Operations:
                     common.REASON_DUPLICATE, "idempotency_key", "was already used for a different request"
                 )
             return key, Answer(operation=first, duplicate=True)
-        if not is_keyed and has_secret(draft):  # A retry may meanwhile have been given the keyed ID.
+        if not is_keyed and has_id_secret(draft):  # A retry may meanwhile have been given the keyed ID.
             sentence = "the cluster has just been upgraded; nothing was applied, so try again"
             raise RefusedError(common.REASON_UNAVAILABLE, "idempotency_key", sentence, retry_after_s=1)
         if submission.rights:

@@ -1,21 +1,33 @@
-"""Resolves the accounts that an API caller names, and checks what an API key may do and see."""
+"""Resolves the accounts that an API caller names, with or without a currency, and checks what a key may do and see."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import NamedTuple
+
 from kibubu.business.v1.accounts_pb2 import Consent
-from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_UNAUTHENTICATED, Credential, Party
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Key, KeyAccount, Right
+from kibubu.business.v1.common_pb2 import (
+    REASON_FORBIDDEN,
+    REASON_NO_CONSENT,
+    REASON_NOT_FOUND,
+    REASON_UNAUTHENTICATED,
+    Credential,
+    Party,
+)
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, RIGHT_REVERSE, Key, KeyAccount, Right
 from kibubu.business.v1.operations_pb2 import Operation
 
-from kibubu_client.currencies import CURRENCIES
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from kibubu_client.phones import normalised
+from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import BUSINESS_KEYS
 from node.service.api_keys.keys import Keys
 from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError
-from node.service.payments.outside import OutsideParty
+from node.service.payments.parties import OutsideParty
 from node.service.payments.view import LedgerView
+from node.service.statements.customer_statements import NUMBER_KEYS
 
 CREDENTIAL = "credential"  # the field of every refusal that concerns the API key itself
 BANK_ACCOUNT, BILLER_ACCOUNT, SENDER = "bank_account", "biller_account", "outside_sender"  # kinds of outside parties
@@ -131,3 +143,72 @@ def shown_to(key: Key, consent: Consent) -> Consent:
     if RIGHT_COLLECT not in key.rights:
         consent.code = ""
     return consent
+
+
+BY_CONSENT = "consent"  # the kind of party that stands for the account of an active mandate or link
+
+
+class Delegation(NamedTuple):
+    """A way in which a customer lets a business name or read the customer's account."""
+
+    account_of: Callable[[LedgerView, Key, Party, str], Party | None]  # for a party of the kind BY_CONSENT
+    allows_reading: Callable[[LedgerView, Key, int], bool]
+
+
+DELEGATIONS: list[Delegation] = []  # filled by products
+
+
+def find_account(view: LedgerView, key: Key, party: Party, currency: str = "") -> Party | None:
+    if party.kind == BY_CONSENT:
+        return next(filter(None, (one.account_of(view, key, party, currency) for one in DELEGATIONS)), None)
+    if (own := named_account(key, party, currency)) is not None:
+        currency = own.currency
+    for letters in [currency] if currency else _currencies(view, key, party):
+        found = find(view, key, party, letters)
+        if view.parties.kind_of(found.account_number) in NUMBER_KEYS:
+            return found
+    return None
+
+
+def _currencies(view: LedgerView, key: Key, party: Party) -> list[str]:
+    """Return the currencies in which to look for the party: the key's own, then those of its country code.
+
+    Only a phone number with a country code is looked up abroad, because 0772000001 is a different person there.
+    """
+    abroad = view.store.currencies if party.kind == "msisdn" else ()
+    digits = "".join(filter(str.isdecimal, party.number)).removeprefix("00")
+    fitting = (one.letters for one in abroad if normalised(party.number, one.letters) == digits)
+    return list(dict.fromkeys([*(own.currency for own in key.accounts), *fitting]))
+
+
+def require_account(view: LedgerView, key: Key, party: Party, currency: str = "", field: str = "account") -> Party:
+    found = find_account(view, key, party, currency)
+    if found is None:
+        raise RefusedError(REASON_NOT_FOUND, field, "there is no such account")
+    return found
+
+
+def require_own_account(view: LedgerView, key: Key, party: Party, currency: str, field: str) -> Party:
+    """Return one of the key's own accounts, identified by its short code. Raise RefusedError for any other account."""
+    number = (find_account(view, key, party, currency) or Party()).account_number
+    account = own_account(key, number)
+    if account is None:
+        raise RefusedError(REASON_FORBIDDEN, field, "must be one of this API key's accounts in that currency")
+    return Party(kind=account.kind, number=account.number, name=view.parties.name_of(number), account_number=number)
+
+
+def currency_of(view: LedgerView, account: int) -> str:
+    return BY_NUMBER[int(view.store.columns[account, Column.LEDGER])].letters
+
+
+def may_read(view: LedgerView, key: Key, account: int) -> bool:
+    is_own = own_account(key, account) is not None
+    return RIGHT_READ in key.rights and (is_own or any(one.allows_reading(view, key, account) for one in DELEGATIONS))
+
+
+def require_reading(view: LedgerView, key: Key, account: int) -> None:
+    require(key, RIGHT_READ)
+    if not may_read(view, key, account):
+        raise RefusedError(
+            REASON_NO_CONSENT, "account", "is not one of this API key's accounts, and no account link allows reading it"
+        )

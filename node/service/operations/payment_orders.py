@@ -1,4 +1,6 @@
-"""Builds the payment order of an API operation, whether an API key or the customer's PIN authorises it.
+"""Builds and checks the payment order of an API operation, whether an API key or the customer's PIN authorises it.
+
+Several kinds of API order share the checks, each of which raises RefusedError.
 
 The first leg has the operation's ID, so the ledger accepts at most one payment per operation, on any leader.
 """
@@ -6,20 +8,28 @@ The first leg has the operation's ID, so the ledger accepts at most one payment 
 from __future__ import annotations
 
 import dataclasses
+import unicodedata
+from datetime import date
 
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.common_pb2 import REASON_INVALID
 from kibubu.business.v1.operations_pb2 import Operation, Transaction
 from kibubu.payments.v1.payments_pb2 import Payment
 from kibubu.payments.v1.payments_pb2 import PaymentKind as KindNumber
 from msgspec.structs import replace
 
+from kibubu_client.currencies import CURRENCIES
+from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS, KindTerms, terms_for_payee
 from node.payments.plan import content_hash
-from node.service.operations.party_names import current_name
-from node.service.payments import named_parties
+from node.service.operations.personal_data import current_name
+from node.service.operations.refusals import RefusedError, refused_by
+from node.service.payments import screening
 from node.service.payments.extensions import ORDER_MAKERS
-from node.service.payments.long_references import beginning
+from node.service.payments.history import reference_beginning
 from node.service.payments.order import Order, Posting, Request
+from node.service.payments.stages.validation import refusal_of_parties
 from node.service.payments.view import LedgerView
 
 
@@ -32,7 +42,7 @@ def content_hash_of(operation: Operation) -> int:
 def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
     order = _order(view, operation, payment_id)
     first_id = int.from_bytes(operation.operation_id, "big")
-    return named_parties.with_blocks(view, first_id, order) if isinstance(order, Order) else order
+    return screening.with_blocks(view, first_id, order) if isinstance(order, Order) else order
 
 
 def _order(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
@@ -58,7 +68,7 @@ def _order(view: LedgerView, operation: Operation, payment_id: int) -> Order | P
         payee_account=payee.account_number,
         payee_name=current_name(view, payee),
         amount_minor=transaction.amount_minor,
-        reference=beginning(transaction.reference).encode(),
+        reference=reference_beginning(transaction.reference).encode(),
         posting=Posting(first_id=first_id),
         whole_reference=transaction.reference,
     )
@@ -74,7 +84,7 @@ def outgoing_payment(transaction: Transaction) -> Payment:
     return Payment(
         kind=KindNumber.ValueType(transaction.kind), payer=transaction.payer.number, payee=payee.number,
         institution=payee.institution, amount_minor=transaction.amount_minor, currency=transaction.currency,
-        reference=beginning(transaction.reference), quote=transaction.quote,
+        reference=reference_beginning(transaction.reference), quote=transaction.quote,
     )  # fmt: skip
 
 
@@ -118,7 +128,9 @@ def _reversal(view: LedgerView, operation: Operation, payment_id: int) -> Order 
 def operation_hash(operation: Operation) -> int:
     """Return `payment_hash(request_of(operation), 0)` without building the request."""
     made = operation.transaction
-    return request_payment_hash(operation.operation_id, made.payer.number, 0, made.currency, beginning(made.reference))
+    return request_payment_hash(
+        operation.operation_id, made.payer.number, 0, made.currency, reference_beginning(made.reference)
+    )
 
 
 def request_payment_hash(
@@ -126,3 +138,61 @@ def request_payment_hash(
 ) -> int:
     number = f"{int.from_bytes(pay_request_id, 'big'):032x}"
     return content_hash(PaymentKind.PAY_REQUEST, payer_msisdn, number, amount_minor, currency, reference)
+
+
+_YEARS = range(1970, 2200)  # Times in these years fit into 64 bits.
+
+_FLAGS = int(Column.FLAGS)
+
+
+def check_currency(view: LedgerView, currency: str) -> None:
+    if not view.tariffs.ledger_of(currency):
+        error = refused_by(PaymentStatus.CURRENCY_DIFFERS)
+        if currency in CURRENCIES:
+            error.refusal.sentence = f"the operator has no tariff for {currency}, so no payment can be made in it"
+        raise error
+
+
+def with_plain_spaces(text: str) -> str:
+    """Replace no-break spaces and other Unicode spaces, which web pages produce, with ordinary spaces."""
+    if text.isascii():
+        return text
+    return "".join(" " if unicodedata.category(character) == "Zs" else character for character in text)
+
+
+def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -> None:
+    """Raise RefusedError if the payment could never succeed, so that nobody is asked to approve it."""
+    payer, payee = transaction.payer.account_number, transaction.payee.account_number
+    terms, columns = terms_of_transaction(transaction), view.store.columns
+    if payer == payee:
+        raise refused_by(PaymentStatus.PAYER_IS_PAYEE)
+    if terms.payer_kinds and view.parties.kind_of(payer) not in terms.payer_kinds:
+        raise refused_by(terms.not_of_payer_kind)
+    of_payee = [columns.item(payee, _FLAGS), view.parties.kind_of(payee)]
+    if status := refusal_of_parties(view, terms, columns.item(payer, _FLAGS), of_payee):
+        raise refused_by(status)
+    kind, tariff = (
+        terms.priced_as or terms.kind,
+        view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns),
+    )
+    if tariff is None or kind not in tariff.tables:
+        raise refused_by(PaymentStatus.TARIFF_MISSING)
+    if tariff.fee(kind, transaction.amount_minor) is None:
+        error = refused_by(PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
+        if transaction.amount_minor <= tariff.tables[kind].uppers_minor[-1]:
+            small = refused_by(PaymentStatus.AMOUNT_UNDER_TIER_MINIMUM).refusal
+            error.refusal.reason, error.refusal.gsma_code = small.reason, small.gsma_code
+        raise error
+
+
+def read_day(text: str, field: str) -> str:
+    """Validate a date and return it in ISO format, which sorts as text. An empty string stays empty."""
+    try:
+        day = date.fromisoformat(text)
+    except ValueError:
+        day = date.min
+    if text and day.year not in _YEARS:
+        raise RefusedError(
+            REASON_INVALID, field, f"must be a date in the years {_YEARS[0]} to {_YEARS[-1]}, such as 2027-01-31"
+        )
+    return text and day.isoformat()

@@ -6,8 +6,8 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Reason, Refusal
 
 from node.ledger.statuses import PaymentStatus as P
-from node.payments.gsma import gsma_error
-from node.service.operations.draft import Draft
+from node.payments.status_categories import gsma_error
+from node.service.operations.stored import Draft
 
 
 class RefusedError(Exception):

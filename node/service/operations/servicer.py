@@ -16,7 +16,7 @@ from node.service.operations.refusals import RefusedError
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import check_count
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 
 
 class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):

@@ -23,16 +23,13 @@ from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag, reference_of
 from node.ledger.statuses import TransferCode
 from node.service.limits import WINDOW_DEFAULT, WINDOW_MAX, WINDOW_WALK_MAX
-from node.service.operations import account_lookup, paging, parties, stored
+from node.service.operations import paging, parties, stored
+from node.service.operations.reading import Transactions
 from node.service.operations.refusals import RefusedError
-from node.service.operations.transactions import Transactions
-from node.service.payments.outside import outside_party
+from node.service.payments.parties import outside_party
 from node.service.payments.view import LedgerView
-from node.service.statements.lines import Lines
-from node.service.statements.moves import Move, Moves
-from node.service.statements.names import Names
+from node.service.statements.customer_statements import Lines, Move, Moves, Names, style_in_force
 from node.service.statements.periods import page_start
-from node.service.statements.style import style_in_force
 from node.storage.books.ledger_store import StoredPayment, UnknownReferenceError
 
 _OF_TRANSFER = re.compile(r"T([0-9a-f]{32})")
@@ -48,7 +45,7 @@ class Statement:
 
     def __init__(self, view: LedgerView, key: Key, account: int) -> None:
         self._view, self._store, self._key, self._account = view, view.store, key, account
-        self._currency = account_lookup.currency_of(view, account)
+        self._currency = parties.currency_of(view, account)
         self._lines = Lines(view.store, Names(view.store, style_in_force(view.store)(), account), account, 0)
 
     def walk(self, window: pb.Window) -> Iterator[Line | None]:
@@ -142,8 +139,8 @@ def _sides(move: Move) -> tuple[int, int]:
 
 
 async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesRequest) -> pb.ListEntriesResponse:
-    account = account_lookup.needed(view, key, request.account, request.currency).account_number
-    account_lookup.require_reading(view, key, account)
+    account = parties.require_account(view, key, request.account, request.currency).account_number
+    parties.require_reading(view, key, account)
     statement = Statement(view, key, account)
 
     def matching(found: Line | None) -> Line | None:
@@ -159,7 +156,7 @@ async def list_lines(
     view: LedgerView, key: Key, request: pb.ListStatementLinesRequest
 ) -> pb.ListStatementLinesResponse:
     parties.require(key, RIGHT_READ)
-    account = account_lookup.own(view, key, request.account, request.currency, "account").account_number
+    account = parties.require_own_account(view, key, request.account, request.currency, "account").account_number
     if request.window.offset or request.window.limit > WINDOW_MAX:
         raise RefusedError(REASON_INVALID, "window", f"must have no offset, and a limit of at most {WINDOW_MAX}")
     page, walked = pb.ListStatementLinesResponse(), 0
@@ -183,7 +180,7 @@ async def get_entry(view: LedgerView, key: Key, request: pb.GetEntryRequest) -> 
     moves = _named(view, request.entry_id)
     accounts = dict.fromkeys(account for move in moves for account in _sides(move))
     for account in sorted(accounts, key=lambda account: parties.own_account(key, account) is None):
-        if account_lookup.may_read(view, key, account):
+        if parties.may_read(view, key, account):
             statement = Statement(view, key, account)
             if (line := statement.of_moves(moves)) is not None:
                 return pb.GetEntryResponse(entry=statement.entry(line))

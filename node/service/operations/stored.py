@@ -1,4 +1,6 @@
-"""Stores operations and derives their IDs.
+"""Stores operations: their records, their IDs, each account's index, and the transaction that writes a batch.
+
+An ID is derived from the idempotency key in a way that outsiders cannot reproduce. The index is in time order.
 
 An operation's record gets a version when it is created, when the reason for its wait changes, and when it ends.
 """
@@ -6,11 +8,18 @@ An operation's record gets a version when it is created, when the reason for its
 from __future__ import annotations
 
 import hashlib
+from bisect import bisect_left
+from collections.abc import Sequence
 
 from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation
+from kibubu.business.v1.operations_pb2 import AccountOperationsPage as Page
 
-from node.service.records.codecs import BYTES_KEY, versioned_proto
-from node.service.records.record_type import RecordType
+from node.ledger.ruleset import SAFEGUARDS
+from node.service import sources
+from node.service.operations.personal_data import DETAILS, N, take_details, without_names
+from node.service.records.codecs import BYTES_KEY, TEXT_KEY, JsonRecord, plain_proto, versioned_json, versioned_proto
+from node.service.records.record_type import K, RecordType
+from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 OPERATION = RecordType(
@@ -57,3 +66,155 @@ def of_payment(store: LedgerStore, payment: StoredPayment) -> Operation | None:
         if operation is not None:
             return operation
     return None
+
+
+# Defines the transaction in which one batch of operations is written.
+#
+# The next batch begins only after this one's log entry is applied. Records that only these batches write are therefore
+# consistent without locks: a batch reads its own writes here, and all earlier writes in the ledger.
+
+AUTHOR = "api"
+
+
+class Draft(Transaction):
+    """A transaction over operations, which can also hold the payment pipeline's claims."""
+
+    _store: LedgerStore
+
+    def __init__(self, store: LedgerStore, now_ns: int, claims: set[int] | None = None) -> None:
+        super().__init__(store, now_ns, AUTHOR)
+        self._claims, self._claimed = claims if claims is not None else set(), set[int]()
+
+    def operation(self, operation_id: bytes) -> Operation | None:
+        return self.read(OPERATION, operation_id) if len(operation_id) == ID_BYTES else None
+
+    def put_operation(self, operation: Operation, *, if_changed: bool = False) -> None:
+        put = self.put_if_changed if if_changed else self.put
+        put(OPERATION, operation.operation_id, without_names(self._store, operation))
+
+    def put_details(self, operation: Operation) -> None:
+        """Move a new operation's personal details, if it has any, into their own record."""
+        if (details := take_details(self._store, operation)) is not None:
+            self.overwrite(DETAILS, operation.operation_id, details)
+
+    def append_unnamed(self, record_type: RecordType[K, N], key: K, value: N) -> None:
+        """Write a new version of a record, without the names of the customers in it."""
+        self.append(record_type, key, without_names(self._store, value))
+
+    def may_be_open(self, operation_id: bytes) -> bool:
+        """Return False if the operation is known to have ended, without reading it."""
+        return True
+
+    def is_claimed_by_another(self, number: int) -> bool:
+        return number in self._claims and number not in self._claimed
+
+    def claim(self, number: int) -> bool:
+        """Take one of the payment pipeline's claims until this batch ends. Return False if somebody else holds it."""
+        if self.is_claimed_by_another(number):
+            return False
+        self._claims.add(number)
+        self._claimed.add(number)
+        return True
+
+    def release_claims(self) -> None:
+        self._claims -= self._claimed
+
+
+# Derives an operation's ID from its idempotency key, in a way that outsiders cannot reproduce.
+#
+# Daraja receivers check no signature, so only the ID keeps a forged callback out. The hash is keyed with a random
+# secret in the log. The PIN key is unsuitable, because it can be lost and replaced, and a retry must find its operation
+# even then.
+#
+# Release 0.2.0 used an unkeyed hash, and its leaders would not find a keyed ID. The secret is therefore created only
+# once every node runs a newer release, and earlier operations keep their IDs.
+
+ID_SECRET_KEY = "all"
+
+
+class IdSecret(JsonRecord, frozen=True):
+    """The secret from which operation IDs are derived. It is written once and never changed."""
+
+    secret: bytes
+    has_unkeyed_ids: bool  # if false, each new operation saves one look-up
+
+
+ID_SECRET = RecordType("operation_id_secret", TEXT_KEY, versioned_json(IdSecret))
+
+
+class OperationIds:
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._secret: IdSecret | None = None
+
+    def secret(self) -> IdSecret | None:
+        self._secret = self._secret or ID_SECRET.read(self._store, ID_SECRET_KEY)
+        return self._secret
+
+    def of(self, business: str, dialect: str, idempotency_key: str) -> bytes:
+        """Return the ID that the operation has, or that it would get now."""
+        keyed = self.secret()
+        if keyed is None or keyed.has_unkeyed_ids:
+            unkeyed_id = operation_id_of(business, dialect, idempotency_key)
+            if keyed is None or OPERATION.version(self._store, unkeyed_id):
+                return unkeyed_id
+        return operation_id_of(business, dialect, idempotency_key, keyed.secret)
+
+    def needs_secret(self) -> bool:
+        return self._secret is None and self._store.rules >= SAFEGUARDS and self.secret() is None
+
+    def make_secret(self, draft: Draft) -> None:
+        if not has_id_secret(draft):
+            # A savepoint above zero means that this batch may already have created an operation.
+            has_unkeyed_ids = bool(draft.savepoint() or OPERATION.page(self._store, limit=1))
+            draft.put(ID_SECRET, ID_SECRET_KEY, IdSecret(sources.random_bytes(32), has_unkeyed_ids))
+
+
+def has_id_secret(draft: Draft) -> bool:
+    return draft.version(ID_SECRET, ID_SECRET_KEY) > 0
+
+
+# Indexes an account's operations in time order.
+#
+# The index is a record with one version for each batch that created operations. Each version stores how many came
+# before it, so a time or an offset is found by binary search.
+
+_PAGES = RecordType("operations-of-account", TEXT_KEY, plain_proto(Page))
+
+
+def _total(page: Page) -> int:
+    return page.earlier + len(page.operation_ids)
+
+
+def add_to_listing(draft: Draft, business: str, account: int, operation_ids: Sequence[bytes]) -> None:
+    key = f"{business}/{account}"
+    last = draft.read_or_empty(_PAGES, key)
+    time_ns = max(draft.now_ns, last.create_time_ns)  # a new leader's clock may be a little behind
+    page = Page(operation_ids=operation_ids, earlier=_total(last), create_time_ns=time_ns)
+    draft.append(_PAGES, key, page)
+
+
+class Listing:
+    def __init__(self, store: LedgerStore, business: str, account: int) -> None:
+        self._store, self._key = store, f"{business}/{account}"
+        self._versions = range(1, _PAGES.version(store, self._key) + 1)
+
+    def between(self, from_ns: int, to_ns: int, offset: int, count: int) -> tuple[list[bytes], int]:
+        """Return a page of the operation IDs in this period, newest first, and the period's total count."""
+        first, end = self._count_before(from_ns), self._count_before(to_ns)
+        high = end - offset
+        low, ids = max(first, high - count), list[bytes]()
+        if low < high:
+            version = bisect_left(self._versions, high, key=lambda one: self._page(one).earlier)
+            while len(ids) < high - low:
+                page = self._page(version)
+                ids += reversed(page.operation_ids[max(low - page.earlier, 0) : high - page.earlier])
+                version -= 1
+        return ids, max(end - first, 0)
+
+    def _count_before(self, time_ns: int) -> int:
+        version = bisect_left(self._versions, time_ns, key=lambda one: self._page(one).create_time_ns)
+        return _total(self._page(version)) if version else 0
+
+    def _page(self, version: int) -> Page:
+        return _PAGES.at(self._store, self._key, version).value

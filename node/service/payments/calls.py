@@ -14,7 +14,7 @@ from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import CHECK_BALANCE
 from node.service.limits import OUTCOME_WAIT_S
 from node.service.payments.order import Order
-from node.service.rpc.actors import Actor, current_actor
+from node.service.rpc.audit import Actor, current_actor
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 
 Result = payments_pb2.Outcome | ServiceError

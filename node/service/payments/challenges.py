@@ -28,15 +28,14 @@ from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
 from node.payments.challenges import ANSWER_S, DIGITS, evaluate_answer, is_well_formed, question_for
 from node.payments.plan import derived_id
-from node.service.accounts.customer_records import CUSTOMER
-from node.service.accounts.pin_origin import last_reset_ns
+from node.service.accounts.customer_records import CUSTOMER, last_reset_ns
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PROOF_NUMBERS_MAX, RECENT_WALK_MAX
-from node.service.payments.destinations import PARTNER_KINDS, is_own_phone
-from node.service.payments.fraud_labels import LABEL
+from node.service.payments.fraud_reports import LABEL
 from node.service.payments.history import reference_text
 from node.service.payments.order import Order
+from node.service.payments.payer_history import PARTNER_KINDS, is_own_phone
 from node.service.payments.recent_payees import HistoryCache, RecentPayees
 from node.service.payments.view import LedgerView
 from node.service.rpc.errors import InvalidRequestError

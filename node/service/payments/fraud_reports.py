@@ -1,4 +1,8 @@
-"""The record of a customer's fraud report. The product fraud_reports writes it, and the fraud check reads it."""
+"""The records of fraud that the fraud check reads: customers' reports, and labels on payments.
+
+The product fraud_reports writes the reports. A label says whether a payment turned out to be fraud. Analysts and
+customers' answers write the labels.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +12,10 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.ledger.records import asked_id
+from node.payments.document_rules import parse_toml
 from node.service.payments.history import id_of
-from node.service.records.codecs import NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.codecs import ID_KEY, NUMBER_KEY, TEXT, TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, never
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.personal_data import Fields
@@ -92,3 +98,15 @@ def report_disputing(store: LedgerStore, stored: StoredPayment) -> int:
     key, numbers = f"{id_of(stored):032x}", REPORTER.read_or_empty(store, int(stored.record["payer_account"])).numbers
     found = (one for one in REPORT.read_each(store, numbers) if key in one.payments)
     return next((one.number for one in found if one.state != pb.REPORT_STATE_REJECTED), 0)
+
+
+CUSTOMER_AUTHOR = "customer"  # The author of a fraud label that comes from a customer's answer.
+LABEL = RecordType(
+    "fraud_label", ID_KEY, TEXT, CUSTOMER_AUTHOR
+)  # TOML; products/fraud_review/rules/labels.py validates it
+
+
+def is_labelled_fraud(store: LedgerStore, stored: StoredPayment) -> bool:
+    """Return whether the payment is labelled as fraud. A challenged payment may be labelled under either of its IDs."""
+    labels = (LABEL.read(store, number) for number in {id_of(stored), asked_id(stored.record)})
+    return any(label and parse_toml(label.encode()).get("label") == "fraud" for label in labels)

@@ -1,5 +1,7 @@
 """Reads what happened to earlier payments: whether the money moved, what was reversed, and how a reservation ended.
 
+It also finds references that are longer than the 20 bytes of a payment record, which then holds only the beginning.
+
 An action that may succeed only once, such as ending a reservation, has an ID derived from the original payment's ID and
 an attempt number. The ledger keeps the IDs of refused transfers too, so the attempt number is the count of earlier
 refusals. Attempts in flight are not counted, so concurrent attempts share an ID and the ledger accepts only one.
@@ -12,12 +14,14 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from node.ledger import layout
-from node.ledger.records import Records, TransferFlag, asked_id, reference_of
+from node.ledger.records import REFERENCE_BYTES_MAX, Records, TransferFlag, asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.ledger.usage import TIER, TIER_MASK
 from node.payments.kinds import Signer
 from node.payments.limits import available_minor
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
+from node.service.records.codecs import TEXT
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 REVERSALS_OF_A_PAYMENT_MAX = 64
@@ -321,3 +325,35 @@ class PaymentHistory:
         number = int(self._store.columns[int(stored.record["payer_account"]), TIER]) & TIER_MASK
         tier = self._store.tiers.by_number.get(number)
         return tier.clock.day_number(stored.timestamp_ns) + 1 if tier is not None else 0
+
+
+# Finds references that are longer than the 20 bytes of a payment record, which then holds only the beginning.
+#
+# The full reference of a bulk row is stored under the payment's content hash before the row is paid. An API operation
+# stores its own.
+
+LONG_REFERENCE = RecordType("bulk-reference", "{:016x}".format, TEXT)  # Keyed by the payment's content hash.
+CUT_BYTES_MIN = REFERENCE_BYTES_MAX - 3  # A UTF-8 character that did not fit has at most four bytes.
+REFERENCE_FINDERS: list[Callable[[LedgerStore, StoredPayment], str]] = []
+"""Products that keep a payment's whole reference in a record of their own add a function that reads it."""
+
+
+def reference_beginning(reference: str) -> str:
+    """Return as many whole characters of the reference as a payment record holds."""
+    return reference.encode()[:REFERENCE_BYTES_MAX].decode(errors="ignore")
+
+
+def whole_reference(store: LedgerStore, stored: StoredPayment) -> str:
+    """Return the full reference of a payment of any kind."""
+    record = stored.record
+    if int(record["kind"]) == PaymentKind.BULK_PAYOUT:
+        whole = LONG_REFERENCE.read(store, int(record["content_hash"]))
+        if whole is not None:
+            return whole
+    kept = bytes(record["reference"]).rstrip(b"\0")
+    text = kept.decode("utf-8", "replace")
+    if len(kept) >= CUT_BYTES_MIN:
+        for find in REFERENCE_FINDERS:
+            if reference_beginning(reference := find(store, stored)) == text:
+                return reference
+    return text

@@ -13,10 +13,10 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.commands import OWNER
 from node.ledger.records import asked_id
 from node.ledger.statuses import TransferCode
-from node.service.accounts.closings import is_closed
+from node.service.accounts.status import is_closed
 from node.service.payments import waits
 from node.service.payments.history import receipt_text, reference_text
-from node.service.payments.outside import outside_party
+from node.service.payments.parties import outside_party
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 

@@ -26,7 +26,7 @@ from node.payments.receipts import POSITIONS, ParsedReceipt
 from node.service.accounts.sub_accounts import owner_of
 from node.service.payments.holdings import FUNDS
 from node.service.payments.view import LedgerView
-from node.service.rpc.audit_records import MANUAL_CODE, MANUAL_METHODS
+from node.service.rpc.audit import MANUAL_CODE, MANUAL_METHODS
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredTransfer
 from node.storage.books.replies import stored_transfer

@@ -17,7 +17,7 @@ from node.payments.kinds import terms_of
 from node.service.limits import RECENT_WALK_MAX
 from node.service.payments.history import payment_id_of, reference_text
 from node.service.payments.holdings import fund_accounts
-from node.service.payments.outside import outside_party
+from node.service.payments.parties import outside_party
 from node.service.payments.view import LedgerView
 from node.service.payments.waits import is_of_wait
 from node.storage.books.ledger_store import StoredPayment, StoredTransfer

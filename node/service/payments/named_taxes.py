@@ -10,8 +10,8 @@ from kibubu.ledger.v1.ledger_pb2 import TaxAmount
 from node.ledger.history import Int64s
 from node.ledger.records import Records
 from node.ledger.statuses import TransferCode
+from node.payments.prices import TAX_MARK
 from node.payments.tariffs import Fee
-from node.payments.taxes import TAX_MARK
 from node.service.rpc.packing import packed_items
 
 TAX_FIELDS = {int(TransferCode.EXCISE_DUTY): "taxes", int(TransferCode.PAYEE_FEE): "payee_taxes"}

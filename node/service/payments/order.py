@@ -17,7 +17,7 @@ from node.ledger.statuses import Answer, PaymentStatus, Question
 from node.payments.kinds import KindTerms
 from node.payments.plan import Leg
 from node.payments.rates import Quote
-from node.service.payments.outside import OutsideParty
+from node.service.payments.parties import OutsideParty
 
 OK = PaymentStatus.OK
 Incoming = tuple[payments_pb2.MakePaymentRequest, payments_pb2.Payment]  # Reading `.payment` again is slow.

@@ -14,7 +14,7 @@ from node.ledger.columns import Column
 from node.ledger.history import Int64s
 from node.payments.plan import derived_id
 from node.protection import UNFADED_MAX
-from node.service.accounts.notices import notice_command
+from node.service.accounts.customer_records import notice_command
 from node.service.records.codecs import DECIMAL, NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, never
 from node.storage.books.ledger_store import LedgerStore

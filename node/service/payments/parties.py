@@ -1,21 +1,26 @@
-"""Cached look-ups that every payment needs: accounts by handle, names by account, and the operator's accounts."""
+"""Finds the parties of payments: accounts by handle, names by account, the operator's accounts and outside parties.
+
+Every payment needs the look-ups of accounts, so they are cached. An outside party has no account here, such as the
+holder of a bank account.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.phones import normalised
 from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountKind, Column
 from node.ledger.history import Profile
-from node.payments import billers
+from node.payments import fee_policies
 from node.payments.kinds import BUSINESS_KEYS, KindTerms
 from node.payments.tariffs import Tariffs
 from node.service.fraud.rules import Listed
 from node.service.limits import HANDLES_REMEMBERED_MAX, NAMES_REMEMBERED_MAX
 from node.service.settings.tariffs import usable_tax_account
-from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 _INTERNAL = frozenset({*range(AccountKind.ISSUANCE, AccountKind.OTHER), *SUB_ACCOUNT_KINDS})
 
@@ -92,7 +97,7 @@ class PaymentParties:
 
     def bearer(self, account: int) -> str:
         """Return who pays the fee on payments to this merchant, or an empty string if the merchant has not chosen."""
-        version = self._store.kind_version(billers.KIND), self._store.profiles_version
+        version = self._store.kind_version(fee_policies.BILLER_KIND), self._store.profiles_version
         if self._bearers_version != version or len(self._bearers) >= NAMES_REMEMBERED_MAX:
             self._bearers_version = version
             self._bearers.clear()
@@ -105,10 +110,12 @@ class PaymentParties:
         profile = self._store.stored_profile(account) if account else None
         currency = self._tariffs.currency_of(int(self._store.columns[account, Column.LEDGER]))
         for handle, number in profile.handles if profile is not None else ():
-            if handle in billers.HANDLES:
-                document = self._store.document(billers.KIND, billers.key_of(currency, handle, number))
+            if handle in fee_policies.HANDLES:
+                document = self._store.document(
+                    fee_policies.BILLER_KIND, fee_policies.biller_key_of(currency, handle, number)
+                )
                 if document is not None:
-                    return billers.parse_biller(document.body)
+                    return fee_policies.parse_biller(document.body)
         return ""
 
     def tax_account(self, ledger: int, name: str) -> int:
@@ -177,3 +184,36 @@ class PaymentParties:
             if name in keys:
                 return value
         return ""
+
+
+# The party of a payment who has no account here, such as the holder of a bank account.
+#
+# The ledger knows only the partner's account. A product that keeps the party's details registers a function to read
+# them.
+
+
+class OutsideParty(NamedTuple):
+    name: str
+    number: str  # a phone, meter or account number
+    institution: str
+    institution_name: str
+    note: str = ""  # the payer's own reference
+    receive_minor: int = 0  # what the party gets, if a quote promised it
+    receive_currency: str = ""
+    is_payer: bool = False
+
+    def add_to(self, answer: payments_pb2.Outcome | payments_pb2.QuotePaymentResponse) -> None:
+        answer.institution_name = self.institution_name
+        if not self.is_payer:
+            answer.payee_name = self.name or self.number
+            answer.payee_amount_minor, answer.payee_currency = self.receive_minor, self.receive_currency
+
+
+PartyFinder = Callable[[LedgerStore, StoredPayment], OutsideParty | None]
+PARTY_FINDERS: dict[int, PartyFinder] = {}  # by payment kind
+
+
+def outside_party(store: LedgerStore, stored: StoredPayment) -> OutsideParty | None:
+    """Return the payment's outside party, or None if it has none or was refused before its details were stored."""
+    find = PARTY_FINDERS.get(int(stored.record["kind"]))
+    return find(store, stored) if find is not None else None

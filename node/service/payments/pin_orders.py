@@ -16,9 +16,9 @@ from node.ledger.commands import content_of
 from node.ledger.statuses import PaymentStatus
 from node.payments import pin as pin_rules
 from node.payments.kinds import CHECK_BALANCE, OF_OWN_ACCOUNT, PIN_ALONE
-from node.payments.pin_tries import PIN_TRIES_MAX
+from node.payments.pin_kernels import PIN_TRIES_MAX
 from node.payments.plan import content_hash, derived_id
-from node.service.accounts.notices import notice_command
+from node.service.accounts.customer_records import notice_command
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.view import LedgerView
 

@@ -1,5 +1,7 @@
 """The entry point for payments on the leader. It answers retries, queues new payments and runs them in micro-batches.
 
+`PaymentsHealth` reports whether the node accepts payments. It inspects state and makes no test payment.
+
 scheduling.py has the queue and the locks, and processor.py decides each micro-batch. The invariants are:
 
 - An ID is processed once. A second call with the same ID waits for the first one's outcome.
@@ -20,15 +22,16 @@ from typing import cast
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_shared.process.payment_tracing import TRACER
-from node.ledger.statuses import PaymentStatus
+from node.ledger.statuses import PaymentStatus, PinVerdict
 from node.payments.fast_path import PAYEE, PAYER
-from node.service.fraud.client import FraudClient
-from node.service.fraud.in_flight import InFlight
+from node.payments.tariffs import Tariffs
+from node.service.fraud.client import FraudClient, InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import (
     PAYMENTS_IN_CALL_MAX,
     PAYMENTS_IN_SCORE_MAX,
+    PINS_LOOKED_AT,
     QUEUED_PAYMENTS_MAX,
     TAXED_PAYMENTS_IN_SCORE_MAX,
 )
@@ -37,7 +40,7 @@ from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.fast_path.validation import FastValidator
 from node.service.payments.order import Incoming, Order
 from node.service.payments.pin_orders import pin_of_retry
-from node.service.payments.processor import PaymentProcessor, RevokedError
+from node.service.payments.processor import Origins, PaymentProcessor, RevokedError, origins_of
 from node.service.payments.rules import NO_PAYEE_CHECK, PayeeCheck, StagedPayment
 from node.service.payments.scheduling import Inbox, Pacer, PaymentQueue, QueuedPayment
 from node.service.payments.stages.intake import order_or_result
@@ -45,14 +48,14 @@ from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.risk import RiskCheck
 from node.service.payments.stages.validation import dry_run
 from node.service.payments.stored import StoredPayments
-from node.service.payments.tracing import Origins, origins_of
 from node.service.payments.view import LedgerView
-from node.service.rpc.actors import Actor, Divide, by_payment_id, for_same_actor, write_for
 from node.service.rpc.admission import Admission
+from node.service.rpc.audit import Actor, Divide, by_payment_id, for_same_actor, write_for
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Watch
 from node.storage.damage import STORAGE_FAILURES
+from node.storage.disk.free_space import FreeSpaceMonitor, SpaceLevel
 
 _log = logging.getLogger("kibubu.service")
 _INTERNAL = "internal error and the outcome is unknown; retry with the same ID"
@@ -350,3 +353,45 @@ def _actors(batch: Sequence[QueuedPayment]) -> Actor | Divide | None:
     if actors.count(actors[0]) == len(actors):
         return actors[0]
     return by_payment_id({one.payment_id: actor for one, actor in zip(batch, actors, strict=True) if actor is not None})
+
+
+TAKEN, REFUSED = "taken", "refused"
+
+
+class PaymentsHealth:
+    def __init__(
+        self,
+        is_ready: Callable[[], bool],
+        room: FreeSpaceMonitor,
+        pipeline: PaymentPipeline,
+        tariffs: Tariffs,
+        fraud: FraudClient | None,
+        time_ns: Callable[[], int],
+    ) -> None:
+        self._is_ready, self._room, self._pipeline = is_ready, room, pipeline
+        self._tariffs, self._fraud, self._time_ns = tariffs, fraud, time_ns
+
+    def __call__(self) -> str:
+        """Return a sentence that begins with TAKEN or REFUSED and names the most serious problem."""
+        now_ns = self._time_ns()
+        currencies = {self._tariffs.currency_of(ledger): ledger for ledger in sorted(self._tariffs.ledgers)}
+        unpriced = [name for name, ledger in currencies.items() if self._tariffs.in_force(ledger, now_ns) is None]
+        wrong_pins = self._pipeline.processor.last_pins.count(PinVerdict.WRONG)
+        if not self._is_ready():
+            return f"{REFUSED}, this node is not the leader"
+        if self._room.room is not SpaceLevel.OK:
+            return f"{REFUSED}, {self._room.shortage}"
+        if self._pipeline.queue_length >= QUEUED_PAYMENTS_MAX:
+            return f"{REFUSED}, the queue is full with {QUEUED_PAYMENTS_MAX:,} payments"
+        if len(unpriced) == len(currencies):
+            return f"{REFUSED}, no tariff is in force: load one with `kibubu tariff load`"
+        if 2 * wrong_pins > PINS_LOOKED_AT:
+            return (
+                f"{REFUSED} for the most part, {wrong_pins} of the last {PINS_LOOKED_AT} PINs were wrong: "
+                "either somebody is guessing, or pin.key_file is not the key that the PINs were set with"
+            )
+        if unpriced:
+            return f"{TAKEN}, but not in {', '.join(unpriced)}, which has no tariff in force"
+        if self._fraud is not None and not self._fraud.answers:
+            return f"{TAKEN}, but the fraud sidecar does not answer: large payments are held for review"
+        return TAKEN

@@ -6,34 +6,144 @@ contains all earlier payments, and concurrent payments cannot each use the same 
 
 from __future__ import annotations
 
+import hmac
+from collections.abc import Iterable
 from functools import cached_property
 from operator import attrgetter
 
 from kibubu.payments.v1 import payments_pb2
+from msgspec import field
 from msgspec.structs import replace
 
 from node import protection
 from node.ledger import features as f
-from node.ledger import relations
+from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountKind
+from node.ledger.records import answered_id
 from node.ledger.statuses import Answer, FraudDecision, PaymentKind, PaymentStatus, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT, TIER
+from node.payments.challenges import question_for
 from node.payments.kinds import MERCHANTS
 from node.protection import DAY_NS, NO_OBSTACLES, Exit, Facts, Obstacles
 from node.protection_settings import Protection
-from node.service.accounts.pin_origin import last_reset_ns
+from node.service.accounts.customer_records import CUSTOMER, last_reset_ns
 from node.service.fraud.rules import RULE_REASON_FIRST, WHILE_COOLING, Rule
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments import destinations, id_checks, scam_warnings
+from node.service.payments import payer_history
 from node.service.payments.challenges import ChallengePolicy
-from node.service.payments.fraud_labels import is_labelled_fraud
+from node.service.payments.fraud_reports import is_labelled_fraud
 from node.service.payments.order import OK, Order
 from node.service.payments.own_limits import OWN_LIMIT
 from node.service.payments.payer_history import PayerHistory, takes_money_out
 from node.service.payments.rules import StagedPayment
 from node.service.payments.view import LedgerView
+from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType, never
+from node.service.records.transaction import Transaction
 from node.storage.books.payments_made import PaymentMade
+
+# The identity check at a large or risky cash-out.
+#
+# The withdrawal is refused, which opens a check for its agent. The agent enters the number of the customer's identity
+# document, and the customer withdraws again. A check reserves and pays nothing, and the second withdrawal meets every
+# other rule anew.
+#
+# The ID number also resets a PIN. So an agent can try one only after the customer's PIN, and only a few times a day.
+
+ID_CHECK_OPEN_NS = 15 * 60 * NS  # for the agent's check, and again for the withdrawal
+WRONG_IDS_IN_A_DAY_MAX = 3  # for one customer, at all agents together
+
+
+class IdCheck(JsonRecord, frozen=True):
+    """A customer's latest check. It contains no ID number."""
+
+    agent: int = 0
+    until_ns: int = 0
+    is_passed: bool = False
+    wrong_ns: dict[str, int] = field(default_factory=dict)  # the times of wrong numbers, by attempt
+
+    def is_open(self, agent: int, now_ns: int) -> bool:
+        return self.agent == agent and now_ns < self.until_ns
+
+
+ID_CHECK = RecordType("id-check", NUMBER_KEY, versioned_json(IdCheck), is_finished=never)  # by the customer's account
+
+
+def require_id_check(view: LedgerView, payment: StagedPayment, now_ns: int) -> PaymentStatus:
+    """Refuse a withdrawal and open its check, unless the customer has just passed one or has no recorded ID."""
+    order, account = payment.order, payment.order.payer_account
+    if order.terms.kind is not PaymentKind.CASH_OUT or CUSTOMER.read(view.store, account) is None:
+        return OK
+    version, check = ID_CHECK.version(view.store, account), ID_CHECK.read_or_empty(view.store, account)
+    if check.is_passed and check.is_open(order.payee_account, now_ns):
+        return OK
+    opened = replace(check, agent=order.payee_account, until_ns=now_ns + ID_CHECK_OPEN_NS, is_passed=False)
+    commands = [ID_CHECK.put(account, opened, replaces_version=version)]
+    signing = replace(order.signing, refusal=PaymentStatus.ID_CHECK_NEEDED, with_refusal=lambda: commands)
+    payment.order = replace(order, signing=signing)
+    return signing.refusal
+
+
+def compare_id_number(
+    transaction: Transaction, account: int, agent: int, id_number: str, attempt: str
+) -> PaymentStatus:
+    """Judge the number that an agent entered. A repeated `attempt` counts once.
+
+    Reveal the result only after the commit. A right number writes too, so that concurrent guesses fail alike.
+    """
+    check, now_ns = transaction.read_or_empty(ID_CHECK, account), transaction.now_ns
+    if not check.is_open(agent, now_ns) or (customer := transaction.read(CUSTOMER, account)) is None:
+        return PaymentStatus.ID_CHECK_NOT_ASKED
+    wrong_ns = {one: time_ns for one, time_ns in check.wrong_ns.items() if time_ns > now_ns - DAY_NS}
+    if attempt in wrong_ns:
+        return PaymentStatus.ID_NUMBER_DIFFERS
+    if len(wrong_ns) >= WRONG_IDS_IN_A_DAY_MAX:
+        return PaymentStatus.ID_CHECK_LOCKED
+    if not hmac.compare_digest(customer.identity.id_number, id_number):
+        transaction.put(ID_CHECK, account, replace(check, wrong_ns=wrong_ns | {attempt: now_ns}))
+        return PaymentStatus.ID_NUMBER_DIFFERS
+    until_ns = check.until_ns if check.is_passed else now_ns + ID_CHECK_OPEN_NS
+    transaction.put(ID_CHECK, account, replace(check, is_passed=True, until_ns=until_ns))
+    return OK
+
+
+# The warning before a payment that looks like a scam, or whose recipient was reported.
+#
+# A warning is a step-up challenge with a reason code. A caller that does not know `Outcome.warning` still shows the
+# question, which asks whether a stranger told the customer to pay.
+
+_SCAM, _REPORTED = RULE_REASON_FIRST + Rule.SCAM_WARNING, RULE_REASON_FIRST + Rule.REPORTED_PAYEE
+_WARNINGS = {_SCAM: payments_pb2.FRAUD_WARNING_SCAM, _REPORTED: payments_pb2.FRAUD_WARNING_REPORTED}
+_STOPS = (FraudDecision.HOLD, FraudDecision.HOLD_UNSCORED, FraudDecision.REFUSE)
+
+
+def warn_of_scam(payment: StagedPayment, proof: Question, *, cites_reports: bool) -> None:
+    """Challenge with a warning, unless the payment is stopped anyway or nobody can answer. A proof is still asked."""
+    order, risk = payment.order, payment.risk
+    if order.signing.answer or order.signing.is_authorised or not order.terms.may_be_asked or risk.decision in _STOPS:
+        return
+    question = risk.question or proof
+    if not question:
+        question = Question.STRANGER if cites_reports else question_for(risk.reasons, receiver="")
+    reasons = (_REPORTED if cites_reports else _SCAM, *risk.reasons[:2])
+    payment.risk = replace(risk, decision=FraudDecision.CHALLENGE, question=question, reasons=reasons)
+
+
+def keep_earlier_stops(view: LedgerView, payment: StagedPayment, now_ns: int) -> None:
+    """Record an answered warning as ALLOW if the payer has other fraud stops, which ALLOW_ANSWERED would clear."""
+    order = payment.order
+    if order.signing.question in fraud_stops.PROOFS:
+        return
+    has_others = fraud_stops.stops(view.store.columns[order.payer_account], now_ns) > 1
+    asked = view.past.payment(answered_id(order.payment_id)) if has_others else None
+    if asked is not None and warning_in(int(asked.record[f"reason_{at}"]) for at in (1, 2, 3)):
+        payment.risk = replace(payment.risk, decision=FraudDecision.ALLOW)
+
+
+def warning_in(reasons: Iterable[int]) -> payments_pb2.FraudWarning.ValueType:
+    return next((_WARNINGS[one] for one in reasons if one in _WARNINGS), payments_pb2.FRAUD_WARNING_UNSPECIFIED)
+
 
 EXCEEDED = PaymentStatus.COOLING_OFF_LIMIT_EXCEEDED
 OVER_OWN_LIMIT = PaymentStatus.OWN_LIMIT_EXCEEDED
@@ -75,9 +185,9 @@ def apply(
             payment.risk = replace(risk, decision=_D.CHALLENGE, question=policy.proof.question, reasons=reasons)
     payment.wait_s = found.waits_ns // NS
     if found.warns:
-        scam_warnings.warn(payment, policy.proof_to_renew(), cites_reports=found.cites_reports)
+        warn_of_scam(payment, policy.proof_to_renew(), cites_reports=found.cites_reports)
     is_allowed = payment.risk.decision in _MILD and payment.risk.decision is not _D.CHALLENGE
-    return id_checks.require(view, payment, now_ns) if found.checks_id and is_allowed else OK
+    return require_id_check(view, payment, now_ns) if found.checks_id and is_allowed else OK
 
 
 def refused(payment: StagedPayment, status: PaymentStatus) -> PaymentStatus:
@@ -89,7 +199,7 @@ def refused(payment: StagedPayment, status: PaymentStatus) -> PaymentStatus:
 
 def is_to_own_bank(view: LedgerView, order: Order, now_ns: int, reporters: int) -> bool:
     """Return whether the payee is the customer's own bank account, and is therefore exempt from the model too."""
-    if not destinations.is_own_bank(view, order, ()) or (settings := view.protection(order.ledger, now_ns)) is None:
+    if not payer_history.is_own_bank(view, order, ()) or (settings := view.protection(order.ledger, now_ns)) is None:
         return False
     payer = Payer(view, settings, order.payer_account, now_ns)
     return protection.is_exempt(settings, payer.with_payee(payer.events._replace(reporters=reporters), order))
@@ -198,8 +308,8 @@ class Payer:
             earlier, unread_minor = self._history.earlier(order)
             further = replace(order, amount_minor=unread_minor + (0 if is_made else order.amount_minor))
             return facts._replace(
-                is_established=destinations.is_known(view, further, now_ns, earlier),
-                is_own_bank=destinations.is_own_bank(view, order, earlier),
+                is_established=payer_history.is_known_destination(view, further, now_ns, earlier),
+                is_own_bank=payer_history.is_own_bank(view, order, earlier),
             )
         # For vouchers and remittances, one account stands for all recipients.
         if way is Exit.CASH or order.terms.reference_is_payee:
@@ -224,7 +334,7 @@ class Payer:
         return any(
             one.timestamp_ns <= old_ns
             and amount_minor <= int(one.record["amount_minor"]) << relations.OUTGROWN_OCTAVES
-            and destinations.was_delivered(self._view, one)
+            and payer_history.was_delivered(self._view, one)
             for one in earlier
         ) and not any(is_labelled_fraud(self._view.store, one) for one in earlier)
 

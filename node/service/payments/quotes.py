@@ -1,4 +1,7 @@
-"""Quotes: the payee, the fee and any refusal that can be shown before the PIN is asked for. Nothing is logged."""
+"""Quotes: the payee, the fee and any refusal that can be shown before the PIN is asked for. Nothing is logged.
+
+A typed number is identified as a phone, till, paybill or agent, so that the menu can point out a mix-up early.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,13 @@ from dataclasses import replace
 
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_client.phones import normalised
+from kibubu_client.country_clock import COUNTRY_CLOCKS
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.phones import currency_of_phone, is_abroad, normalised
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.ledger.tiers import NS
-from node.payments.gsma import gsma_error
-from node.payments.kinds import Signer
+from node.payments.kinds import BUSINESS_KEYS, Signer
+from node.payments.status_categories import gsma_error
 from node.service.limits import QUOTE_REMEMBERED_S, QUOTES_REMEMBERED_MAX
 from node.service.payments.named_taxes import add_taxes
 from node.service.payments.order import OK, Order
@@ -134,3 +139,22 @@ class FirstQuotes:
     def _first(self, quote_id: bytes) -> bytes | None:
         kept = self._kept.get(quote_id)
         return kept[1] if kept is not None and self._time_ns() < kept[0] else None
+
+
+def identify_number(view: LedgerView, typed: payments_pb2.TypedNumber) -> payments_pb2.NumberIdentity:
+    parties, ledger = view.parties, view.tariffs.ledger_of(typed.currency)
+    msisdn = normalised(typed.number, typed.currency)
+    owner = parties.account(ledger, "msisdn", msisdn)
+    identity = payments_pb2.NumberIdentity(msisdn=msisdn, has_account=bool(owner))
+    for key in BUSINESS_KEYS:
+        if owner:
+            setattr(identity, key, parties.handle_of(owner, key))
+        elif parties.account(ledger, key, typed.number.strip()):
+            setattr(identity, key, typed.number.strip())
+    if not owner and is_abroad(msisdn, typed.currency):
+        currency = currency_of_phone(msisdn)
+        if currency == typed.currency or not (currency in COUNTRY_CLOCKS or view.tariffs.ledger_of(currency)):
+            currency = ""  # No remittance can reach this number.
+        identity.is_abroad, identity.payee_currency = True, currency
+        identity.has_account = bool(currency and parties.account(CURRENCIES[currency].number, "msisdn", msisdn))
+    return identity

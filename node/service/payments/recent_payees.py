@@ -1,4 +1,4 @@
-"""The recent payees, tills and billers that the USSD menu offers as shortcuts.
+"""The recent payees and tills, and the saved billers, that the USSD menu offers as shortcuts.
 
 The menu reads the lists again at each step, so they are computed as of a fixed time, and a menu key keeps its meaning.
 They are based on accounts, so the next holder of a phone number neither sees a list nor receives a payment from one.
@@ -11,6 +11,8 @@ from itertools import islice
 from typing import Any
 
 from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from node.ledger import layout
 from node.ledger.columns import AccountKind
@@ -18,21 +20,77 @@ from node.ledger.records import TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import NS
 from node.payments.kinds import KINDS
+from node.payments.plan import derived_id
 from node.service import sources
-from node.service.accounts import blocks
+from node.service.accounts import status
 from node.service.limits import (
     HABITS_BURST_S,
     HABITS_SHARE,
     LAST_PAYEES_MAX,
     RECENT_WALK_MAX,
+    SAVED_BILLERS_MAX,
     TRAIL_DEBITS_MAX,
     TRAILS_MAX,
 )
-from node.service.payments import saved_billers
 from node.service.payments.history import id_of, payment_id_of, reference_text
+from node.service.payments.order import Order
+from node.service.payments.repeats import bill_account
 from node.service.payments.view import LedgerView, moment_ns
-from node.storage.books.debits import Step
+from node.service.records.codecs import NUMBER_KEY, plain_proto
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import StoredPayment
+from node.storage.books.payments_made import Step
+
+# A customer's saved billers, in one record for each account. It is written with the first payment to a new biller.
+#
+# The history is not enough, because school fees, for example, are paid only three times a year.
+
+_SAVED = RecordType("saved-billers", NUMBER_KEY, plain_proto(payments_pb2.SavedBillers), author="payments")
+_VERSIONS_LOOKED_AT = 2 * SAVED_BILLERS_MAX  # More than one USSD session can write.
+Biller = payments_pb2.SavedBillers.Biller
+
+
+def saved_billers(view: LedgerView, account: int, as_of_ns: int) -> list[Biller]:
+    versions = _SAVED.versions(view.store, account, limit=_VERSIONS_LOOKED_AT)
+    return next((list(one.value.billers) for one in versions if one.timestamp_ns <= as_of_ns), [])
+
+
+def with_biller_saved(view: LedgerView, order: Order) -> Order:
+    """Return the order with a command that saves its biller. A full list drops its oldest biller."""
+    billers, reference = _SAVED.read_or_empty(view.store, order.payer_account).billers, order.reference.decode()
+    same = [one for one in billers if _is_biller(one, order.payee_account, reference)]
+    if same and _was_paid(view, same[0]):
+        return order
+    payment_id = order.payment_id.to_bytes(16, "big")
+    new = Biller(account_number=order.payee_account, reference=reference, payment_id=payment_id)
+    command = _put_billers(view, order.payer_account, [new, *(one for one in billers if one not in same)])
+    return replace(order, posting=replace(order.posting, command=command))
+
+
+def forget_biller_command(
+    view: LedgerView, account: int, biller_account: int, reference: str
+) -> raft_pb2.Command | None:
+    """Return the command that removes a biller, or None if it is not on the list."""
+    billers = list(_SAVED.read_or_empty(view.store, account).billers)
+    others = [one for one in billers if not _is_biller(one, biller_account, reference)]
+    return _put_billers(view, account, others) if others != billers else None
+
+
+def _was_paid(view: LedgerView, biller: Biller) -> bool:
+    """Return whether the biller's payment stands. If not, the biller is not offered until it is paid again."""
+    stored = view.past.named(biller.payment_id)
+    return stored is not None and view.past.moved(stored) and not view.past.asked_back_ns(stored)
+
+
+def _is_biller(biller: Biller, account: int, reference: str) -> bool:
+    return biller.account_number == account and bill_account(biller.reference) == bill_account(reference)
+
+
+def _put_billers(view: LedgerView, account: int, billers: Sequence[Biller]) -> raft_pb2.Command:
+    kept, version = payments_pb2.SavedBillers(billers=billers[:SAVED_BILLERS_MAX]), _SAVED.version(view.store, account)
+    request_id = derived_id(account, f"{_SAVED.name} {_SAVED.encode(kept).hex()}", version)
+    return _SAVED.put(account, kept, request_id=request_id, replaces_version=version)
+
 
 ListKey = tuple[int, int]  # An account and a payment kind.
 REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
@@ -57,7 +115,7 @@ class RecentPayees:
         return 0
 
     def habits(self, only: int = 0) -> payments_pb2.Habits:
-        if blocks.is_locked(self._view.store, self._account):  # A thief may have the phone.
+        if status.is_locked(self._view.store, self._account):  # A thief may have the phone.
             return payments_pb2.Habits()
         if only == PaymentKind.PAY_BILL:
             return payments_pb2.Habits(billers=self._billers())
@@ -80,7 +138,7 @@ class RecentPayees:
         return habits
 
     def _billers(self) -> list[payments_pb2.PastPayment]:
-        saved = saved_billers.saved(self._view, self._account, self._as_of_ns)
+        saved = saved_billers(self._view, self._account, self._as_of_ns)
         payments = filter(None, (self._view.past.named(one.payment_id) for one in saved))
         return list(filter(None, map(self._offered, payments)))
 

@@ -24,8 +24,7 @@ from node.ledger.tiers import NS
 from node.ledger.usage import LAST_OUT
 from node.service.accounts.sub_accounts import OWN_MOVE
 from node.service.limits import NAMES_REMEMBERED_MAX, REPEAT_WALK_MAX, REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX
-from node.service.payments.history import PaymentHistory, id_of, receipt_text
-from node.service.payments.long_references import whole_reference
+from node.service.payments.history import PaymentHistory, id_of, receipt_text, whole_reference
 from node.service.payments.order import Order
 from node.service.records.codecs import DECIMAL, NUMBER_KEY
 from node.service.records.record_type import RecordType

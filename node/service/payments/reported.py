@@ -17,12 +17,12 @@ from node.ledger.columns import AccountKind, Column
 from node.payments.fast_path import PAYEE
 from node.payments.kinds import KindTerms, terms_of
 from node.protection import REPORTS_COUNT_NS
-from node.service.payments.destinations import identity
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport
 from node.service.payments.history import PaymentHistory, reference_text
 from node.service.payments.order import Order
-from node.service.payments.outside import OutsideParty, outside_party
+from node.service.payments.parties import OutsideParty, outside_party
+from node.service.payments.payer_history import destination_identity
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.ledger_store import LedgerStore
 
@@ -132,7 +132,7 @@ class ReportedRecipients:
         if terms.ends_abroad:
             return payee
         if terms.reference_is_payee:
-            return hash(identity(outside, reference))
+            return hash(destination_identity(outside, reference))
         if reference and self._store.columns[payee, Column.KIND] == AccountKind.PAYBILL:
             return hash((payee, reference.casefold()))
         return payee

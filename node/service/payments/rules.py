@@ -36,7 +36,7 @@ class Risk(Struct, frozen=True, gc=False):
     score_ppm: int = 0
     model_version: int = 0
     thresholds_version: int = 0
-    sight: int = 0  # The scoring context; see node/ledger/scoring_context.py.
+    sight: int = 0  # The scoring context; see node/ledger/overlay.py.
     reasons: tuple[int, ...] = ()
     question: Question = Question.NONE  # The step-up challenge to ask.
     status: PaymentStatus = OK  # Otherwise the payment is held, challenged or refused.

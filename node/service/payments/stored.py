@@ -12,17 +12,16 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.records import Records, TransferFlag, asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.payments.kinds import BUSINESS_KEYS, KINDS, Agent, KindTerms, Signer, terms_of
-from node.payments.pin_tries import PIN_TRIES_MAX
+from node.payments.pin_kernels import PIN_TRIES_MAX
 from node.payments.plan import funding_id
 from node.payments.receipts import ParsedReceipt
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.payments import protection, waits
 from node.service.payments.extensions import ORIGINAL_FINDERS
-from node.service.payments.history import id_of, original_of, reference_text
-from node.service.payments.long_references import whole_reference
+from node.service.payments.history import id_of, original_of, reference_text, whole_reference
 from node.service.payments.named_taxes import add_paid_taxes
 from node.service.payments.order import Order
-from node.service.payments.outside import outside_party
+from node.service.payments.parties import outside_party
 from node.service.payments.repeats import RECORDED_AS, REPEATED
 from node.service.payments.stages.outcome import (
     Legs,

@@ -10,11 +10,10 @@ from node.ledger.statuses import PaymentStatus
 from node.payments.tariffs import Tariffs
 from node.service import sources
 from node.service.accounts.customer_settings import KIND, NOTHING_OFFERED, settings_from
-from node.service.payments.cap_probes import CapProbes
 from node.service.payments.history import PaymentHistory
-from node.service.payments.name_lookups import NameLookups
 from node.service.payments.order import Order, Request
 from node.service.payments.parties import PaymentParties
+from node.service.payments.probe_limits import CapProbes, NameLookups
 from node.service.payments.repeats import Repeats
 from node.service.records.in_force import InForce
 from node.service.settings.key_ring import KeyRing, KeySource

@@ -24,7 +24,7 @@ from node.ledger.tiers import DAY_S, NS
 from node.payments.kinds import Agent
 from node.payments.limits import available_minor
 from node.payments.plan import Leg, derived_id, pack_chain
-from node.service.accounts.closings import is_closed
+from node.service.accounts.status import is_closed
 from node.service.accounts.suspense import find_system_account, suspense_account
 from node.service.payments.history import PaymentHistory, id_of, payment_id_of
 from node.service.payments.order import Freed, Order

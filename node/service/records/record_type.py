@@ -1,5 +1,7 @@
 """Declares a type of replicated record, and reads and writes its records.
 
+`long_read` keeps reads of many records off the event loop when they may need the archive's files.
+
     REPEAT_RULE = RecordType("repeat-rule", NUMBER_KEY, DECIMAL)
 
     window_s = REPEAT_RULE.read(store, account)
@@ -24,9 +26,10 @@ read, and empty once the person is erased:
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from collections.abc import Callable, Iterable, Iterator
-from typing import Generic, TypeVar
+from typing import Generic, ParamSpec, TypeVar
 
 from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
@@ -41,7 +44,7 @@ from node.storage.books.personal_data import CONVERTERS, Fields
 K = TypeVar("K")
 V = TypeVar("V")
 
-RETENTIONS: dict[str, Callable[[bytes], bool]] = {}  # see node/storage/archiver/records.py
+RETENTIONS: dict[str, Callable[[bytes], bool]] = {}  # see node/storage/archiver.py
 
 
 def always(value: object) -> bool:
@@ -195,3 +198,13 @@ def put_command(name: str, key: str, body: bytes, author: str, replaces_version:
     if replaces_version is not None:
         put.replaces_version = replaces_version
     return command
+
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+async def long_read(store: LedgerReader, read: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+    if store.database.archived_position:
+        return await asyncio.to_thread(read, *arguments, **named)
+    return read(*arguments, **named)

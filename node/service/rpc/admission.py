@@ -39,13 +39,12 @@ from node.service.limits import (
     SMALL_ENTRY_MAX,
     TINY_ENTRY_MAX,
 )
-from node.service.rpc.actors import Authors, authors_of
-from node.service.rpc.audit_records import AuditWriter, bytes_max
+from node.service.rpc.audit import AuditWriter, Authors, authors_of, bytes_max
 from node.service.rpc.encrypting import CommandEncryption, NewKey
 from node.service.rpc.errors import InvalidRequestError, NotLeaderError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Revocations
-from node.storage.books.customer_keys import ENVELOPE_BYTES_PER_KEY, with_keys
+from node.storage.books.personal_data import ENVELOPE_BYTES_PER_KEY, with_keys
 
 _LINKED = int(TransferFlag.LINKED)
 _LAST_FLAGS_AT = 90 - TRANSFER.itemsize  # the offset of the last transfer's low flags byte, from the batch's end

@@ -1,9 +1,11 @@
 """Authorises each gRPC call by the role in the caller's certificate, before the handler sees the request.
 
+Connections use mutual TLS, in which both sides present a certificate from the operator's own CA.
+
 An edge is exposed to outside networks, so it may do only what a phone may. It cannot create money, read ID documents or
 administer nodes.
 
-The check also identifies the person behind a call, so that its writes are attributed in the audit log (actors.py).
+The check also identifies the person behind a call, so that its writes are attributed in the audit log (audit.py).
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ import logging
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
@@ -20,10 +23,11 @@ import grpc
 from kibubu.streams.v1 import streams_pb2
 
 from kibubu_client import reasons
+from kibubu_client.channels import TlsFiles, server_credentials
 from kibubu_client.streams import ACCEPTED_KEY
 from kibubu_shared.process.memory import port_options
 from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
-from node.service.rpc.actors import Actor, write_for
+from node.service.rpc.audit import Actor, write_for
 from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.errors import NOT_APPLIED_KEY
 from node.service.rpc.roles import BUSINESS, STAFF, roles_allowed
@@ -233,3 +237,8 @@ def _reason_of(context: Any) -> str | None:
             text: str = value.decode(errors="surrogateescape")
             return text if reasons.is_valid(text) else None
     return ""
+
+
+def load_server_credentials(ca: Path, cert: Path, key: Path) -> grpc.ServerCredentials:
+    """Return the server's mutual TLS credentials. Raise OSError if a file is missing."""
+    return server_credentials(TlsFiles(ca, cert, key))

@@ -33,7 +33,7 @@ from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KINDS
 from node.service import sources
-from node.service.rpc.customer_statuses import CustomerStatus
+from node.service.rpc.codec import CustomerStatus
 from node.service.rpc.errors import NOT_APPLIED_KEY
 from node.service.rpc.metrics import NodeMetrics
 

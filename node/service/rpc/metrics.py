@@ -12,11 +12,11 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from node.consensus.contract import EngineStatus
-from node.payments.faults import FAULTS, Fault
+from node.payments.status_categories import FAULTS, Fault
 from node.service import sources
 from node.service.rpc.errors import InvalidRequestError, QueueFullError, ServiceError, UnknownOutcomeError
 from node.storage.disk.free_space import FreeSpaceMonitor
-from node.storage.ledger_end import BACKUP_FAILED, LAST_BACKUP, LAST_CHECKED_BACKUP, STORE_DAMAGED, read_mark
+from node.storage.manifest import BACKUP_FAILED, LAST_BACKUP, LAST_CHECKED_BACKUP, STORE_DAMAGED, read_mark
 
 STAGE_BUCKETS_S = (0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.25, 0.5, 1, 2, 5)
 BATCH_BUCKETS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 4_000, 8_190)

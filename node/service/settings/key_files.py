@@ -8,9 +8,14 @@ from pathlib import Path
 from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_shared.process.hsm import Hsm, HsmError, HsmSettings
-from kibubu_shared.process.master_key_file import MASTER_KEY_SETTING, master_keys_in
-from kibubu_shared.process.pin_key_file import fingerprint_of, keys_in
-from kibubu_shared.process.wrapped_key_file import KeyKind, wrapped_in
+from kibubu_shared.process.key_formats import (
+    MASTER_KEY_SETTING,
+    KeyKind,
+    fingerprint_of,
+    master_keys_in,
+    pin_keys_in,
+    wrapped_in,
+)
 
 _SETTINGS = {KeyKind.PIN: "pin.key_file", KeyKind.MASTER: MASTER_KEY_SETTING}
 
@@ -59,7 +64,7 @@ def _read(kind: KeyKind, path: Path, hsm: Hsm | None, held: tuple[bytes, ...] = 
     try:
         wrapped = wrapped_in(content, kind)
         if wrapped is None:
-            return keys_in(content) if kind is KeyKind.PIN else master_keys_in(content)
+            return pin_keys_in(content) if kind is KeyKind.PIN else master_keys_in(content)
     except ValueError as error:
         raise KeyFileError(f"{setting}: {path} {error}") from error
     if wrapped.fingerprints == tuple(map(fingerprint_of, held)):

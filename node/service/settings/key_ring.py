@@ -12,7 +12,7 @@ from typing import Protocol, TypeVar
 
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_shared.process.pin_key_file import fingerprint_of
+from kibubu_shared.process.key_formats import fingerprint_of
 from node.ledger.commands import content_of
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules

@@ -14,8 +14,8 @@ from node.payments.tariff_changes import Changes
 from node.protection_settings import Protection, protection_from
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
-from node.service.settings.changes import DocumentChanges
 from node.service.settings.dated import Dated, DatedSetting
+from node.service.settings.documents import DocumentChanges
 from node.storage.books.ledger_store import LedgerStore
 
 # An omitted field is None, because its default depends on the currency.

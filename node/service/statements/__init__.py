@@ -1,4 +1,5 @@
 """Builds account statements, past balances and the trial balance.
 
-A customer's statement has one line per payment (pages.py). The operator's statement lists every leg (periods.py).
+A customer's statement has one line per payment (customer_statements.py). The operator's statement lists every leg
+(periods.py).
 """

@@ -15,9 +15,8 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from kibubu_client.currencies import clock_of_ledger
 from node.ledger.history import Int64s
-from node.storage.books.closings import is_of
+from node.storage.books.closings import added_up, by_kind, is_of, postings_of
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.postings import added_up, by_kind, postings_of
 
 STEP_BYTES = 1 << 20
 _PARTS_MAX = 16

@@ -25,7 +25,7 @@ from node.ledger.history import Int64s
 from node.ledger.layout import W_CODE_FLAGS
 from node.ledger.overlay import AMOUNT, KIND, PAYEE, PAYER, Payments, lay_over
 from node.ledger.records import BATCH_TRANSFERS_MAX, REPLY, SCORING_NOT_ZERO, TRANSFER, Records, TransferFlag
-from node.ledger.row_reader import AnyRows
+from node.ledger.rows import AnyRows
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, Status
 from node.ledger.usage import SIM_SHIFT
@@ -33,20 +33,17 @@ from node.payments.plan import HOLD_TIMEOUT_S
 from node.protection import add_reporters
 from node.service import sources
 from node.service.accounts.freezes import legal_refusals
-from node.service.fraud.client import FraudClient, Scores
-from node.service.fraud.in_flight import InFlight
-from node.service.fraud.policy import decisions_without_score
+from node.service.fraud.client import FraudClient, InFlight, Scores
 from node.service.fraud.rules import NO_LISTS, RULE_REASON_FIRST, FraudRules, Listed
-from node.service.fraud.thresholds import Thresholds
+from node.service.fraud.thresholds import Thresholds, decisions_without_score
 from node.service.limits import OUTCOME_WAIT_S, QUEUED_TRANSFERS_MAX, SCORED_ROUNDS_IN_FLIGHT_MAX, SCORING_ROUNDS_MAX
 from node.service.payments.reported import ReportedRecipients
-from node.service.rpc.actors import Actor, by_transfers, current_actor, write_for
 from node.service.rpc.admission import Admission
+from node.service.rpc.audit import Actor, by_transfers, current_actor, write_for
 from node.service.rpc.codec import whole_chains
 from node.service.rpc.errors import UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
-from node.service.transfers.archived_ids import ArchivedIds
-from node.service.transfers.reservation_owners import ReservationOwnerCheck, Statuses, may_be_refused
+from node.service.transfers.checks import ArchivedIds, ReservationOwnerCheck, Statuses, may_be_refused
 from node.storage.books.ledger_store import LedgerStore
 
 _SECOND_NS = 1_000_000_000

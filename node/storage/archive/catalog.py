@@ -1,4 +1,6 @@
-"""Maintains the archive's catalogue, which records the files that hold each range of archived entries.
+"""Names, writes and verifies the archive's files, and catalogues which files hold each range of entries.
+
+Files never change, and each is small enough to fit in memory.
 
 The catalogue is in the ledger's `meta` database. A transaction therefore finds every entry either in LMDB or in the
 archive, and a ledger without an archive contains no trace of one.
@@ -9,14 +11,20 @@ maps to the newest segment.
 
 from __future__ import annotations
 
+import os
 from bisect import bisect_left
 from collections.abc import Iterator
+from contextlib import closing
+from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import msgspec
+from blake3 import blake3
 
 from node.ledger.history import BrokenHistoryError
 from node.storage.disk.checksums import add_checksum, verified_value
+from node.storage.disk.files import SystemFolder, sync_path
 
 FOLDER = "archive"  # beside the ledger's data.mdb
 _NEWEST, _PREFIX = b"archive", b"archive/"
@@ -100,3 +108,57 @@ def _key(position: int) -> bytes:
 
 def _segment(key: Any, value: Any) -> Segment:
     return msgspec.msgpack.decode(verified_value("meta", key, value), type=Segment)
+
+
+WRITING = "writing.tmp"
+
+
+def file_name_of(table: str, time_ns: int, first: int, last: int) -> str:
+    day = datetime.fromtimestamp(time_ns // 1_000_000_000, UTC)
+    return f"{table}-{day:%Y-%m-%d}-{first:015}-{last:015}.parquet"
+
+
+def is_unfinished(name: str, next_position: int) -> bool:
+    """Return whether a file belongs to an unfinished segment. `next_position` is the first one not yet archived."""
+    return name == WRITING or (name.endswith(".parquet") and f"-{next_position:015}-" in name)
+
+
+def file_names_in(folder: Path) -> list[str]:
+    return sorted(path.name for path in folder.glob("*"))
+
+
+def described_file(name: str, content: bytes) -> ArchiveFile:
+    return ArchiveFile(name, len(content), blake3(content).digest())
+
+
+def write_file(folder: Path, name: str, content: bytes) -> None:
+    """Write a file atomically and durably, and evict it from the page cache so that the next read checks the disk."""
+    files = SystemFolder(folder)
+    sync_path(folder.parent)
+    with closing(files.create(WRITING, 0)) as file:
+        file.write([content], 0)
+        file.sync()
+        file.forget()
+    files.rename(WRITING, name)
+    files.sync()
+
+
+def read_file(folder: Path, file: ArchiveFile) -> bytes:
+    """Return an archive file's content. Raise ArchiveError unless it matches the catalogue's size and digest."""
+    path = folder / file.name
+    try:
+        with path.open("rb") as opened:
+            content = opened.read(file.size + 1)
+    except OSError as error:
+        raise unusable(path, error) from error
+    if described_file(file.name, content) != file:
+        raise unusable(path)
+    return content
+
+
+def unusable(path: Path, cause: Exception | None = None) -> ArchiveError:
+    if isinstance(cause, FileNotFoundError):
+        return ArchiveError(f"{path} is missing")
+    if isinstance(cause, OSError) and cause.errno:
+        return ArchiveError(f"{path} cannot be read: {os.strerror(cause.errno)}")
+    return ArchiveError(f"{path} is damaged, or is not the file that this ledger wrote")

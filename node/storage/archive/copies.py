@@ -17,7 +17,7 @@ from typing import Any
 
 import lmdb
 
-from node.storage.archive import files
+from node.storage.archive import catalog
 from node.storage.archive.catalog import FOLDER, ArchiveFile, Catalog
 from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.database_image import DatabaseImage
@@ -37,7 +37,7 @@ class ImageWithArchive(DatabaseImage):
             raise
         self._starts = _starts(self.pages_bytes, self._files)
         self.size = self._starts[-1]
-        self._content = lru_cache(FILES_KEPT_MAX)(partial(files.read, path / FOLDER))
+        self._content = lru_cache(FILES_KEPT_MAX)(partial(catalog.read_file, path / FOLDER))
 
     def bytes_at(self, offset: int, size: int) -> bytes:
         end = min(offset + size, self.size)
@@ -59,8 +59,8 @@ def unpack_archive(data: Path) -> None:
     with data.open("r+b") as stream:
         for file, start in reversed(list(zip(listed, _starts(pages_bytes, listed), strict=False))):
             content = os.pread(stream.fileno(), file.size, start)
-            if files.described(file.name, content) == file:
-                files.write(folder, file.name, content)
+            if catalog.described_file(file.name, content) == file:
+                catalog.write_file(folder, file.name, content)
                 stream.truncate(start)
                 os.fsync(stream.fileno())
             elif not (folder / file.name).exists():
@@ -72,14 +72,14 @@ def copy_archive(source: Path, copy: Path, check_room: Callable[[int], None], *,
     lacking = [file for file in _contents(copy)[1] if not (links and _link(source / FOLDER / file.name, copy / FOLDER))]
     check_room(sum(file.size for file in lacking))
     for file in lacking:
-        files.write(copy / FOLDER, file.name, files.read(source / FOLDER, file))
+        catalog.write_file(copy / FOLDER, file.name, catalog.read_file(source / FOLDER, file))
     check_archive(copy)
 
 
 def check_archive(copy: Path) -> None:
     """Verify every archive file of a ledger copy. Raise ArchiveError if one is missing or damaged."""
     for file in _contents(copy)[1]:
-        files.read(copy / FOLDER, file)
+        catalog.read_file(copy / FOLDER, file)
 
 
 def _link(path: Path, folder: Path) -> bool:

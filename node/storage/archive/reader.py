@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from node.storage.archive.catalog import Catalog, Segment
 
 if TYPE_CHECKING:
-    from node.storage.archive.entries import RowGroup
+    from node.storage.archive.parquet import RowGroup
 
 GROUPS_KEPT_MAX = 32
 BATCHES_KEPT_MAX = 16  # A retry of thousands of transfers reads the same few batches once for each transfer.
@@ -48,6 +48,6 @@ class ArchiveReader:
 
     def group(self, segment: Segment, number: int) -> RowGroup:
         """Read and verify a row group from its file, bypassing the cache."""
-        from node.storage.archive.entries import RowGroup  # Only a node with an archive loads pyarrow.
+        from node.storage.archive.parquet import RowGroup  # Only a node with an archive loads pyarrow.
 
         return RowGroup(self.folder, segment, number)

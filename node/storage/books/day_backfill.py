@@ -13,9 +13,18 @@ from kibubu_client.currencies import clock_of_ledger
 from node.ledger.columns import Column
 from node.ledger.history import AppliedBatch, Int64s
 from node.storage.archive.catalog import ArchiveError
-from node.storage.books.closings import Closing, day_of, is_of, items, offsets_s
+from node.storage.books.closings import (
+    Closing,
+    added_up,
+    by_kind,
+    day_of,
+    is_of,
+    items,
+    moves_of,
+    offsets_s,
+    postings_of,
+)
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.postings import added_up, by_kind, moves_of, postings_of
 from node.storage.books.row_sums import MOVE_ACCOUNT, SLICE_ACCOUNTS, SUM_LEDGER
 from node.storage.books.scrub import STEP_BYTES
 

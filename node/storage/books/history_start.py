@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from kibubu_client.currencies import clock_of_ledger
 from node.ledger.columns import Column
 from node.ledger.records import OFFSET_BITS
+from node.storage.books.closings import moves_of
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.postings import moves_of
 from node.storage.books.row_sums import MOVE_ACCOUNT, MOVE_BALANCE, MOVE_REFERENCE
 
 # entries searched before the time; a busy account is in them, and others have few transfers a day

@@ -16,7 +16,7 @@ The environment has these databases (key sizes are in bytes):
 - `pending`: reference (8) -> ID words and fields of an active pending transfer.
 - `ended`: reference (8) -> the final state of a pending transfer, and what it had reserved.
 - `days`: the closing balances of each local day (see closings.py). Older releases ignore it.
-- `customer_keys`: the keys of personal data, and the erasures (see customer_keys.py). They are not part of the history.
+- `customer_keys`: the keys of personal data, and the erasures (see personal_data.py). They are not part of the history.
 
 Every value has a checksum (see checksums.py). id_runs.py adds its own.
 """
@@ -50,11 +50,8 @@ from node.storage.archive.catalog import FOLDER, Catalog, Segment
 from node.storage.archive.copies import ImageWithArchive
 from node.storage.archive.reader import BATCHES_KEPT_MAX, ArchiveReader
 from node.storage.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
-from node.storage.books import closings, customer_keys, documents, id_runs, row_chunks
-from node.storage.books.copies import check_copy
-from node.storage.books.documents import ArchivedDocument, Writes
-from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in
-from node.storage.books.gaps import Gaps
+from node.storage.books import closings, documents, id_runs, personal_data, row_chunks
+from node.storage.books.documents import ArchivedDocument, Gaps, Writes
 from node.storage.books.ledger_snapshot import (
     DIGEST,
     DIGEST_KEY,
@@ -67,12 +64,21 @@ from node.storage.books.ledger_snapshot import (
     state_in,
 )
 from node.storage.books.long_readers import copy_compacted, oldest_reader_lag
-from node.storage.books.memtable import Memtable, id_words, payment_ids
+from node.storage.books.memtable import (
+    Memtable,
+    fact_items,
+    handle_key,
+    id_words,
+    number_key,
+    payment_ids,
+    profile_in,
+    remembered_in,
+)
 from node.storage.books.row_store import ChunkRowStore
+from node.storage.books.scrub import check_copy
 from node.storage.disk.checksums import CHECKSUM_BYTES, add_checksum, verified_value
-from node.storage.disk.database_image import DatabaseImage
+from node.storage.disk.database_image import DatabaseImage, clear_slack
 from node.storage.disk.host import SYSTEM_HOST, Host
-from node.storage.disk.page_slack import clear_slack
 
 FORMAT = b"kibubu-ledger-6"
 LATER_RULES = b"kibubu-ledger-7"
@@ -118,7 +124,7 @@ CHECKED_BATCHES_MAX = 65_536
 _LONG_READER_COMMITS = 2  # Any short read may overlap with one commit.
 _OVERHEAD_BYTES = 1 << 20  # for LMDB's own pages, such as its list of free pages
 T = TypeVar("T")
-_RECORDS_POSITION = b"records"  # the last archived entry that archiver/records.py has handled
+_RECORDS_POSITION = b"records"  # the last archived entry that archiver.py has handled
 
 
 class ForeignDataError(Exception):
@@ -372,15 +378,15 @@ class LedgerDb:
         return profile_in(value) if value is not None else None
 
     def customer_key(self, key_id: bytes) -> bytes | None:
-        return self._get(customer_keys.NAME, key_id)
+        return self._get(personal_data.KEYS_DATABASE, key_id)
 
     def customer_key_ids(self, after: bytes, count: int) -> list[bytes]:
         with self._env.begin() as txn:
-            return customer_keys.key_ids_in(txn, self._db[customer_keys.NAME], after, count)
+            return personal_data.key_ids_in(txn, self._db[personal_data.KEYS_DATABASE], after, count)
 
     def erasures(self) -> list[Erasure]:
         with self._env.begin() as txn:
-            return customer_keys.erasures_in(txn, self._db[customer_keys.NAME])
+            return personal_data.erasures_in(txn, self._db[personal_data.KEYS_DATABASE])
 
     def remembered(self, request_id: bytes) -> StoredCommand | None:
         found = self._gaps.first_with(self._db["requests"], "", request_id)
@@ -529,7 +535,7 @@ class LedgerDb:
                 txn.delete(number_key(reference), db=self._db["pending"])
             for handle in (handle for handle, number in memtable.handles.items() if not number):
                 txn.delete(handle_key(*handle), db=self._db["handles"])
-            put_all(customer_keys.NAME, customer_keys.items(memtable))
+            put_all(personal_data.KEYS_DATABASE, personal_data.key_items(memtable))
             if memtable.customer_keys or checkpoint.has_later_rules:
                 self._raise_format(txn, WITH_CUSTOMER_KEYS if memtable.customer_keys else LATER_RULES)
             state = checkpoint.state

@@ -31,20 +31,17 @@ from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag, answered_id, reference_of, split_id
 from node.ledger.state import LedgerState
 from node.ledger.statuses import PaymentStatus
-from node.payments import keyed_receipts
-from node.payments.keyed_receipts import Receipts
-from node.payments.receipts import POSITIONS, ParsedReceipt
+from node.payments import receipts
+from node.payments.receipts import POSITIONS, ParsedReceipt, Receipts
 from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
-from node.storage.books.debits import Step, steps_in
-from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key
-from node.storage.books.payments_made import PRINCIPALS, Batches, PaymentMade, payments_made
+from node.storage.books.payments_made import PRINCIPALS, Batches, PaymentMade, Step, payments_made, steps_in
 from node.storage.books.personal_data import CONVERTERS, PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
-from node.storage.books.reservations import COURT, NOBODY, reserved_for_in
-from node.storage.books.row_bound import RowBound
+from node.storage.books.reservations import COURT, NOBODY, HeldChain, held_chain_in, reserved_for_in
+from node.storage.books.row_chunks import RowBound
 from node.storage.books.row_sums import POSTED_FIELDS, RowScan
 from node.storage.books.verify import VerifyReport, verify_history
 
@@ -81,7 +78,7 @@ class LedgerReader:
     @property
     def receipts(self) -> Receipts:
         """Return the receipt generator for all payments that have been applied so far."""
-        if self._receipts is None and (key := self.document(keyed_receipts.KIND, keyed_receipts.KEY)) is not None:
+        if self._receipts is None and (key := self.document(receipts.KIND, receipts.KEY)) is not None:
             self._receipts = Receipts(key, self._generations)
         return self._receipts or Receipts()
 
@@ -631,7 +628,7 @@ class LedgerReader:
     def verify(self, is_unwanted: Callable[[], bool] = lambda: False, spare_bytes: int = 0) -> VerifyReport:
         """Recompute every balance and the hash chain from the stored history up to the last checkpoint, and report.
 
-        `spare_bytes` is the memory that it may use (see row_scratch.py). Raise ReaderCancelledError if the ledger's
+        `spare_bytes` is the memory that it may use (see verify.py). Raise ReaderCancelledError if the ledger's
         file grows too much meanwhile.
         """
         guard = GrowthGuard(self._db.folder, self._db.map_bytes(), self._reserve_bytes)

@@ -20,7 +20,7 @@ from node.ledger.layout import PENDING_FIELDS
 from node.storage.archive.catalog import Catalog
 from node.storage.archive.reader import ArchiveReader
 from node.storage.books import closings, documents, id_runs
-from node.storage.books.facts import number_key, remembered_in, reservation_in
+from node.storage.books.memtable import number_key, remembered_in, reservation_in
 from node.storage.disk.checksums import verified_value
 
 INDEXES = {"transfers": ("ids", "runs"), "payments": ("payment_ids", "payment_runs")}

@@ -1,4 +1,4 @@
-"""Defines `LedgerStore`, which applies entries to the state in memory and checkpoints them to LMDB in the background.
+"""Defines `LedgerStore`, which applies entries in memory and checkpoints them to LMDB in the background.
 
 Entries are applied in memory and answered at once, because the Raft log makes them durable. A checkpoint, on its own
 thread, writes everything up to one position in one transaction. After a crash, the node loads the last checkpoint and
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
@@ -21,25 +21,52 @@ from kibubu_client.country_clock import COUNTRY_CLOCKS, home_clock
 from kibubu_client.currencies import BY_NUMBER, Currency, clock_of_ledger, currency_of_ledger
 from node.ledger import generation, ruleset
 from node.ledger.columns import Column
-from node.ledger.counting import by_kind_and_outcome
 from node.ledger.entry import HEADER, timestamp_of
 from node.ledger.history import CommandOutcome, Erasure
+from node.ledger.kernel import by_kind_and_outcome
 from node.ledger.records import Records, reference_of
-from node.ledger.row_reader import RowReader
+from node.ledger.rows import RowReader
 from node.ledger.state import STATE_HASH_EVERY
 from node.ledger.tiers import Tiers
 from node.storage.books import closings, personal_data
-from node.storage.books.checkpoint_times import BUSY_TIMES, CheckpointSlots
-from node.storage.books.customer_keys import split_keys
 from node.storage.books.ledger_db import Checkpoint, ForeignDataError, LedgerDb
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
 from node.storage.books.ledger_snapshot import DurableState
 from node.storage.books.memtable import Memtable
+from node.storage.books.personal_data import split_keys
 from node.storage.books.recovery import pending_items, recovered_state
 from node.storage.books.replies import StoredPayment, StoredTransfer, replies_of
-from node.storage.books.row_bound import HELD_PERCENT, HELD_ROWS_MIN, RowBound
-from node.storage.books.row_chunks import REDO_BYTES, ROWS_WRITTEN_MIN, RowSweep
+from node.storage.books.row_chunks import HELD_PERCENT, HELD_ROWS_MIN, REDO_BYTES, ROWS_WRITTEN_MIN, RowBound, RowSweep
 from node.storage.disk.host import SYSTEM_HOST, Background, Host
+
+# Schedules checkpoints under load.
+#
+# A checkpoint uses a node's interpreter and disk, which delays payments. Under load, each node therefore writes small
+# checkpoints often, and the nodes take turns, so that the other nodes still form a responsive majority.
+
+BUSY_TIMES = 5  # the number of checkpoints in one interval under load
+BUSY_BYTES = 1 << 20  # the least unwritten data that counts as load: about 1,400 payments
+
+
+def turn_of(node_id: str, peer_ids: Iterable[str]) -> float:
+    """Return this node's offset in the checkpoint schedule, as a fraction of the time between two checkpoints."""
+    every = sorted({node_id, *peer_ids})
+    return every.index(node_id) / len(every)
+
+
+class CheckpointSlots:
+    def __init__(self, interval_s: float, turn: float) -> None:
+        self._apart_ns, self._turn = interval_s * 1e9 / BUSY_TIMES, turn
+        self._last = 0.0
+
+    def has_come(self, now_ns: int, bytes_held: int) -> bool:
+        """Return True once in each of this node's time slots, if there is enough to write.
+
+        `now_ns` is the wall-clock time, which all nodes share.
+        """
+        last, self._last = self._last, (now_ns / max(self._apart_ns, 1.0) - self._turn) // 1
+        return self._last != last and bytes_held >= BUSY_BYTES
+
 
 _NOTED_AT_ONCE = 1 << 16  # accounts read in one step
 
@@ -51,12 +78,12 @@ class StoreConfig:
     map_bytes: int = 64 << 30
     reserve_bytes: int = 0  # free space that a long reader must leave; see long_readers.py
     checkpoint_interval_s: float = 5.0
-    checkpoint_turn: float = 0.0  # see checkpoint_times.py
+    checkpoint_turn: float = 0.0  # see ledger_store.py
     checkpoint_transfers_max: int = 400_000  # the most in memory; a checkpoint is due at half of this
     checkpoint_bytes_max: int = 256 << 20  # the same in bytes of entries and outcomes, which includes commands
     rows_written_min: int = ROWS_WRITTEN_MIN
     redo_bytes: int = REDO_BYTES
-    rows_held_percent: int = HELD_PERCENT  # see row_bound.py
+    rows_held_percent: int = HELD_PERCENT  # see row_chunks.py
     rows_held_min: int = HELD_ROWS_MIN
     # in positions; must be equal on all nodes for their hashes to be comparable
     state_hash_every: int = STATE_HASH_EVERY

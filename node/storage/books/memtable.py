@@ -1,21 +1,37 @@
-"""Defines the memtable, which holds what has been applied since the last checkpoint and is not on disk yet.
+"""Holds what has been applied since the last checkpoint, and encodes its facts for the disk.
+
+Facts are the ledger data that is neither a batch nor an account row.
 
 At most two memtables exist: the active one, and the one that a checkpoint is writing.
 """
 
 from __future__ import annotations
 
+import struct
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import count
+from json.encoder import encode_basestring_ascii as _quoted
 
+import msgspec
 import numpy as np
 
 from node.ledger.entry import decode_entry, payments_in
-from node.ledger.history import AppliedBatch, Document, Erasure, Int64s, Profile, Reservation, StoredCommand
+from node.ledger.history import (
+    AppliedBatch,
+    CommandOutcome,
+    Document,
+    Erasure,
+    Int64s,
+    Profile,
+    Reservation,
+    StoredCommand,
+)
 from node.ledger.records import PAYMENT, reference_of
+from node.ledger.statuses import CommandStatus
 from node.ledger.tables import IdTable
+from node.storage.books import documents
 
 COMMAND_BYTES = 1_500  # the memory that a new account's name, handles and request use
 _KEYED = np.dtype({"names": ["key"], "formats": ["V16"], "itemsize": PAYMENT.itemsize})  # a record starts with its ID
@@ -33,7 +49,7 @@ class Memtable:
     requests: dict[bytes, StoredCommand] = field(default_factory=dict)
     documents: dict[tuple[str, str], list[Document]] = field(default_factory=dict)  # versions, oldest first
     document_keys: dict[str, list[str]] = field(default_factory=dict)  # by kind
-    # key ID -> wrapped customer key, or b"" once it is destroyed; see customer_keys.py
+    # key ID -> wrapped customer key, or b"" once it is destroyed; see personal_data.py
     customer_keys: dict[bytes, bytes] = field(default_factory=dict)
     erasures: list[Erasure] = field(default_factory=list)
     kinds_set: set[str] = field(default_factory=set)  # document kinds written since the store last checked
@@ -107,3 +123,66 @@ def id_key(number: int) -> bytes:
 def id_words(keys: Iterable[bytes]) -> Int64s:
     """Convert ID keys to an (n, 2) array of low and high words, as the ID index uses them."""
     return np.frombuffer(bytearray(b"".join(keys)), np.int64).reshape(-1, 2)
+
+
+# Encodes the ledger data that is neither a batch nor an account row.
+#
+# That is handles, profiles, command outcomes, documents and ended pending transfers. Each is a key and a value in one
+# of the databases that ledger_db.py lists.
+
+_REQUEST = struct.Struct("<16sHxxxxxxQQq")
+_NUMBER = struct.Struct(">Q")
+_RESERVATION = struct.Struct("<QQqq")  # the fields of history.Reservation
+
+
+def number_key(number: int) -> bytes:
+    return _NUMBER.pack(number)
+
+
+def handle_key(ledger: int, key: str, value: str) -> bytes:
+    return f"{ledger}|{key}|{value}".encode()
+
+
+def fact_items(memtable: Memtable) -> Iterator[tuple[str, list[tuple[bytes, bytes]]]]:
+    """Yield each database's name with its new (key, value) pairs in key order, except transfers and account rows."""
+    yield "handles", sorted((handle_key(*handle), number_key(n)) for handle, n in memtable.handles.items() if n)
+    yield "profiles", sorted((number_key(n), _profile_value(profile)) for n, profile in memtable.profiles.items())
+    yield "requests", _request_items(memtable.requests)
+    yield "documents", documents.items(memtable.documents.values())
+    yield "ended", sorted((number_key(ref), _ended_value(memtable, ref)) for ref in memtable.ended)
+
+
+def remembered_in(value: bytes) -> StoredCommand:
+    content_hash, status, number, position, timestamp_ns = _REQUEST.unpack(value)
+    return StoredCommand(content_hash, CommandOutcome(CommandStatus(status), number, position, timestamp_ns))
+
+
+def reservation_in(value: bytes) -> Reservation | None:
+    """Return what an ended pending transfer had reserved, or None if an older format did not store that."""
+    return Reservation(*_RESERVATION.unpack(value[1:])) if len(value) > 1 else None
+
+
+def profile_in(value: bytes) -> Profile:
+    name, handles, *language = msgspec.json.decode(value)
+    return Profile(name, tuple(map(tuple, handles)), *language)
+
+
+def _profile_value(profile: Profile) -> bytes:
+    """Encode a profile as `json.dumps([name, handles, language])` would, but faster. An empty language is omitted."""
+    handles = ", ".join([f"[{_quoted(key)}, {_quoted(value)}]" for key, value in profile.handles])
+    language = f", {_quoted(profile.language)}" if profile.language else ""
+    return f"[{_quoted(profile.name)}, [{handles}]{language}]".encode()
+
+
+def _ended_value(memtable: Memtable, reference: int) -> bytes:
+    return bytes([memtable.ended[reference]]) + _RESERVATION.pack(*memtable.released[reference])
+
+
+def _request_items(requests: dict[bytes, StoredCommand]) -> list[tuple[bytes, bytes]]:
+    items, pack = [], _REQUEST.pack
+    for request_id in sorted(requests):
+        one = requests[request_id]
+        first = one.outcome
+        value = pack(one.content_hash, first.status, first.account_number, first.position, first.timestamp_ns)
+        items.append((request_id, value))
+    return items

@@ -1,4 +1,6 @@
-"""Decrypts customers' personal data for the readers of the ledger store.
+"""Stores the customer keys, and decrypts customers' personal data for the readers of the ledger store.
+
+The keys stay outside the hash chain, so that they can be destroyed.
 
 HKDF derives two keys from the master key and the ledger's salt. One wraps the customer keys (AES key wrap, RFC 3394),
 and the other makes key IDs and look-up hashes (HMAC-SHA256). A text is encrypted under its customer's key with
@@ -10,8 +12,10 @@ A rotation changes only the wrapping key, because the hashes are part of the his
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable, Iterable
-from typing import Protocol
+import struct
+from collections.abc import Callable, Iterable, Mapping
+from itertools import islice, takewhile
+from typing import Any, Protocol
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -21,9 +25,13 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap, aes_key_wrap
 from msgspec.structs import replace
 
-from kibubu_shared.process.pin_key_file import fingerprint_of
+from kibubu_shared.process.key_formats import fingerprint_of
 from node.ledger import encrypted_text
+from node.ledger.encrypted_text import KEY_ID_BYTES
+from node.ledger.entry import MalformedEntryError
 from node.ledger.history import Document, Erasure, Profile, StoredCommand
+from node.storage.books.memtable import Memtable
+from node.storage.disk.checksums import verified_value
 
 KIND = "encryption"  # the kind of the three documents below
 MASTER_KEY = "master-key"  # its body is a `MasterKeyInUse`; personal data is encrypted once it exists
@@ -270,3 +278,74 @@ class PersonalData:
         if stored.kind not in CONVERTERS:
             return stored
         return replace(stored, body=self.body(stored.kind, stored.key, stored.body, stored.position))
+
+
+# Carries and stores the customer keys, which must stay outside the hash chain so that they can be destroyed.
+#
+# A new key travels through Raft in an envelope around the log entry that first uses it. Each node removes the envelope
+# before it applies, hashes and stores the entry, and puts the key into the database `customer_keys`:
+#
+# - key ID (16) -> the key, wrapped by the master key (40). The value is empty once the key is destroyed.
+# - `ERASED` and a key ID -> the erased account's number and creation time, so that erasures can be listed.
+#
+# From rules version 5, a second envelope around the first can carry existing keys that a new master key has wrapped.
+
+KEYS_DATABASE = "customer_keys"
+ERASED = b"erased/"
+_NEW, _REWRAPPED = b"KBK1", b"KBR1"  # the envelopes' magic
+_ENVELOPE_HEADER = struct.Struct("<4sI")  # the magic and the number of keys
+_KEY = struct.Struct(f"{KEY_ID_BYTES}s40s")
+_ACCOUNT = struct.Struct("<Qq")
+ENVELOPE_BYTES_PER_KEY = _ENVELOPE_HEADER.size + _KEY.size  # an upper bound
+_Keys = Iterable[tuple[bytes, bytes]]  # key IDs with their wrapped keys
+
+
+def with_keys(entry: bytes, new_keys: Mapping[bytes, bytes], rewrapped_keys: Mapping[bytes, bytes]) -> bytes:
+    """Put a log entry into envelopes with these keys, by ID."""
+    return _enclose(_REWRAPPED, _enclose(_NEW, entry, new_keys), rewrapped_keys)
+
+
+def split_keys(data: bytes) -> tuple[bytes, _Keys, _Keys]:
+    """Return a log entry without its envelopes, its new keys and its rewrapped keys."""
+    if not data.startswith((_NEW, _REWRAPPED)):
+        return data, (), ()
+    data, rewrapped_keys = _open_envelope(_REWRAPPED, data)
+    return *_open_envelope(_NEW, data), rewrapped_keys
+
+
+def _enclose(magic: bytes, entry: bytes, wrapped_keys: Mapping[bytes, bytes]) -> bytes:
+    if not wrapped_keys:
+        return entry
+    keys = (_KEY.pack(*item) for item in wrapped_keys.items())
+    return b"".join((_ENVELOPE_HEADER.pack(magic, len(wrapped_keys)), *keys, entry))
+
+
+def _open_envelope(magic: bytes, data: bytes) -> tuple[bytes, _Keys]:
+    if not data.startswith(magic):
+        return data, ()
+    end = _ENVELOPE_HEADER.size + int.from_bytes(data[len(magic) : _ENVELOPE_HEADER.size], "little") * _KEY.size
+    if len(data) <= end:
+        raise MalformedEntryError(f"an envelope of {len(data)} bytes is too short for its keys and an entry")
+    return data[end:], _KEY.iter_unpack(data[_ENVELOPE_HEADER.size : end])
+
+
+def key_items(memtable: Memtable) -> list[tuple[bytes, bytes]]:
+    """Encode a memtable's keys and erasures as (key, value) pairs in key order."""
+    erased = {ERASED + one.key_id: _ACCOUNT.pack(one.account_number, one.created_ns) for one in memtable.erasures}
+    return sorted((memtable.customer_keys | erased).items())
+
+
+def key_ids_in(txn: Any, database: Any, after: bytes, count: int) -> list[bytes]:
+    with txn.cursor(database) as cursor:
+        later = cursor.iternext(values=False) if cursor.set_range(after + b"\0") else ()
+        return list(islice((key for key in later if len(key) == KEY_ID_BYTES), count))
+
+
+def erasures_in(txn: Any, database: Any) -> list[Erasure]:
+    with txn.cursor(database) as cursor:
+        listed = takewhile(lambda item: item[0].startswith(ERASED), cursor if cursor.set_range(ERASED) else ())
+        return [
+            Erasure(key[len(ERASED) :], *_ACCOUNT.unpack(verified_value(KEYS_DATABASE, key, value)))
+            for key, value in listed
+            if len(key) > KEY_ID_BYTES
+        ]

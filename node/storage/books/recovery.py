@@ -17,7 +17,7 @@ from node.ledger.state import LedgerState
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books import row_chunks
 from node.storage.books.ledger_db import LedgerDb
-from node.storage.books.row_bound import RowBound
+from node.storage.books.row_chunks import RowBound
 from node.storage.books.row_redo import load_state
 from node.storage.books.row_store import REBUILD_MARK
 from node.storage.books.verify import state_from_history

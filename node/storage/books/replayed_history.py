@@ -26,11 +26,18 @@ from node.ledger.records import OFFSET_BITS
 from node.ledger.state import LedgerState
 from node.ledger.tables import IdTable
 from node.storage.batch_codec import decode_batch, first_seen_in, open_batch
-from node.storage.books import customer_keys, personal_data
+from node.storage.books import personal_data
 from node.storage.books.documents import archived_form
-from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in
 from node.storage.books.ledger_snapshot import Snapshot
-from node.storage.books.memtable import Memtable, payment_ids
+from node.storage.books.memtable import (
+    Memtable,
+    fact_items,
+    handle_key,
+    number_key,
+    payment_ids,
+    profile_in,
+    remembered_in,
+)
 
 WINDOW_BYTES = 16 << 20  # the stored batches that are replayed before their results are compared
 LOOKED_UP = ("requests", "documents", "ended")
@@ -109,7 +116,7 @@ class ReplayedHistory:
                     self.unlike_stored[number] = memtable.profiles[number]
                 self._compare_key(number, memtable.profiles[number].name)
         for erasure in memtable.erasures:
-            if self._snapshot.get(customer_keys.NAME, erasure.key_id) != b"":
+            if self._snapshot.get(personal_data.KEYS_DATABASE, erasure.key_id) != b"":
                 self._problem(f"customer key {erasure.key_id.hex()}: it is stored, although it was destroyed")
         memtable.erasures.clear()
         memtable.customer_keys.clear()
@@ -135,7 +142,7 @@ class ReplayedHistory:
     def _compare_key(self, number: int, name: str) -> None:
         """Check that an encrypted name has a key, or the mark of its destruction. Keys are not in the history."""
         parts = encrypted_text.unpack(name) if self._has_keys else None
-        if parts is not None and self._snapshot.get(customer_keys.NAME, parts[0]) is None:
+        if parts is not None and self._snapshot.get(personal_data.KEYS_DATABASE, parts[0]) is None:
             self._problem(f"account {number}: the key of its personal data is missing")
 
     def _compare_handles(self) -> None:

@@ -11,7 +11,7 @@ from node.ledger.redo import Redo
 from node.ledger.rows import Rows
 from node.ledger.state import LedgerState
 from node.ledger.tiers import Tiers
-from node.payments.pin_tries import apply_verdicts
+from node.payments.pin_kernels import apply_verdicts
 from node.storage.batch_codec import decode_batch
 from node.storage.books import row_chunks
 from node.storage.books.ledger_snapshot import Snapshot

@@ -22,8 +22,7 @@ from numba.core import types
 from node.ledger.compiled import njit, unlocked
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.row_kernels import ROW_BYTES, address_of, is_stored_only
-from node.ledger.row_memory import reserved
-from node.ledger.rows import ROWS_MAX, Int32s
+from node.ledger.rows import ROWS_MAX, Int32s, reserved_memory
 from node.storage.books import row_chunks
 from node.storage.disk.files import write_durably
 
@@ -93,7 +92,7 @@ class ChunkRowStore(MappedRowStore):
         self.stale: StaleRowError | None = None
         self._folder = folder
         self.chunk_rows = row_chunks.CHUNK_ROWS
-        self.addresses = reserved((row_chunks.chunks_of(ROWS_MAX),), np.int64)
+        self.addresses = reserved_memory((row_chunks.chunks_of(ROWS_MAX),), np.int64)
         self._check = check
         self._copies: dict[int, Int64s] = {}
         self._chunks = 0

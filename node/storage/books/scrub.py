@@ -1,4 +1,6 @@
-"""Scrubs a node's stored data continuously, so that damage is found while the other nodes still have good copies.
+"""Looks for damage in a node's stored data: continuously, and in full before a backup or snapshot leaves the node.
+
+Damage must be found while the other nodes still have good copies, and a flipped bit must not spread.
 
 In each database, every value's checksum is verified. Every key is also looked up again from the root, which detects a
 damaged branch page, and a database that has entries must be reachable. Batches must continue the hash chain. In the
@@ -7,8 +9,13 @@ journal, every entry and the two small files are checked. Each step reads a cons
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import Any, Protocol
+
+import lmdb
 
 from node.ledger.generation import may_follow
 from node.ledger.history import AppliedBatch
@@ -17,6 +24,7 @@ from node.storage.archive.catalog import Catalog
 from node.storage.batch_codec import decode_batch
 from node.storage.books import id_runs
 from node.storage.disk.checksums import DamagedDataError, verified_value
+from node.storage.disk.host import SYSTEM_HOST
 
 IDS = ("ids", "payment_ids")  # id_runs.py checksums these itself
 STEP_BYTES = 1 << 20
@@ -117,3 +125,44 @@ class Scrubber:
         if chain_hash(before[1], batch) != batch.chain_hash:
             raise DamagedDataError(f"batch {batch.position} does not continue the hash chain")
         self._chain = (batch.position, batch.chain_hash)
+
+
+Formats = tuple[tuple[bytes, ...], ...]  # the database names of each ledger format, newest format first
+CHECK_BYTES_PER_S = 256 << 20  # throttled for payments' sake; each entry counts one extra KiB
+
+
+class Copy:
+    """A read-only copy of the ledger's database, with the interface that `Scrubber` needs."""
+
+    def __init__(self, env: Any, formats: Formats) -> None:
+        self._env = env
+        with env.begin() as txn, txn.cursor() as cursor:
+            found = set(cursor.iternext(values=False))
+        names = next((names for names in formats if found >= set(names)), None)
+        if names is None:
+            raise DamagedDataError(
+                f"a copy of the ledger lacks databases that its format requires; it has only {len(found)}"
+            )
+        self._databases = {name.decode(): env.open_db(name, create=False) for name in names}
+
+    @contextmanager
+    def read(self) -> Iterator[tuple[Any, dict[str, Any]]]:
+        with self._env.begin(buffers=True) as txn:
+            yield txn, self._databases
+
+
+def check_copy(folder: Path, formats: Formats) -> None:
+    with closing(lmdb.open(str(folder), max_dbs=len(formats[0]), readonly=True, lock=False)) as env:
+        read_through(Copy(env, formats))
+
+
+def read_through(database: Database, is_wanted: Callable[[], bool] = lambda: True) -> None:
+    """Verify every value's checksum, every key's look-up and the whole hash chain.
+
+    Raise one of `damage.DAMAGE` if not.
+    """
+    scrubber = Scrubber(database)
+    started_at, size = SYSTEM_HOST.monotonic(), 0
+    while is_wanted() and (step := scrubber.step()):
+        size += step
+        time.sleep(max(0.0, size / CHECK_BYTES_PER_S - (SYSTEM_HOST.monotonic() - started_at)))

@@ -1,4 +1,6 @@
-"""Presents a consistent image of the ledger's database that can be read like a file, without making a copy on disk.
+"""Works on the pages of the ledger's database: presents a consistent image, and clears a copy's unused bytes.
+
+The image can be read like a file, without making a copy on disk.
 
 An open read transaction prevents LMDB from overwriting any page that it can see, so those pages are read directly from
 the database's file. The parts that can change are substituted: both meta pages describe the image's transaction, and
@@ -20,7 +22,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from node.storage.disk.folder import SystemFile
+from node.storage.disk.files import SystemFile
 
 Int64s = npt.NDArray[np.int64]
 READ_AHEAD_BYTES = 4 << 20
@@ -175,3 +177,58 @@ def _lay(part: bytes, at: int, data: bytearray) -> None:
     begin, end = max(0, at), min(len(data), at + len(part))
     if begin < end:
         data[begin:end] = part[begin - at : end - at]
+
+
+# Clears the unused bytes in the pages of a compacted LMDB copy.
+#
+# LMDB reuses page buffers without clearing them. The middle of a tree's page, and the end of a page that holds one
+# large value, can therefore keep old data, such as a customer key that has since been destroyed or rewrapped. The
+# layouts are those of LMDB 0.9 on a 64-bit machine. The caller must verify the copy afterwards.
+
+PAGES_AT_ONCE = 1_024
+_GAP_HEADER = struct.Struct(
+    "<Q2xHHH"
+)  # page number, flags, and the gap's bounds or the halves of an overflow's page count
+_LEAF_NODE = struct.Struct("<IHH")  # the value's size, flags and the key's size
+_OVERFLOW = 0x04
+_IS_IN_OVERFLOW = 1
+
+
+def clear_slack(path: Path, page_bytes: int) -> None:
+    """Overwrite the unused bytes with zeros. A page that looks damaged is left for the verification to report."""
+    number, lone_pages = _META_PAGES, set[int]()  # A copy has a leaf's overflow pages before the leaf.
+    with path.open("r+b") as file:
+        while True:
+            start = file.seek(number * page_bytes)
+            chunk, ends = memoryview(bytearray(file.read(PAGES_AT_ONCE * page_bytes))), list[tuple[int, int]]()
+            if len(chunk) < page_bytes:
+                return
+            while (at := number * page_bytes - start) + page_bytes <= len(chunk):
+                stated, flags, lower, upper = _GAP_HEADER.unpack_from(chunk, at)
+                count = max(lower | upper << 16, 1) if (stated, flags) == (number, _OVERFLOW) else 1
+                if (stated, flags, count) == (number, _OVERFLOW, 1):  # LMDB clears the end of a longer run itself.
+                    lone_pages.add(number)
+                elif (
+                    stated == number and flags in (_BRANCH, _LEAF) and _GAP_HEADER.size <= lower <= upper <= page_bytes
+                ):
+                    chunk[at + lower : at + upper] = bytes(upper - lower)
+                    if lone_pages and flags == _LEAF:
+                        ends += (one for one in _overflows(chunk[at : at + page_bytes], lower) if one[0] in lone_pages)
+                        lone_pages.clear()
+                number += count
+            file.seek(start)
+            file.write(chunk)
+            for page, used_bytes in ends:
+                file.seek(page * page_bytes + used_bytes)
+                file.write(bytes(max(page_bytes - used_bytes, 0)))
+            file.flush()
+            os.fsync(file.fileno())  # One sync of the whole copy could stall a journal on the same disk.
+
+
+def _overflows(leaf: memoryview, lower: int) -> Iterator[tuple[int, int]]:
+    """Yield the first page and the used bytes of each value that is stored outside this leaf."""
+    for at in leaf[_GAP_HEADER.size : lower & ~1].cast("H"):
+        if at + _LEAF_NODE.size <= len(leaf):
+            size, flags, key_bytes = _LEAF_NODE.unpack_from(leaf, at)
+            if flags == _IS_IN_OVERFLOW:
+                yield int.from_bytes(leaf[at + _LEAF_NODE.size + key_bytes :][:8], "little"), _GAP_HEADER.size + size

@@ -16,8 +16,7 @@ from typing import Any, Protocol
 import lmdb
 
 from node.storage.disk.database_image import write_newest_again
-from node.storage.disk.files import sync_path
-from node.storage.disk.folder import Folder, SystemFolder
+from node.storage.disk.files import Folder, SystemFolder, sync_path
 
 _MODE = 0o600  # names, balances and PIN verifiers are private; LMDB's default is world-readable
 _MAP_BYTES_LEAST = 1 << 30

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from zlib_ng.zlib_ng import crc32
 
-from node.storage.disk.folder import Folder, content_of, replace_file
+from node.storage.disk.files import Folder, content_of, replace_file
 from node.storage.journal.errors import RaftLogCorruptError, RaftLogIdentityError
 
 IDENTITY = "identity"

@@ -13,7 +13,7 @@ from pathlib import Path
 import lmdb
 from zlib_ng.zlib_ng import crc32
 
-from node.storage.disk.folder import Folder
+from node.storage.disk.files import Folder
 from node.storage.journal.errors import RaftLogCorruptError, RaftLogIdentityError
 from node.storage.journal.groups import crc_of
 from node.storage.journal.member import Member, MemberRecordError, decode_member

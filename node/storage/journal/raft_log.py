@@ -7,12 +7,10 @@ whenever the entry is read from disk.
 
 This module has the log's rules. The other parts are:
 
-- groups.py: the on-disk format of a group, which is one sync's data.
-- segments.py: the files that hold the groups.
-- index.py: which group holds which entries.
+- groups.py: the on-disk format of a group, which is one sync's data, and which group holds which entries.
+- segments.py: the files that hold the groups, and preallocated files for the next segments.
 - identity.py: the folder's owner, and the last synced group.
-- spares.py: preallocated files for the next segments.
-- disk/folder.py: the interface to the operating system.
+- disk/files.py: the interface to the operating system.
 """
 
 from __future__ import annotations
@@ -23,9 +21,8 @@ from pathlib import Path
 
 from node.storage.disk.host import SYSTEM_HOST, FolderInUseError, Host
 from node.storage.journal.errors import RaftLogCorruptError, RaftLogError, RaftLogIdentityError
-from node.storage.journal.groups import Group, GroupLocation, State
+from node.storage.journal.groups import Group, GroupLocation, LogIndex, State
 from node.storage.journal.identity import key_of
-from node.storage.journal.index import LogIndex
 from node.storage.journal.member import Member, MemberRecordError, decode_member, encode_member
 from node.storage.journal.old_journal import OldJournal, find_old_journal
 from node.storage.journal.segments import SEGMENT_BYTES, Position, Segments

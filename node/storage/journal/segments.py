@@ -1,4 +1,6 @@
-"""Stores the journal's groups in segment files of a fixed size, each named after the number of its first group.
+"""Stores the journal's groups in segment files of a fixed size, and prepares the next files in the background.
+
+Each segment is named after the number of its first group. A spare file is a recycled segment or a zeroed new file.
 
 A group is written and synced in one piece. A new file is started only after all earlier groups are synced.
 
@@ -12,25 +14,124 @@ and a crash brought them back, or entries are really missing, which the log then
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from node.storage.disk.folder import File, Folder
+from node.storage.disk.files import File, Folder
 from node.storage.disk.host import Background
-from node.storage.journal.errors import RaftLogCorruptError
+from node.storage.journal.errors import RaftLogCorruptError, RaftLogError
 from node.storage.journal.groups import (
     BLOCK,
     Group,
     GroupLocation,
+    IndexedGroup,
     State,
     blocks_of,
     encode_group,
 )
 from node.storage.journal.identity import SyncedNote, check_identity
-from node.storage.journal.index import IndexedGroup
-from node.storage.journal.segment_reads import Wanted, read_entries
-from node.storage.journal.segment_scan import has_group_behind, walk
-from node.storage.journal.spares import Spares
+from node.storage.journal.segment_reads import Wanted, has_group_behind, read_entries, walk
+
+# Prepares the files for the journal's next segments in the background, by recycling old segments or zeroing new files.
+#
+# Overwriting a file whose blocks are allocated takes only one sync, because its size and block map do not change.
+
+SPARES_MAX = 2
+SPARE_PREFIX = "spare-"
+_MAKING = "making-"
+_ROOM_UNKNOWN = 1 << 62
+
+
+class Spares:
+    """The journal's spare files. Only the journal's thread uses it; a background thread creates new files."""
+
+    def __init__(
+        self, folder: Folder, segment_bytes: int, start: Callable[[Callable[[], None], str], Background]
+    ) -> None:
+        self._folder, self._segment_bytes, self._start = folder, segment_bytes, start
+        self._numbers = itertools.count(1)
+        self._names: list[str] = []
+        self._making: Background | None = None
+        self._shortage: OSError | None = None  # why the last file could not be created
+        for name in folder.names():
+            if name.startswith(_MAKING):
+                folder.remove(name)
+            elif name.startswith(SPARE_PREFIX) and self._is_wanted(name):
+                self._names.append(name)
+            elif name.startswith(SPARE_PREFIX):
+                folder.remove(name)
+
+    def prepare(self) -> None:
+        """Start creating a spare file in the background, unless one exists."""
+        if not self._names and (self._making is None or not self._making.is_alive()):
+            self._making = self._start(self._make, "journal-spare")
+
+    def obtain(self, name: str, size: int) -> File:
+        """Return a file of at least `size` bytes under this name, which is durable once the folder is synced."""
+        if size <= self._segment_bytes and not self._names and self._making is not None:
+            self._making.join()
+        if size <= self._segment_bytes and self._names:
+            self._folder.rename(self._names.pop(), name)
+            return self._folder.open(name)
+        making = self._new_name(_MAKING)
+        try:
+            file = self._folder.create(making, max(size, self._segment_bytes))
+        except OSError as error:
+            raise RaftLogError(f"no room for the journal's next segment: {error}") from error
+        self._folder.rename(making, name)
+        return file
+
+    def give(self, name: str) -> None:
+        """Keep a file that is no longer needed as a spare, or delete it."""
+        if not self._is_wanted(name):
+            self._folder.remove(name)
+            return
+        spare = self._new_name(SPARE_PREFIX)
+        self._folder.rename(name, spare)
+        self._names.append(spare)
+
+    def _is_wanted(self, name: str) -> bool:
+        file = self._folder.open(name)
+        try:
+            file.forget()
+            return file.size == self._segment_bytes and len(self._names) < SPARES_MAX
+        finally:
+            file.close()
+
+    def room_bytes(self) -> int:
+        """Return the bytes left in spare files if no new one can be created, and otherwise a huge number."""
+        if self._shortage is None:
+            return _ROOM_UNKNOWN
+        self.prepare()
+        return len(self._names) * self._segment_bytes
+
+    def close(self) -> None:
+        if self._making is not None:
+            self._making.join()
+
+    def _make(self) -> None:
+        making = self._new_name(_MAKING)
+        try:
+            self._folder.create(making, self._segment_bytes).close()
+            spare = self._new_name(SPARE_PREFIX)
+            self._folder.rename(making, spare)
+        except OSError as error:
+            self._shortage = error
+            with contextlib.suppress(OSError):
+                self._folder.remove(making)
+        else:
+            self._names.append(spare)
+            self._shortage = None
+
+    def _new_name(self, prefix: str) -> str:
+        name = f"{prefix}{next(self._numbers)}"
+        taken = self._folder.names()
+        while name in taken:
+            name = f"{prefix}{next(self._numbers)}"
+        return name
+
 
 SEGMENT_BYTES = 32 << 20
 _SUFFIX = ".log"

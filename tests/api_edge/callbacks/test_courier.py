@@ -17,9 +17,8 @@ from kibubu.business.v1.operations_pb2 import Order, Pay, Submission
 from prometheus_client import CollectorRegistry
 from standardwebhooks import Webhook, WebhookVerificationError
 
-from api_edge import wiring
-from api_edge.callbacks.attempts import Attempts
-from api_edge.callbacks.courier import Courier
+from api_edge import app
+from api_edge.callbacks.courier import Attempts, Courier
 from api_edge.callbacks.sender import Sender
 from api_edge.dialect_interface import Dialect, RenderedCallback, Response, json_bytes
 from kibubu_client import InvalidRequestError
@@ -76,7 +75,7 @@ class Shop:
 
 @pytest.fixture
 async def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Shop]:
-    monkeypatch.setattr(wiring, "discover", lambda: {"plain": PLAIN})
+    monkeypatch.setattr(app, "discover", lambda: {"plain": PLAIN})
     async with receiving() as receiver, running_api(tmp_path) as api:
         yield Shop(api, receiver)
 

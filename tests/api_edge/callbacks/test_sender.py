@@ -14,8 +14,7 @@ from typing import Any
 import pytest
 
 from api_edge.callback_addresses import NOT_PUBLIC, AddressRules
-from api_edge.callbacks.connection import ANSWER_BYTES_MAX, BROKEN, RECEIVED_BYTES_MAX, Answer
-from api_edge.callbacks.sender import Sender
+from api_edge.callbacks.sender import ANSWER_BYTES_MAX, BROKEN, RECEIVED_BYTES_MAX, Answer, Sender
 from tests.api_edge.test_callback_addresses import DEVELOPMENT, NOT_PUBLIC_IPS, PRODUCTION
 from tests.consensus.certs import Authority
 

@@ -14,7 +14,7 @@ import jsonschema_rs
 import pytest
 
 from api_edge.dialects import discover
-from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
+from cluster.setup.products import QR_SAMPLE as SAMPLE
 from node.products.qr.terms import TERMS
 from tests.api_edge.shop import Shop
 

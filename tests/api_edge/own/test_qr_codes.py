@@ -12,9 +12,9 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, MakePaymentRequest, Payment
 
 from api_edge.dialects import discover
-from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
+from cluster.setup.products import QR_SAMPLE as SAMPLE
 from node.ledger.columns import AccountFlag, AccountKind
-from node.products.qr import codes, emv
+from node.products.qr import rules
 from node.products.qr.terms import PAYER_APPS_MAX, TERMS
 from tests.api_edge.running import Api, auth_of
 from tests.service.one_node import PIN
@@ -65,12 +65,14 @@ async def ended(api: Api, operation: Any, auth: Any = None) -> Any:
 @pytest.mark.parametrize("outlet", ["shop", "paybill", "agent"])
 async def test_static_code_is_paid_repeatedly_with_the_pin_and_its_name_is_ignored(offered: Api, outlet: str) -> None:
     api, payee = offered, getattr(offered, outlet)
-    objects = emv.read(await code_of(api, account=payee.number))
+    objects = rules.read_objects(await code_of(api, account=payee.number))
     name = api.leader.view.parties.name_of(payee.account)
     assert objects["59"] == name
     for amount in (100, 200):
         before_minor = api.town.balance(api.customer.account)
-        asked = (await scan(api, emv.write(objects | {"59": "Tax Office"}), amount=amount, reference="A7")).json()
+        asked = (
+            await scan(api, rules.write_objects(objects | {"59": "Tax Office"}), amount=amount, reference="A7")
+        ).json()
         assert (asked["waits_for"], asked["payee"]["name"], "name" in asked["payer"]) == ("customer", name, False)
         assert api.town.balance(api.customer.account) == before_minor
         assert await approve(api, asked) == "ok"
@@ -111,7 +113,7 @@ async def test_altered_dynamic_code_is_refused(offered: Api) -> None:
         {"signature": ""}, {"signature": "é"}, {"kind": "paybill", "number": api.paybill.number},
     ]  # fmt: skip
     for change in changes:
-        answer = await scan(api, codes.write(codes.read(text, terms)._replace(**change), "Shop", terms))
+        answer = await scan(api, rules.write_code(rules.read_code(text, terms)._replace(**change), "Shop", terms))
         assert (answer.status_code, "altered" in answer.text) == (400, True), change
     for field, value in (("amount", 99), ("reference", "order-2"), ("code", text[:-1]), ("code", "9" * 521)):
         assert (await scan(api, **{"code": text, field: value})).json()["field"] == field
@@ -121,7 +123,7 @@ async def test_key_cannot_make_or_pay_the_code_of_another_business(offered: Api)
     api, (rival,) = offered, offered.town.parties([AccountKind.TILL])
     answers = set()
     for number in (rival.number, "99999999"):
-        code = codes.write(codes.Code("KES", "till", number), "Shop", TERMS.parse(SAMPLE))
+        code = rules.write_code(rules.Code("KES", "till", number), "Shop", TERMS.parse(SAMPLE))
         made, paid = await make(api, account=number), await scan(api, code, amount=100)
         answers.add((made.status_code, paid.status_code, made.text, paid.text))
     assert [one[:2] for one in answers] == [(403, 403)]
@@ -150,7 +152,7 @@ async def test_payer_app_pays_the_code_of_any_business_with_one_call(api: Api) -
         assert api.town.balance(payee.account) == before_minor + 10_000 + 500 * (payee is api.agent)  # its commission
         assert (await scan(api, code, auth=app, **order)).json()["receipt"] == paid["receipt"]
     assert "already been paid" in (await scan(api, code)).json()["error_description"]
-    nobodys = codes.write(codes.Code("KES", "till", "99999999"), "Shop", TERMS.parse(SAMPLE))
+    nobodys = rules.write_code(rules.Code("KES", "till", "99999999"), "Shop", TERMS.parse(SAMPLE))
     assert (await scan(api, nobodys, auth=app, amount=100)).json()["field"] == "code"
     for wrong in (["Wallet App"], ["app"] * (PAYER_APPS_MAX + 1)):
         with pytest.raises(ValueError, match="payer_apps"):
@@ -169,7 +171,7 @@ async def test_missing_or_invalid_members_are_named(offered: Api) -> None:
 
 
 async def test_nothing_is_offered_without_the_document(api: Api) -> None:
-    code = codes.write(codes.Code("KES", "till", api.shop.number), "Shop", TERMS.parse(SAMPLE))
+    code = rules.write_code(rules.Code("KES", "till", api.shop.number), "Shop", TERMS.parse(SAMPLE))
     daraja = await api.http.post(DARAJA, json={"TrxCode": "BG", "CPI": api.shop.number}, auth=api.auth)
     for answer in (await make(api), await scan(api, code, amount=100), daraja):
         assert "does not offer QR codes" in answer.text
@@ -185,7 +187,7 @@ async def test_daraja_draws_a_payable_code_with_our_name(offered: Api, kind: str
     documented = discover()["daraja"].openapi()["paths"][DARAJA]["post"]["responses"]["200"]["content"]
     assert answer.keys() == documented["application/json"]["example"].keys()
     code = scanned(answer["QRCode"], size)
-    assert emv.read(code)["59"] == api.leader.view.parties.name_of(payee.account)
+    assert rules.read_objects(code)["59"] == api.leader.view.parties.name_of(payee.account)
     assert await approve(api, (await scan(api, code)).json()) == "ok"
     wrong = [("TrxCode", "SM"), ("TrxCode", "PB" if kind == "BG" else "BG"), ("CPI", "9"), ("RefNo", "x" * 26)]
     for field, value in wrong:

@@ -10,7 +10,7 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_PENDING, Lookup, Order, Submission
 from kibubu.consents.v1 import consents_pb2
 
-from api_edge.sandbox import phones
+from api_edge import sandbox
 from node.service.limits import CONSENTS_OPEN_MAX
 from tests.api_edge.shop import OPENING_MINOR, Shop
 
@@ -29,8 +29,8 @@ async def test_many_requests_at_once(shop: Shop, behaviour: str, code: int) -> N
 
 @pytest.mark.parametrize("behaviour", ["pays", "wrong_pin", "cancels"])
 async def test_mandates_links_and_codes(shop: Shop, behaviour: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert phones.CONSENTS_KEPT_MAX < CONSENTS_OPEN_MAX
-    monkeypatch.setattr(phones, "CONSENTS_KEPT_MAX", 2)
+    assert sandbox.CONSENTS_KEPT_MAX < CONSENTS_OPEN_MAX
+    monkeypatch.setattr(sandbox, "CONSENTS_KEPT_MAX", 2)
     client, account = shop.api.client("api"), Party(kind="msisdn", number=shop.customers[behaviour].phone)
     for name, kind in consents_pb2.ConsentKind.items()[1:]:
         terms = consents_pb2.Terms(amount_max_minor=5_000, may_pull=True)

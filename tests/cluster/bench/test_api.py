@@ -9,12 +9,10 @@ from pathlib import Path
 import pytest
 from kibubu.business.v1.callbacks_pb2 import Registration
 
+from cluster.bench.api.businesses import HttpLoad, Shop, check_requests, pay_shops, receiving, requests_to_pay, url_of
 from cluster.bench.api.journeys import checked_journeys
-from cluster.bench.api.receivers import receiving, url_of
-from cluster.bench.api.senders import HttpLoad
-from cluster.bench.api.shops import Shop, check_requests, pay_shops, requests_to_pay
 from cluster.bench.load import Payers
-from cluster.bench.repeats import warm_up
+from cluster.bench.measurement import warm_up
 from cluster.setup.demo import DEMO_PIN
 from node.ledger.columns import AccountKind
 from tests.api_edge.running import running_api

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from cluster.bench.feed import BLOCK_TRANSFERS, TransferFeed
+from cluster.bench.load import BLOCK_TRANSFERS, TransferFeed
 from cluster.harness.packed_transfers import IdSource
 from kibubu_client.records import TRANSFER
 from kibubu_shared.admin.vocabulary import CODE_BENCH, LEDGER_KES

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.growth import ACCOUNTS_MIN, BROKEN, HOLDS, UNDECIDED, Axis, axes, curve_of
-from cluster.bench.growth_plot import write_growth_plot
+from cluster.bench.growth import ACCOUNTS_MIN, BROKEN, HOLDS, UNDECIDED, Axis, axes, curve_of, write_growth_plot
 from cluster.bench.workloads import Workload
 from tests.cluster.bench.conftest import Make
 

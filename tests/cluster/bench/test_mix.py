@@ -4,9 +4,9 @@ import pytest
 from click.testing import CliRunner
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_BUY_AIRTIME
 
+from cluster.bench import mix
 from cluster.bench.command import bench
-from cluster.bench.mix import customers
-from cluster.bench.mix.run import MixPlan, measure_mix
+from cluster.bench.mix import MixPlan, measure_mix
 from cluster.bench.run import WrongBooksError
 from cluster.harness.temporary_cluster import temporary_cluster
 from kibubu_shared.admin.layout import Layout
@@ -27,17 +27,17 @@ def test_every_kind_is_paid_and_every_process_is_measured(tmp_path):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("is_counted", "message"), [(False, "payers were debited"), (True, "provider received")])
 def test_a_doubled_payment_fails_the_run(tmp_path, monkeypatch, is_counted, message):
-    pay = customers._pay_until_known
+    pay = mix._pay_until_known
 
     async def pay_twice(edge, request):
         outcome = await pay(edge, request)
         if request.payment.kind == PAYMENT_KIND_BUY_AIRTIME:
-            monkeypatch.setattr(customers, "_pay_until_known", pay)
+            monkeypatch.setattr(mix, "_pay_until_known", pay)
             request.payment.payment_id = b"\x01" * 16
             outcome.amount_minor += (await pay(edge, request)).amount_minor * is_counted
         return outcome
 
-    monkeypatch.setattr(customers, "_pay_until_known", pay_twice)
+    monkeypatch.setattr(mix, "_pay_until_known", pay_twice)
     with (
         temporary_cluster(Layout(home=tmp_path, port_base=7_100), "bench", print, every_process=True) as layout,
         pytest.raises(WrongBooksError, match=message),

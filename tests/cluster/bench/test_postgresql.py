@@ -13,11 +13,11 @@ import psycopg
 import pytest
 
 from cluster.bench import postgresql
-from cluster.bench.feed import TransferFeed
+from cluster.bench.load import TransferFeed
+from cluster.bench.measurement import run_once
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER, Meter
 from cluster.bench.peer_run import POSTGRESQL, ratios
 from cluster.bench.postgresql_load import PostgreSqlLoad, arguments
-from cluster.bench.repeats import run_once
 from cluster.bench.workloads import Workload
 from cluster.packages import ensure_packages
 from kibubu_client.records import TRANSFER

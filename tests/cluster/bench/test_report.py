@@ -11,10 +11,9 @@ import pytest
 from rich.console import Console
 
 from cluster.bench import report
-from cluster.bench.disk_baseline import synced_records_per_second
 from cluster.bench.measurement import Measurement, spread, summary, target_ratios
-from cluster.bench.meters import ROLES
-from cluster.bench.plots import curves
+from cluster.bench.meters import ROLES, synced_records_per_second
+from cluster.bench.report import curves
 from cluster.bench.run import line_of
 from cluster.bench.workloads import GRID, P99_CALLS_MIN, QUICK, TABLE, Target, Workload, named
 from tests.cluster.bench.conftest import Make, a_run

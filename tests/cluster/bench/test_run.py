@@ -16,16 +16,14 @@ from cluster.bench import peer_run, unary
 from cluster.bench.accounts import Size
 from cluster.bench.fraud_cost import ROWS, measure_fraud_cost
 from cluster.bench.growth import axes, measure_growth
-from cluster.bench.measurement import Measurement
+from cluster.bench.measurement import Measurement, Timing
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER
-from cluster.bench.repeats import Timing
 from cluster.bench.run import Results, WrongBooksError, check_books, measure
-from cluster.bench.tigerbeetle.peer import PeerLedger, TigerBeetle
-from cluster.bench.tigerbeetle.replicas import Replicas
+from cluster.bench.tigerbeetle import PeerLedger, Replicas, TigerBeetle
 from cluster.bench.workloads import Workload
 from cluster.operations import lifecycle
 from cluster.setup import config_files
-from cluster.setup.first_accounts import look_up
+from cluster.setup.initial_data import look_up
 from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
 from kibubu_shared.admin.nodes import processes

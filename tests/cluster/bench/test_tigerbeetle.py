@@ -16,12 +16,11 @@ import pytest
 from click.testing import CliRunner
 from tigerbeetle import bindings as tb
 
-from cluster.bench.feed import TransferFeed
+from cluster.bench import tigerbeetle
+from cluster.bench.load import TransferFeed
 from cluster.bench.peer_run import SETTINGS, TIGERBEETLE, ratios
 from cluster.bench.peers import PeerError
-from cluster.bench.tigerbeetle import peer, replicas
-from cluster.bench.tigerbeetle.load import SESSIONS_MAX, RequestBatcher, packed
-from cluster.bench.tigerbeetle.session import EVENTS_MAX, NativeSession
+from cluster.bench.tigerbeetle import EVENTS_MAX, SESSIONS_MAX, NativeSession, RequestBatcher, packed
 from cluster.bench.workloads import Workload
 from cluster.cli import main
 from kibubu_client.records import TRANSFER
@@ -83,16 +82,16 @@ def test_a_wrong_binary_is_refused_before_anything_starts(tmp_path: Path, versio
 def test_a_binary_that_is_missing_no_program_or_mute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "cannot be run: No such file" in bench(tmp_path, "--peer", f"tigerbeetle={tmp_path / 'absent'}")[1]
     assert "cannot be run: Permission denied" in bench(tmp_path, "--peer", f"tigerbeetle={tmp_path}")[1]
-    assert replicas.release_of(binary(tmp_path)) == CLIENT
-    monkeypatch.setattr(replicas, "VERSION_WAIT_S", 0.05)
+    assert tigerbeetle.release_of(binary(tmp_path)) == CLIENT
+    monkeypatch.setattr(tigerbeetle, "VERSION_WAIT_S", 0.05)
     with pytest.raises(PeerError, match=r"version: did not end within 0\.05 s"):
-        replicas.release_of(binary(tmp_path, version="import time; time.sleep(120)"))
+        tigerbeetle.release_of(binary(tmp_path, version="import time; time.sleep(120)"))
 
 
 def test_three_replicas_are_formatted_started_watched_and_stopped(tmp_path: Path) -> None:
     folder = tmp_path / "peer"
-    with replicas.running_replicas(binary(tmp_path), folder) as started:
-        running = peer.TigerBeetle(CLIENT, started, peer.PeerLedger(StandIn, 2))
+    with tigerbeetle.running_replicas(binary(tmp_path), folder) as started:
+        running = tigerbeetle.TigerBeetle(CLIENT, started, tigerbeetle.PeerLedger(StandIn, 2))
         watched = running.watched()
         assert [role for role, _ in watched] == ["leader", "followers", "followers"]
         assert os.getsid(0) not in [os.getsid(process.pid) for _, process in watched]
@@ -120,16 +119,22 @@ def test_three_replicas_are_formatted_started_watched_and_stopped(tmp_path: Path
 def test_replicas_that_fail_are_told_in_their_own_words(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, commands: dict[str, str], listen_s: float, told: str
 ) -> None:
-    monkeypatch.setattr(replicas, "LISTEN_WAIT_S", listen_s)
-    with pytest.raises(PeerError, match=told), replicas.running_replicas(binary(tmp_path, **commands), tmp_path / "p"):
+    monkeypatch.setattr(tigerbeetle, "LISTEN_WAIT_S", listen_s)
+    with (
+        pytest.raises(PeerError, match=told),
+        tigerbeetle.running_replicas(binary(tmp_path, **commands), tmp_path / "p"),
+    ):
         pass
     assert not (tmp_path / "p").exists()
 
 
 @pytest.mark.usefixtures("needs_client")
 def test_replicas_that_never_answer_end_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peer, "ANSWER_WAIT_S", 0.1)
-    with pytest.raises(PeerError, match="not answered"), peer.running(binary(tmp_path), CLIENT, tmp_path / "p", 2):
+    monkeypatch.setattr(tigerbeetle, "ANSWER_WAIT_S", 0.1)
+    with (
+        pytest.raises(PeerError, match="not answered"),
+        tigerbeetle.running_tigerbeetle(binary(tmp_path), CLIENT, tmp_path / "p", 2),
+    ):
         pass
 
 
@@ -154,9 +159,9 @@ def test_the_peer_gets_the_same_transfers() -> None:
     ]
 
 
-def opened(accounts: int = 5) -> tuple[StandIn, peer.PeerLedger]:
+def opened(accounts: int = 5) -> tuple[StandIn, tigerbeetle.PeerLedger]:
     ledger = StandIn()
-    books = peer.PeerLedger(lambda: ledger, accounts)
+    books = tigerbeetle.PeerLedger(lambda: ledger, accounts)
     books.open()
     return ledger, books
 
@@ -178,7 +183,7 @@ def test_calls_of_one_turn_are_joined_as_far_as_a_request_holds_them() -> None:
     assert ledger.requests[1:] == [EVENTS_MAX, 1, 3]
 
 
-async def _work(books: peer.PeerLedger, batch: int, clients: int) -> int:
+async def _work(books: tigerbeetle.PeerLedger, batch: int, clients: int) -> int:
     load = books.load(Workload("transfers", batch, clients))
     assert "session" in await load.take_quickest_way(0.005)
     return (await load.run(0.02)).done
@@ -214,7 +219,7 @@ def test_a_refusal_is_never_counted_as_done(batch: int) -> None:
 )
 def test_sessions(clients: int, sessions: int) -> None:
     made: list[None] = []
-    peer.PeerLedger(partial(made.append, None), 2).load(Workload("transfers", 1, clients))
+    tigerbeetle.PeerLedger(partial(made.append, None), 2).load(Workload("transfers", 1, clients))
     assert len(made) == sessions
 
 

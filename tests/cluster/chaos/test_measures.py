@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from cluster.chaos.checker import NEVER_NS, OPERATION, Outcome
-from cluster.chaos.events import Event
-from cluster.chaos.measures import (
+from cluster.chaos.history import Event
+from cluster.chaos.report import (
     Distribution,
     MemoryFigures,
     acknowledgement_times,

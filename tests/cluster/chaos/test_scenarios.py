@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos import requirements, scenarios
+from cluster.chaos import scenarios
 from cluster.chaos.cluster_under_test import NotRecoveredError
 from cluster.chaos.faults.kinds import FAULTS, Fault
 from cluster.chaos.scenarios import TOUR, FaultPlan, chosen, inject_faults
@@ -32,7 +32,7 @@ def test_every_fault_says_what_it_does_and_the_mix_has_no_canary() -> None:
 
 
 def test_the_tour_has_every_need() -> None:
-    assert {need for name in TOUR for need in FAULTS[name].needs} == set(requirements._PROBES) - {"platform"}
+    assert {need for name in TOUR for need in FAULTS[name].needs} == set(scenarios._PROBES) - {"platform"}
 
 
 def test_what_the_machine_forbids_is_skipped_with_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,8 +6,7 @@ import pytest
 
 from cluster.chaos.run import run_chaos
 from cluster.chaos.scenarios import SOAK, FaultPlan, chosen
-from cluster.chaos.soak.resources import MEMORY, OPEN_FILES, UNUSED_SPACE
-from cluster.chaos.soak.scenario import SERVICES
+from cluster.chaos.soak.scenario import MEMORY, OPEN_FILES, SERVICES, UNUSED_SPACE
 from cluster.chaos.soak.traffic import STANDING_PAYERS
 from cluster.chaos.testbed import open_testbed
 from kibubu_shared.admin.layout import Layout

@@ -7,7 +7,7 @@ import pytest
 from cluster.chaos.checker.payment_evidence import PaymentEvent, State
 from cluster.chaos.soak import evidence
 from cluster.chaos.soak.evidence import Payout, UtilityBill
-from cluster.chaos.soak.resources import MEMORY, OPEN_FILES, UNUSED_SPACE, check_restarts, level_of
+from cluster.chaos.soak.scenario import MEMORY, OPEN_FILES, UNUSED_SPACE, check_restarts, level_of
 
 PAYER, PAYEE, AMOUNT, FEE = 1, 2, 1_000, 50
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from cluster.chaos.state_comparison import Comparison
+from cluster.chaos.observe import StateComparison
 from kibubu_shared.admin.layout import Layout
 
 
 def test_another_state_at_a_shared_position_is_a_problem() -> None:
-    comparison = Comparison(Layout(Path("nowhere"), 1_024), None)  # type: ignore[arg-type]  # nobody is asked
+    comparison = StateComparison(Layout(Path("nowhere"), 1_024), None)  # type: ignore[arg-type]  # nobody is asked
     comparison.note("n1", 1_000, b"a")
     comparison.note("n1", 1_000, b"a")
     assert comparison.positions == 0  # one node says nothing about the others

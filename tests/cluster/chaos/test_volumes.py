@@ -6,8 +6,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from cluster.chaos.requirements import forbidden
-from cluster.chaos.volumes import open_volume
+from cluster.chaos.scenarios import forbidden
+from cluster.chaos.testbed import open_volume
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ URL = "https://shop.example/paid"
 
 
 async def test_an_operator_helps_a_business_whose_address_was_gone(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.outputs.callbacks.history.LIST_WALK_MAX", 1)
+    monkeypatch.setattr("node.outputs.callbacks.servicer.LIST_WALK_MAX", 1)
     await api.app.process_shutdown()
     edge = api.client("api")
     assert await run("callback list duka") == "no deliveries\n"

@@ -39,7 +39,7 @@ def play(monkeypatch: pytest.MonkeyPatch, breaks_at: str = "") -> list[tuple[str
         (into / "books").write_text("restored")
         return f"{into.name}: the ledger\nAt n2, n3: restore FOLDER --generation {GENERATION}"
 
-    monkeypatch.setattr("cluster.commands.backup._node_backup", node_backup)
+    monkeypatch.setattr("cluster.commands.backups._node_backup", node_backup)
     return calls
 
 

@@ -14,7 +14,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from cluster.cli import main
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.payments import PaymentsServicer
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_command_tree import error_of

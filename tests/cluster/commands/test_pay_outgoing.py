@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1.rails_pb2 import QuoteOutgoingPaymentResponse
 
 from cluster.cli import main
-from node.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
+from node.products.rails.records.destinations import BANK_ACCOUNT, BankAccount
 from tests.cluster.scripted import answer_commands
 from tests.service.one_node import PIN
 from tests.service.products.rails.hub_caller import HubCaller, hub_caller

@@ -9,10 +9,10 @@ from click.testing import CliRunner
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from cluster.cli import main
-from cluster.operations import jobs
+from cluster.operations import documents
 from kibubu_client.country_clock import HOME
-from node.products.rails import staff_servicer
-from node.products.rails.incoming import IncomingPayments
+from node.products.rails.jobs.crediting import IncomingPayments
+from node.products.rails.servicer import staff
 from node.service.supervision import Jobs
 from tests.cluster.scripted import answer_commands
 from tests.service.products.rails.exchange import FUNDS_MINOR
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits fo
 
 @pytest.fixture
 def caller(tmp_path, monkeypatch):
-    monkeypatch.setattr(staff_servicer, "BATCH_MAX", 1)  # Every list has several pages.
+    monkeypatch.setattr(staff, "BATCH_MAX", 1)  # Every list has several pages.
     with hub_caller(tmp_path) as caller:
         answer_commands(monkeypatch, caller)
         yield caller
@@ -67,7 +67,7 @@ def test_pending_payments_are_listed_shown_resolved_and_reported(caller):
 
 
 def test_payments_are_cancelled_resolved_in_bulk_and_given_tokens(caller, monkeypatch):
-    monkeypatch.setattr(staff_servicer, "BATCH_MAX", 2)
+    monkeypatch.setattr(staff, "BATCH_MAX", 2)
     hub, why = caller.hub, ("--evidence", "Line 7")
     unsent, *sent = (caller.run(hub.leader.pay(n, **BILL, amount_minor=10_000 * n)).receipt for n in (1, 2, 3))
     assert "has KES 100.00" in rails("cancel", unsent, *why)
@@ -112,7 +112,7 @@ def test_recovery_leaves_alone_what_the_restore_did_not_cause(caller, tmp_path):
     caller.run(hub.buy(1, **BANK))
     caller.run(hub.claims())
     caller.run(hub.report(1, pb.OUTCOME_FAILED, partner="hub", provider_reference="A"))
-    jobs.change(caller, "partner-payments", is_paused=True)
+    documents.set_job_paused(caller, "partner-payments", is_paused=True)
     restored(hub.node)
     words = "recover", "--yes", "--statement", "silent=none", "--statement", f"hub={file}"
     file.write_text("date,reference,amount\n2026-01-31,A,7.00\n")

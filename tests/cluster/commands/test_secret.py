@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.commands.pay import pay
-from cluster.commands.secret import SECRET
+from cluster.commands.shared_options import SECRET
 
 TOLD = """
 import sys

@@ -13,13 +13,13 @@ from prometheus_client import CollectorRegistry
 
 from cluster.cli import main
 from cluster.commands import shared_options
+from kibubu_shared.admin import batches
 from kibubu_shared.admin.access.certificates import TlsPaths
-from kibubu_shared.admin.bulk import submission
 from kibubu_shared.admin.calls import Caller
 from node.service.rpc.auth import RoleChecks
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.tariffs import TariffsInForce
 from node.servicers.config import ConfigServicer
 from node.storage.tariff_files import load_tariffs
@@ -92,7 +92,7 @@ async def test_the_same_file_saved_another_way_pays_nobody_twice(books: Books, t
     books.now_ns += 2 * DAY_NS
     await submit(saved(tmp_path, HEAD + "254712000002,600.00,NO?L", "utf-16"), "b")
     said = await kibubu("bulk", "approve", "b", "--as", "baraka", "--refuse-repeats", fails=True)
-    monkeypatch.setattr("cluster.operations.document_preview.is_interactive", lambda: True)
+    monkeypatch.setattr("cluster.operations.documents.is_interactive", lambda: True)
     assert "paid twice" in await kibubu("bulk", "approve", "b", "--as", "baraka", "--yes", fails=True)
     assert "row 1, KES 600.00 to 254712000002: batch a pays this person already, in row 2" in said
     assert got(books) == [500, 600, 0]
@@ -136,7 +136,7 @@ async def test_a_refused_row_and_its_correction_are_paid_once(books: Books, tmp_
 
 
 async def test_what_the_approver_sees(books: Books, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(submission, "PAGE_ROWS_MAX", 2)
+    monkeypatch.setattr(batches, "SUBMITTED_PAGE_ROWS_MAX", 2)
     await pay(saved(tmp_path, HEAD + "0712000001,500,\n0712000002,600,"), "oct")
     books.now_ns += 31 * DAY_NS
     await pay(saved(tmp_path, HEAD + "0712000001,50,advance"), "advance")
@@ -153,7 +153,7 @@ async def test_what_the_approver_sees(books: Books, tmp_path: Path, monkeypatch:
     ):  # fmt: skip
         assert text in said
     assert "Wanjiku,500.00,0.00,no longer paid" in (tmp_path / "all.csv").read_text("utf-8")
-    monkeypatch.setattr("cluster.operations.document_preview.is_interactive", lambda: True)
+    monkeypatch.setattr("cluster.operations.documents.is_interactive", lambda: True)
     assert "approve KES 6,140.00 [y/N]" in await kibubu("bulk", "approve", "nov", "--as", "baraka", fails=True)
     assert got(books) == [550, 600, 0]
 

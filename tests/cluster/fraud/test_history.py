@@ -18,11 +18,11 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
 from cluster.fraud import models
 from cluster.fraud.history import ClusterLog
-from cluster.operations import fraud_mode, labels
+from cluster.operations import documents, labels
 from cluster.setup import demo
 from fraud.config import load_config
-from fraud.ledger.labelling import FRAUDS_MIN
 from fraud.ledger.replay import PAID, Replay
+from fraud.ledger.store import FRAUDS_MIN
 from fraud.model import FIRST, SHIPPED, load_model
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.ids import new_id
@@ -100,7 +100,7 @@ def as_if_own(folder: Path) -> Path:
 def _watching(cluster: Layout, operator: Caller) -> Iterator[None]:
     assert "the model only observes" in fraud(cluster, "mode", "watch").output
     yield
-    fraud_mode.change(operator, fraud_mode.DECIDE, "test")
+    documents.change_fraud_mode(operator, documents.DECIDE, "test")
 
 
 @pytest.mark.usefixtures("_watching")

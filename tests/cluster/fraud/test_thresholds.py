@@ -9,7 +9,7 @@ import pytest
 from kibubu.config.v1 import config_pb2
 from kibubu.fraud.v1 import fraud_pb2
 
-from cluster.fraud import thresholds
+from cluster.fraud import models
 from kibubu_shared.admin.vocabulary import COMMAND_OK
 from node.service.fraud.thresholds import thresholds_from
 
@@ -25,5 +25,5 @@ def test_the_first_document_keeps_the_costs_of_the_model_in_use(costs: Any, aler
         return config_pb2.PutDocumentResponse(status=COMMAND_OK)
 
     caller: Any = SimpleNamespace(leader=leader, one=lambda *_, **__: fraud_pb2.GetModelResponse(costs=costs))
-    thresholds.change(caller, ["two_person_above_minor=5"], "amina", ["sidecar"])
+    models.change_thresholds(caller, ["two_person_above_minor=5"], "amina", ["sidecar"])
     assert [(one.two_person_above_minor, one.costs.alert_from) for one in written] == [(5, alert_from)]

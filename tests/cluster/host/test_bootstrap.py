@@ -15,13 +15,13 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from cluster.host.bootstrap import begin
 from cluster.host.plan_state import RECORD
 from cluster.host.services import HostError
-from cluster.operations import fraud_mode
+from cluster.operations import documents
 from cluster.operations.accounts import find_account
 from kibubu_client.errors import KibubuError, NotAppliedError
 from kibubu_shared.admin.access.certificates import ensure_certificates
 from kibubu_shared.admin.calls import Caller, operator_tls
 from kibubu_shared.admin.layout import OPERATOR, Layout
-from kibubu_shared.admin.nodes.diagnosis import node_problems
+from kibubu_shared.admin.nodes.health import node_problems
 from kibubu_shared.admin.remote_layout import RemoteLayout
 from node.service.approvals.maker_checker_rules import parse_setting
 from node.service.rpc.errors import InvalidRequestError
@@ -97,7 +97,7 @@ def test_a_beginning_that_broke_off_goes_on(nodes: Nodes, interrupted_at: str, v
     nodes.begin()
     assert nodes.voters() == IDS
     assert find_account(nodes, "system:UGX/fees").ledger == 800
-    assert fraud_mode.read(nodes) == fraud_mode.WATCH
+    assert documents.read_fraud_mode(nodes) == documents.WATCH
     wanted = config_pb2.GetDocumentRequest(kind="two_persons", key="all")
     rules = nodes.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, wanted).document
     assert parse_setting(rules.body).transfers == {"issue", "other"}

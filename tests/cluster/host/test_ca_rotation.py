@@ -15,17 +15,17 @@ from prometheus_client import CollectorRegistry, generate_latest
 from cluster.cli import main
 from cluster.host import generation, installing
 from cluster.host.bundle import unpack
+from cluster.host.certificate_signing import read_certificates
 from cluster.host.plan import read_plan
-from cluster.host.signing_requests import read_certificates
-from cluster.operations.revoked_certificates import revocation_cutoff
+from cluster.operations.credentials import revocation_cutoff
 from kibubu_client.tls_source import TlsFiles, TlsSource
 from kibubu_shared.admin.access import certificate_authority, certificates, console_users
 from kibubu_shared.admin.access.certificates import TlsPaths, ensure_certificates, issue_with_password, tls_paths
 from kibubu_shared.process.certificates import note_certificate
 from kibubu_shared.process.reloading import Reloader
 from node.service.config import load_config
+from node.service.settings.key_checks import KeyFile, PinKeyCheck
 from node.service.settings.key_files import hsm_of, note_master_key, read_master_keys
-from node.service.settings.pin_key import KeyFile, PinKeyCheck
 from tests.service.one_node import OneNode
 from tests.service.settings.test_key_ring import bring_into_force
 
@@ -86,8 +86,8 @@ class Site:
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     made = Site(tmp_path)
-    monkeypatch.setattr("cluster.host.keys_in_use.metrics_at", made.metrics_at)
-    monkeypatch.setattr("cluster.operations.revoked_certificates.revocations", lambda caller: made.withdrawn)
+    monkeypatch.setattr("cluster.host.keys.metrics_at", made.metrics_at)
+    monkeypatch.setattr("cluster.operations.credentials.revocations", lambda caller: made.withdrawn)
     yield made
     made.ledger.store.close()
 

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.host import machine, releases
+from cluster.host import checking, releases
 from cluster.host.bundle import Manifest
-from cluster.host.findings import OK, PROBLEM, WARNING
+from cluster.host.checking import OK, PROBLEM, WARNING
 from cluster.host.services import NODE
 from kibubu_shared.admin.layout import free_port_base
 from tests.cluster.host.plans import PLAN, install, made, run
@@ -35,7 +35,7 @@ def release(root: Path, version: str, script: str) -> None:
 def test_a_good_host_passes_and_each_fault_comes_with_its_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(machine, "metrics_at", lambda address: None)
+    monkeypatch.setattr(checking, "metrics_at", lambda address: None)
     port, root = free_port_base(), tmp_path / "front"
     text = PLAN + f'edge.listen = {{http = "127.0.7.4:{port}", metrics = "127.0.7.4:{port + 1}"}}\n'
     install(made(tmp_path / "plan", text), "front", root)
@@ -58,11 +58,11 @@ def test_a_good_host_passes_and_each_fault_comes_with_its_remedy(
 
 
 def test_the_limits_of_a_disk(tmp_path: Path) -> None:
-    times_ms = (machine.SYNC_MS_GOOD, machine.SYNC_MS_GOOD + 1, machine.SYNC_MS_MAX, machine.SYNC_MS_MAX + 1)
-    assert [machine.of_sync(tmp_path, one).level for one in times_ms] == [OK, WARNING, WARNING, PROBLEM]
-    sizes = (machine.ROOM_BYTES_GOOD, machine.ROOM_BYTES_GOOD - 1, 1 << 20, (1 << 20) - 1)
-    assert [machine.of_room(tmp_path, one, 1).level for one in sizes] == [OK, WARNING, WARNING, PROBLEM]
-    assert machine.disk(tmp_path, 1 << 40)[0].level == PROBLEM
+    times_ms = (checking.SYNC_MS_GOOD, checking.SYNC_MS_GOOD + 1, checking.SYNC_MS_MAX, checking.SYNC_MS_MAX + 1)
+    assert [checking.check_sync(tmp_path, one).level for one in times_ms] == [OK, WARNING, WARNING, PROBLEM]
+    sizes = (checking.ROOM_BYTES_GOOD, checking.ROOM_BYTES_GOOD - 1, 1 << 20, (1 << 20) - 1)
+    assert [checking.check_room(tmp_path, one, 1).level for one in sizes] == [OK, WARNING, WARNING, PROBLEM]
+    assert checking.check_disk(tmp_path, 1 << 40)[0].level == PROBLEM
     assert not list(tmp_path.iterdir())
 
 
@@ -71,10 +71,10 @@ def test_the_limits_of_a_disk(tmp_path: Path) -> None:
     [(True, 0, OK), (False, 0, WARNING), (True, 90, PROBLEM), (True, -90, PROBLEM)],
 )
 def test_clocks(monkeypatch: pytest.MonkeyPatch, is_synchronised: bool, ahead_s: int, level: str) -> None:
-    monkeypatch.setattr(machine, "is_synchronised", lambda: is_synchronised)
-    monkeypatch.setattr(machine, "metrics_at", lambda address: ("", formatdate(time.time() + ahead_s, usegmt=True)))
-    assert [finding.level for finding in machine.clock(MANIFEST)] == [level]
-    assert "made the bundle" in str(machine.clock(replace(MANIFEST, create_time_ns=time.time_ns() + 90 * 10**9)))
+    monkeypatch.setattr(checking, "is_synchronised", lambda: is_synchronised)
+    monkeypatch.setattr(checking, "metrics_at", lambda address: ("", formatdate(time.time() + ahead_s, usegmt=True)))
+    assert [finding.level for finding in checking.check_clock(MANIFEST)] == [level]
+    assert "made the bundle" in str(checking.check_clock(replace(MANIFEST, create_time_ns=time.time_ns() + 90 * 10**9)))
 
 
 @pytest.mark.parametrize(("address", "level"), [("192.0.2.1", OK), ("127.0.1.1", PROBLEM), ("", PROBLEM)])
@@ -85,7 +85,7 @@ def test_names(monkeypatch: pytest.MonkeyPatch, address: str, level: str) -> Non
         return [(0, 0, 0, "", (address, 0))]
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
-    assert [finding.level for finding in machine.names(MANIFEST)] == [level]
+    assert [finding.level for finding in checking.check_names(MANIFEST)] == [level]
 
 
 def test_the_link_moves_only_to_a_release_that_can_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -124,5 +124,5 @@ def test_a_port_may_be_held_by_its_own_service(tmp_path: Path) -> None:
     with Popen([sys.executable, "-m", "listener"], cwd=tmp_path, stdin=PIPE, stdout=PIPE) as process:
         assert process.stdout is not None
         address = f"127.0.0.1:{int(process.stdout.readline())}"
-        assert not machine.port(dataclasses.replace(NODE, module="listener"), address)
-        assert machine.port(NODE, address)
+        assert not checking.check_port(dataclasses.replace(NODE, module="listener"), address)
+        assert checking.check_port(NODE, address)

@@ -8,8 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.host.bundle import Bundle, digests_of, pack, unpack
-from cluster.host.models import offer
-from cluster.host.plan_state import read_record, write_record
+from cluster.host.plan_state import offer_model, read_record, write_record
 from cluster.host.services import under
 from kibubu_shared.admin.layout import PROJECT_ROOT
 from tests.cluster.host.plans import PLAN, install, made, run, state_of, written
@@ -63,7 +62,7 @@ def test_a_host_that_was_set_up_by_hand_is_taken_over_only_with_its_own_keys(tmp
 
 def test_an_offered_model_arrives_where_the_sidecar_is_told_to_look(tmp_path: Path) -> None:
     plan, model = made(tmp_path / "plan"), PROJECT_ROOT / "fraud/first_model"
-    on_host = under(tmp_path / "a", offer(plan.parent, model))
+    on_host = under(tmp_path / "a", offer_model(plan.parent, model))
     install(made(plan.parent), "a", tmp_path / "a")
     assert (on_host / "model.cbm").read_bytes() == (model / "model.cbm").read_bytes()
     assert on_host.name not in (on_host.parents[1] / "config.toml").read_text()

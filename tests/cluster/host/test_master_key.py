@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cluster.host import checking, generation, machine
-from cluster.host.findings import OK, PROBLEM, WARNING
+from cluster.host import checking, generation
+from cluster.host.checking import OK, PROBLEM, WARNING
 from cluster.host.keys import rotate_master_key
 from cluster.host.plan import Plan
 from cluster.host.plan_state import read_record, write_record
 from cluster.host.services import HostError
 from kibubu_shared.admin.access.certificates import write_secret
-from kibubu_shared.process.master_key_file import master_keys_in
+from kibubu_shared.process.key_formats import master_keys_in
 from tests.cluster.host.plans import PLAN, install, made, run, state_of
 from tests.cluster.host.test_ca_rotation import HOSTS, Site
 
@@ -32,7 +32,7 @@ def forget_master_key(plan: Plan) -> None:
 def upgraded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     """A cluster that an earlier release created."""
     site = Site(tmp_path)
-    monkeypatch.setattr("cluster.host.keys_in_use.metrics_at", site.metrics_at)
+    monkeypatch.setattr("cluster.host.keys.metrics_at", site.metrics_at)
     forget_master_key(site.plan)
     for host in HOSTS:
         shutil.rmtree(tmp_path / host)
@@ -127,8 +127,8 @@ def test_host_check_reports_the_master_key(upgraded: Site, monkeypatch: pytest.M
         (found,) = (one for one in checking.check(upgraded.folder / "n1") if one.topic == "keys")
         return found.level
 
-    for name in ("clock", "names", "port"):
-        monkeypatch.setattr(machine, name, lambda *_: [])
+    for name in ("check_clock", "check_names", "check_port"):
+        monkeypatch.setattr(checking, name, lambda *_: [])
     assert level() == WARNING
     upgraded.run("master-key")
     upgraded.install("n1")

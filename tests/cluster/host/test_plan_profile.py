@@ -20,7 +20,7 @@ groups."my shop" = { title = { fr = "Payer", en = "Pay" }, items = ["pay_till", 
 
 @pytest.fixture
 def profile(tmp_path, monkeypatch):
-    monkeypatch.setattr("cluster.profile.checking._document_errors", lambda *_: {})  # It starts a slow process.
+    monkeypatch.setattr("cluster.profile.files._document_errors", lambda *_: {})  # It starts a slow process.
     run("init", path := tmp_path / "acme.toml", "--country=SN", "--brand=Acme", "--service-code=*165#")
     return path
 

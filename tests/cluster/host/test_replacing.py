@@ -9,14 +9,14 @@ import pytest
 from cryptography import x509
 from kibubu.admin.v1.admin_pb2 import GetStatusResponse
 
-from cluster.host import replacing
+from cluster.host import bootstrap
 from tests.cluster.host.plans import PLAN, made, run
 from tests.cluster.one_node import served
 
 
 def test_only_a_lost_host_s_certificates_are_withdrawn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     statuses = {"127.0.7.3:7111": GetStatusResponse()}
-    monkeypatch.setattr(replacing, "node_status", lambda caller, address: statuses.get(address))
+    monkeypatch.setattr(bootstrap, "node_status", lambda caller, address: statuses.get(address))
     with served(tmp_path) as (local, _):
         port = f'[hosts.a.settings.node]\nlisten.api = "{local.api_address("n1")}"'
         plan, cert = made(local.home, PLAN.replace("127.0.7.1", "127.0.0.1") + port), local.certificates / "node-b.crt"

@@ -11,12 +11,12 @@ import pytest
 import tomli_w
 from kibubu.config.v1 import config_pb2
 
-from cluster.host import service_checks
-from cluster.host.service_checks import ServiceChecks
+from cluster.host import doctor
+from cluster.host.doctor import ServiceChecks
+from cluster.profile.files import new_profile
 from cluster.profile.reading import profile_of
-from cluster.profile.samples import new_profile
-from cluster.setup import system_accounts
-from cluster.setup.first_accounts import FirstAccount, create_accounts
+from cluster.setup import initial_data
+from cluster.setup.initial_data import FirstAccount, create_accounts
 from kibubu_client.operator import operator_of
 from kibubu_shared.admin.access.certificates import ensure_certificates
 from kibubu_shared.admin.calls import Caller, ask_leader, operator_tls
@@ -72,7 +72,7 @@ def test_each_missing_step_is_named_until_it_is_taken(service, monkeypatch):
         service.put("protection", PROFILE.documents["protection"] | {"effective": datetime(year, 1, 1, tzinfo=UTC)})
     service.expect(*at_first)
     service.put("tiers", PROFILE.documents["tiers"])
-    system_accounts.seed_currency(service.caller, "GHS")
+    initial_data.seed_currency(service.caller, "GHS")
     service.put("customers", {"currency": "GHS", "tier_by_id": {"passport": 1}})
     service.expect("warning a customer whom staff register without a tier", no_agent, no_tariff)
     create_accounts(
@@ -111,7 +111,7 @@ def test_each_missing_step_is_named_until_it_is_taken(service, monkeypatch):
     create_accounts(service.caller, [FirstAccount("T", "system", "GHS/partner-telco", AccountKind.AIRTIME, ledger=936)])
     service.put("rails", dated | {"partners": {"telco": {}}, "airtime": {"233": "telco"}})
     service.put("rates", {"rate": "10", "age_s_max": 3_600}, "GHS/KES")
-    monkeypatch.setattr(service_checks, "time", clock := Mock(wraps=time))
+    monkeypatch.setattr(doctor, "time", clock := Mock(wraps=time))
     clock.time.return_value = START_NS / 1e9 + 3_599
     service.expect(profile=more)
     clock.time.return_value += 2

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from cluster.host.service_files import system_files
 from cluster.host.services import PROGRAM, SERVICES, UNITS, under
-from cluster.host.units import system_files
 from node.consensus.engine import EXIT_FATAL
 from tests.cluster.host.plans import PLAN, install, made
 

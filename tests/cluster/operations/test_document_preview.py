@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.cli import main
-from cluster.operations import document_preview
+from cluster.operations import documents
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.cluster import command
 from tests.cluster.one_node import served
@@ -37,7 +37,7 @@ def run(tmp_path: Path) -> Iterator[Run]:
 
 
 def test_a_person_is_shown_what_changes_and_asked(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(document_preview, "is_interactive", lambda: True)
+    monkeypatch.setattr(documents, "is_interactive", lambda: True)
     shown = "KES/2027-01-01 changes from 2027-01-01 on:\n  send_money 101-500: 7.00 -> 8.00\n"
     code, said = run(NEXT, "tariff", "load", "FILE", answer="n\n")
     assert (code, said.startswith(shown), "in force" in said) == (1, True, False)
@@ -66,7 +66,7 @@ def test_a_script_goes_on_as_ever_but_for_what_looks_like_a_slip(run: Run) -> No
 
 
 def test_a_leader_of_an_older_release_is_asked_nothing_new(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.operations.document_preview.config_pb2_grpc.ConfigServiceStub", _Older)
+    monkeypatch.setattr("cluster.operations.documents.config_pb2_grpc.ConfigServiceStub", _Older)
     code, said = run('rate = "28.45"', "document", "put", "rates", "FILE", "--key", "KES/UGX", "--yes")
     assert (code, "cannot preview the changes" in said, "version 1 is in force" in said) == (0, True, True)
 

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.operations import grafana, lifecycle
+from cluster.operations import lifecycle
+from cluster.setup import grafana
 from cluster.setup.grafana import DASHBOARD
 from kibubu_shared.admin.layout import GRAFANA, PROMETHEUS, Layout, free_port_base
 from kibubu_shared.admin.nodes import processes

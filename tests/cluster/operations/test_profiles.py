@@ -11,9 +11,9 @@ import pytest
 from kibubu.config.v1 import config_pb2
 
 from cluster.operations import profiles
+from cluster.profile.files import new_profile
 from cluster.profile.reading import ProfileError, profile_of
-from cluster.profile.samples import new_profile
-from cluster.setup.first_documents import has_document
+from cluster.setup.initial_data import has_document
 from kibubu_client.operator import operator_of
 from kibubu_shared.admin.calls import ask_leader
 from kibubu_shared.admin.ids import new_id

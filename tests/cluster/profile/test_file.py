@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import tomli_w
 
-from cluster.profile import checking
-from cluster.profile.local import choose_profile, profile_of_home
+from cluster.profile import files
+from cluster.profile.files import choose_profile, profile_of_home
 from cluster.profile.reading import read_profile
 from cluster.setup.config_files import prepare
 from kibubu_shared.admin.layout import Layout
@@ -27,9 +27,9 @@ FILE = Path("profile.toml")
 @pytest.fixture
 def layout(tmp_path, monkeypatch):
     def in_this_process(profile, _say):
-        return errors_in(checking.document_bodies(profile))
+        return errors_in(files.document_bodies(profile))
 
-    monkeypatch.setattr(checking, "_document_errors", in_this_process)
+    monkeypatch.setattr(files, "_document_errors", in_this_process)
     monkeypatch.chdir(tmp_path)
     return Layout(home=tmp_path / "home", port_base=23_000)
 
@@ -129,7 +129,7 @@ def test_disabled_product_is_removed_from_the_taxes_that_list_it(layout, kinds, 
     text = FILE.read_text().replace('kinds = ["send_money"]', f"kinds = [{kinds}]")
     FILE.write_text(text.replace(', "bulk_payments"]', "]"))
     assert "no mistake found" in kibubu(layout, "profile", "check")
-    sent = tomllib.loads(checking.document_bodies(read_profile(FILE))["tariff/sent"])
+    sent = tomllib.loads(files.document_bodies(read_profile(FILE))["tariff/sent"])
     assert [tax.get("kinds") for tax in sent["taxes"]] == taxed
 
 
@@ -138,7 +138,7 @@ def test_tariff_stays_valid_when_its_only_tax_is_removed(layout):
     profile = replace(read_profile(FILE), products=())
     tariff = profile.documents["tariff"]
     tariff["taxes"] = [tariff["taxes"][1] | {"kinds": ["bulk_payout"]}]
-    assert errors_in(checking.document_bodies(profile)) == {}
+    assert errors_in(files.document_bodies(profile)) == {}
 
 
 def test_tariff_is_also_checked_as_it_is_sent(layout):
@@ -148,7 +148,7 @@ def test_tariff_is_also_checked_as_it_is_sent(layout):
     for name in [name for name, one in tariff.items() if isinstance(one, dict) and name != "bulk_payout"]:
         del tariff[name]
     del tariff["taxes"][1]
-    assert "has no table" in errors_in(checking.document_bodies(profile))["tariff"]
+    assert "has no table" in errors_in(files.document_bodies(profile))["tariff"]
 
 
 def test_check_warns_of_commissions_above_the_fees(tmp_path):

@@ -12,9 +12,8 @@ import pytest
 from pypdf import PdfReader
 
 from cluster.operations import lifecycle
-from cluster.profile.local import profile_of_home
-from cluster.setup.demo import AGENTS, CUSTOMERS, DEMO_PIN
-from cluster.setup.localising import local_minor, local_phone, local_units
+from cluster.profile.files import profile_of_home
+from cluster.setup.demo import AGENTS, CUSTOMERS, DEMO_PIN, local_minor, local_phone, local_units
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import national
 from kibubu_shared.admin.calls import operator_caller

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 from kibubu.feed.v1 import feed_pb2
 
-from cluster.publishing.cloud_events import EventWriter
+from cluster.publishing.publisher import EventWriter
 from tests.console.index.watched import Watched
 from tests.service.every_kind.test_every_kind import ROWS
 

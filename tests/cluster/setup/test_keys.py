@@ -12,7 +12,7 @@ from cluster.setup.config_files import prepare
 from kibubu_shared.admin.access.certificate_authority import CertificateError
 from kibubu_shared.admin.access.certificates import write_secret
 from kibubu_shared.admin.layout import NODE_IDS, Layout
-from kibubu_shared.process.pin_key_file import fingerprint_of
+from kibubu_shared.process.key_formats import fingerprint_of
 from node import backup
 from tests.service.one_node import MASTER_KEY
 from tests.service.town import Town

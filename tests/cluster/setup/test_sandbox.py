@@ -12,8 +12,8 @@ from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
 
 from api_edge.config import load_config
 from cluster.operations.lifecycle import begin_ledger, begin_sandbox
-from cluster.setup import api_edge, config_files, sandbox
-from cluster.setup.first_accounts import FirstAccount, create_accounts
+from cluster.setup import config_files, edges, sandbox
+from cluster.setup.initial_data import FirstAccount, create_accounts
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import API, Layout
 from kibubu_shared.admin.vocabulary import AccountKind
@@ -21,7 +21,7 @@ from kibubu_shared.process.config import ConfigError
 from node.service.api_keys.keys import Keys
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.api_keys import KeysServicer
 from tests.cluster.setup.test_system_accounts import Served, everybody
 from tests.service.one_node import PIN_KEY
@@ -59,10 +59,10 @@ def test_the_edge_reads_what_is_written(tmp_path: Path) -> None:
     config_files.prepare(layout)
     file = layout.config_file(API)
     for wanted in (False, True):
-        assert [api_edge.prepare(layout, with_sandbox=wanted) for _ in range(2)] == [True, False]
+        assert [edges.prepare_api_edge(layout, with_sandbox=wanted) for _ in range(2)] == [True, False]
         settings = load_config(file).settings
         assert {settings.is_sandbox, settings.callbacks.allow_loopback, bool(settings.sandbox)} == {wanted}
-        assert (api_edge.has_sandbox(layout), len(api_edge.certified(layout))) == (wanted, 1 + wanted)
+        assert (edges.has_sandbox(layout), len(edges.api_edge_identities(layout))) == (wanted, 1 + wanted)
     file.write_text(file.read_text().replace("sandbox = true", ""))
     with pytest.raises(ConfigError, match="sandbox: needs development"):
         load_config(file)

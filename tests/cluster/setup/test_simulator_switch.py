@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.operations import lifecycle
-from cluster.setup import simulator
+from cluster.setup import edges
 from kibubu_shared.admin.layout import Layout
 
 
@@ -29,7 +29,7 @@ def test_provider_is_chosen_only_while_no_node_has_data(
     for node_id in nodes_with_data:
         layout.data_dir(node_id).mkdir(parents=True)
     if had_simulator:
-        simulator.switch_on(layout)
+        edges.switch_on_simulator(layout)
     monkeypatch.setattr(lifecycle, "prepare", Mock(side_effect=InterruptedError))  # before any process starts
     with pytest.raises(InterruptedError):
         lifecycle.up(layout, lambda _: None, empty=empty, with_simulator=True)

@@ -10,17 +10,17 @@ import pytest
 from kibubu.config.v1 import config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.operations import fraud_mode
+from cluster.operations import documents
 from cluster.operations.accounts import find_account
 from cluster.operations.lifecycle import begin_ledger
-from cluster.setup import demo, system_accounts
-from cluster.setup.first_accounts import FirstAccount, create_accounts
+from cluster.setup import demo, initial_data
+from cluster.setup.initial_data import FirstAccount, create_accounts
 from kibubu_shared.admin.access.certificates import TlsPaths
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.vocabulary import AccountKind
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.servicers.config import ConfigServicer
@@ -61,7 +61,7 @@ def everybody(caller: Caller) -> list[tuple[str, int]]:
 
 
 async def test_a_ledger_that_began_empty_stays_so(caller: Caller) -> None:
-    own = [(one.name, 0) for one in (*system_accounts.SYSTEM_ACCOUNTS, *system_accounts.LIQUIDITY)]
+    own = [(one.name, 0) for one in (*initial_data.SYSTEM_ACCOUNTS, *initial_data.LIQUIDITY)]
 
     def check() -> None:
         begin_ledger(caller, empty=True)
@@ -69,7 +69,7 @@ async def test_a_ledger_that_began_empty_stays_so(caller: Caller) -> None:
         create_accounts(caller, [FirstAccount("Zawadi", "msisdn", demo.CUSTOMERS[0].value, AccountKind.CUSTOMER)])
         begin_ledger(caller, empty=False)  # the demo's numbers may be real people's
         assert everybody(caller) == [*own, ("Zawadi", 0)]
-        assert fraud_mode.read(caller) == fraud_mode.WATCH
+        assert documents.read_fraud_mode(caller) == documents.WATCH
 
     await asyncio.to_thread(check)
 
@@ -79,7 +79,7 @@ async def test_a_demo_stays_one(caller: Caller) -> None:
         for empty in (False, False, True):
             begin_ledger(caller, empty=empty)
             assert demo.is_there(caller)
-            assert fraud_mode.read(caller) == fraud_mode.DECIDE
+            assert documents.read_fraud_mode(caller) == documents.DECIDE
             wanjiku = find_account(caller, demo.CUSTOMERS[0].value)
             assert (wanjiku.balance_minor, wanjiku.pin_is_set) == (demo.OPENING_MINOR, True)
 

@@ -13,20 +13,17 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 from yarl import URL
 
-from connectors.adapter import PartnerConfig
+from connectors.adapter import Listener, PartnerConfig
 from connectors.adapters.fspiop import Fspiop, FspiopTable
 from connectors.connector import Connector
 from connectors.fspiop import link, payee
 from connectors.fspiop.link import Inbound, LinkSettings
 from connectors.fspiop.messages import Message
-from connectors.inbound import inbound_app
+from connectors.listeners import inbound_app, serving
 from connectors.metrics import Metrics
 from connectors.partner import Partner
-from connectors.partner_tls import Listener
 from connectors.provider_http import Answer, NoAnswerError, ProviderHttp, Request
-from connectors.serving import serving
-from connectors.simulator.host import host_app
-from connectors.simulator.network import Reply
+from connectors.simulator.network import Reply, host_app
 from connectors.simulator.wallets import ABROAD, HOME, KIBUBU, SWITCH, Wallets
 from tests.connectors.fspiop.keys import key_of
 from tests.connectors.rig import LOOPBACK, Rig

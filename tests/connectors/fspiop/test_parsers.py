@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from connectors.fspiop import ilp, jws, messages
+from connectors.fspiop import link, messages
 from connectors.fspiop.link import Inbound
 from connectors.fspiop.messages import (
     AMOUNT_MINOR_MAX,
@@ -31,7 +31,7 @@ from tests.connectors.fspiop.test_receiving import ID, REQUEST
 
 AMOUNT = re.compile(r"(0|[1-9][0-9]{0,17})([.][0-9]{0,3}[1-9])?")  # the rule of the specification
 TERMS = Transaction(ID, ID, REQUEST.payee, REQUEST.payer, REQUEST.amount, REQUEST.transaction_type, time_text(0))
-PROTECTED = jws.Protected("RS256", "PUT", "/quotes/1", "a", "b", "Thu, 01 Jan 2026 00:00:00 GMT")
+PROTECTED = link.ProtectedHeader("RS256", "PUT", "/quotes/1", "a", "b", "Thu, 01 Jan 2026 00:00:00 GMT")
 EXAMPLES = [
     REQUEST,
     messages.PartyResult(REQUEST.payer),
@@ -92,31 +92,37 @@ def test_base64url_is_read_back_and_other_text_is_refused(content: bytes, text: 
 
 def test_the_condition_of_the_specifications_fulfilment() -> None:
     assert (
-        ilp.condition_of("mhPUT9ZAwd-BXLfeSd7-YPh46rBWRNBiTCSWjpku90s") == "fH9pAYDQbmoZLPbvv3CSW2RfjU4jvM4ApG_fqGnR7Xs"
+        messages.condition_of("mhPUT9ZAwd-BXLfeSd7-YPh46rBWRNBiTCSWjpku90s")
+        == "fH9pAYDQbmoZLPbvv3CSW2RfjU4jvM4ApG_fqGnR7Xs"
     )
 
 
 @given(st.integers(0, 2**64 - 1), st.text("g.a1", max_size=300), st.text(max_size=128))
 def test_a_packet_is_read_back_only_if_it_is_whole(amount_minor: int, address: str, note: str) -> None:
-    packet = ilp.pack(amount_minor, address, terms := replace(TERMS, note=note))
-    assert ilp.unpack(packet) == (amount_minor, terms)
-    assert ilp.unpack(packet[:-1]) is ilp.unpack(packet + b"\x00") is ilp.unpack(b"\x0c" + packet[1:]) is None
+    packet = messages.pack_ilp(amount_minor, address, terms := replace(TERMS, note=note))
+    assert messages.unpack_ilp(packet) == (amount_minor, terms)
+    assert (
+        messages.unpack_ilp(packet[:-1])
+        is messages.unpack_ilp(packet + b"\x00")
+        is messages.unpack_ilp(b"\x0c" + packet[1:])
+        is None
+    )
 
 
-@given(st.binary() | spliced(ilp.pack(1, "g.a", TERMS)))
+@given(st.binary() | spliced(messages.pack_ilp(1, "g.a", TERMS)))
 def test_any_bytes_are_refused_or_read_as_a_packet(content: bytes) -> None:
-    found = ilp.unpack(content)
-    assert found is None or ilp.unpack(ilp.pack(found[0], "", found[1])) == found
+    found = messages.unpack_ilp(content)
+    assert found is None or messages.unpack_ilp(messages.pack_ilp(found[0], "", found[1])) == found
 
 
 @given(st.data(), st.binary())
 def test_a_signature_covers_the_headers_and_every_byte_of_the_body(data: st.DataObject, body: bytes) -> None:
-    key, header = key_of("kibubu").public_key(), jws.sign(key_of("kibubu"), PROTECTED, body)
-    assert jws.verify(key, header, body) == PROTECTED
+    key, header = key_of("kibubu").public_key(), link.sign_jws(key_of("kibubu"), PROTECTED, body)
+    assert link.verify_jws(key, header, body) == PROTECTED
     other = data.draw(spliced(body))
-    assert (jws.verify(key, header, other) is None) == (other != body)
+    assert (link.verify_jws(key, header, other) is None) == (other != body)
     damaged = data.draw(spliced(header.encode()) | values.map(encode_any)).decode(errors="surrogateescape")
-    assert jws.verify(key, damaged, body) in (None, PROTECTED)
+    assert link.verify_jws(key, damaged, body) in (None, PROTECTED)
 
 
 def encode_any(value: object) -> bytes:

@@ -12,7 +12,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 from yarl import URL
 
-from connectors.fspiop import ilp, jws, link, payee
+from connectors.fspiop import link, messages, payee
 from connectors.fspiop.link import Inbound, error_in
 from connectors.fspiop.messages import (
     Code,
@@ -34,7 +34,7 @@ from connectors.provider_http import Request
 from connectors.simulator.wallets import ABROAD, HOME, KIBUBU, SWITCH
 from kibubu_client.errors import UnknownOutcomeError
 from node.ledger.columns import AccountFlag
-from node.service.payments.blocked_parties import number_marks
+from node.service.payments.screening import number_marks
 from tests.connectors.fspiop.keys import key_of
 from tests.connectors.fspiop.rig import CUSTOMER, PLAN, Scheme
 from tests.service.products.rails.exchange import FUNDS_MINOR
@@ -110,7 +110,7 @@ async def test_a_repeat_and_a_query_get_the_first_callback_even_after_the_expiry
     message = await quoted(scheme)
     assert code_of(await scheme.ask("GET", PATH)) == Code.TRANSFER_NOT_FOUND
     first = await transfer(scheme, message)
-    assert ilp.condition_of(first.result(TransferResult).fulfilment) == message.condition
+    assert messages.condition_of(first.result(TransferResult).fulfilment) == message.condition
     await scheme.restart()
     scheme.exchange.new_leader()
     await scheme.exchange.wait(1_000)
@@ -132,8 +132,8 @@ async def test_a_repeat_with_other_content_gets_3106(scheme: Scheme) -> None:
 
 
 def with_payee(message: Transfer, msisdn: str) -> Transfer:
-    amount_minor, terms = ilp.unpack(from_base64url(message.ilp_packet))
-    packet = ilp.pack(amount_minor, "g.kibubu", replace(terms, payee=Party(PartyId("MSISDN", msisdn))))
+    amount_minor, terms = messages.unpack_ilp(from_base64url(message.ilp_packet))
+    packet = messages.pack_ilp(amount_minor, "g.kibubu", replace(terms, payee=Party(PartyId("MSISDN", msisdn))))
     return replace(message, ilp_packet=base64url(packet))
 
 
@@ -259,7 +259,7 @@ async def test_a_credit_that_the_switch_aborts_is_taken_back(scheme: Scheme) -> 
 async def test_a_reserved_transfer_ends_on_the_switchs_patch(scheme: Scheme, state: Any, gained_minor: int) -> None:
     await with_defaults(scheme)
     result = (await transfer(scheme, message := await quoted(scheme))).result(TransferResult)
-    assert (result.transfer_state, ilp.condition_of(result.fulfilment)) == ("RESERVED", message.condition)
+    assert (result.transfer_state, messages.condition_of(result.fulfilment)) == ("RESERVED", message.condition)
     assert await notify(scheme, TransferResult("COMMITTED"), HOME, "PATCH") == 0
     await scheme.restart()
     for _ in range(2):
@@ -286,8 +286,8 @@ async def test_version_2_with_a_ulid_is_answered_in_version_2(scheme: Scheme) ->
 
 def signed(request: Request, body: bytes | None = None, key: str = "switch", **changes: str) -> Request:
     body = request.body if body is None else body
-    protected = replace(jws.Protected("RS256", "POST", "/transfers", HOME, KIBUBU), **changes)
-    return replace(with_headers(request, Signature=jws.sign(key_of(key), protected, body)), body=body)
+    protected = replace(link.ProtectedHeader("RS256", "POST", "/transfers", HOME, KIBUBU), **changes)
+    return replace(with_headers(request, Signature=link.sign_jws(key_of(key), protected, body)), body=body)
 
 
 def with_headers(request: Request, **headers: str) -> Request:

@@ -14,8 +14,7 @@ from connectors.fspiop.messages import ID_PATTERN, Error, ErrorInformation, Mess
 from connectors.fspiop.payer import RefusedError, receive_minor_of, transfer_id_of
 from connectors.provider_http import Answer, Request
 from connectors.simulator import wallets
-from connectors.simulator.codes import CODES
-from connectors.simulator.network import Reply
+from connectors.simulator.network import CODES, Reply
 from connectors.simulator.wallets import ABROAD, HOME, KIBUBU, SWITCH
 from tests.connectors.fspiop.rig import FIRST, SECOND, Scheme, is_result, is_transfer
 from tests.service.one_node import raw

@@ -9,14 +9,13 @@ from kibubu.staff.v1.staff_pb2 import AuditLogAnchor
 from sqlalchemy.exc import DBAPIError
 
 from console import labels
-from console.access import audit_anchors
-from console.access.audit_anchors import anchors_in_ledger, keep_anchoring, verify
-from console.access.audit_log import AuditLog, Outcome
+from console.access import audit_log
+from console.access.audit_log import AuditLog, Outcome, anchors_in_ledger, keep_anchoring, verify
 from console.database.audit_chain import hash_of
 from console.database.tables.access import trail
 from console.languages import say
 from console.records import Records
-from node.outputs.audit import console_anchors
+from node.outputs import audit_servicer
 from node.service.rpc.errors import InvalidRequestError
 from tests.console.database.released import released_file
 from tests.service.staff.desk import Desk
@@ -128,8 +127,8 @@ async def test_the_ledger_keeps_each_new_head_once(tmp_path, monkeypatch):
             await desk.call(method, "review/console", entry_number=request.entry_number, hash=request.hash)
             anchored.put_nowait(request.entry_number)
 
-    monkeypatch.setattr(audit_anchors, "AUDIT_ANCHOR_EVERY_S", 0.001)
-    monkeypatch.setattr(console_anchors, "DOCUMENTS_PAGE_MAX", 2)
+    monkeypatch.setattr(audit_log, "AUDIT_ANCHOR_EVERY_S", 0.001)
+    monkeypatch.setattr(audit_servicer, "DOCUMENTS_PAGE_MAX", 2)
     desk, anchored = Desk(tmp_path), asyncio.Queue()
     with closing(desk.store), closing(Records(None)) as records:
         log = AuditLog(records, int)
@@ -139,14 +138,14 @@ async def test_the_ledger_keeps_each_new_head_once(tmp_path, monkeypatch):
             assert [await anchored.get() for _ in consoles] == [number, number]
         for task in consoles:
             task.cancel()
-        anchors = list(anchors_in_ledger(lambda request: console_anchors.page_of(desk.store, request.page_token)))
+        anchors = list(anchors_in_ledger(lambda request: audit_servicer.anchors_page(desk.store, request.page_token)))
         found = verify(records, anchors)
         assert (found.anchors, found.anchored_entries, found.problems) == (3, 3, [])
         for field, wrong in (("hash", b"short"), ("entry_number", 0)):
             with pytest.raises(Exception, match=f"{field}: must"):
                 await desk.call("AnchorAuditLog", **{"entry_number": 1, "hash": bytes(32), field: wrong})
         with pytest.raises(InvalidRequestError, match="page_token"):
-            console_anchors.page_of(desk.store, "x")
+            audit_servicer.anchors_page(desk.store, "x")
 
 
 def refresh_of(client):

@@ -3,7 +3,7 @@
 import ast
 import inspect
 
-from console.approvals import summaries
+from console import approvals
 from console.languages import catalogue
 from node.service.approvals import summaries as of_node
 
@@ -16,4 +16,4 @@ def test_the_console_knows_every_kind_and_the_name_of_every_fact():
     names |= {one.value for one in (*firsts, *keys) if isinstance(one, ast.Constant) and " " in one.value}
     assert {"Daily limit", "Frozen by", "Holder"} <= names
     assert {one for one in names if one[0].isupper()} <= catalogue("sw")._catalog.keys()
-    assert summaries.KINDS == of_node.TITLES
+    assert approvals.PROPOSAL_KINDS == of_node.TITLES

@@ -11,7 +11,7 @@ import sqlalchemy as sa
 from console.app import ROUTES
 from console.database.tables.base import metadata
 from console.navigation import MENUS
-from console.operations import nodes
+from console.operations import status_pages
 from kibubu_shared.admin.nodes.services import ClusterError
 from tests.console.conftest import database_table
 from tests.console.fraud.test_reports import CASE, protect, report
@@ -27,7 +27,7 @@ def database_settings(place):
 
 
 def test_the_log_is_filtered_paged_and_exported(served, invite, monkeypatch):
-    monkeypatch.setattr("console.audit.log_pages._EXPORT_PAGE_ROWS", 20)
+    monkeypatch.setattr("console.audit._EXPORT_PAGE_ROWS", 20)
     log = served.parts.audit_log
     log.add("neema", "care", "froze", "/accounts/7", "long ago")
     served.now_ns += 40 * DAY_NS
@@ -94,12 +94,12 @@ def test_a_job_is_recorded_as_pending_and_then_with_its_outcome(served, invite, 
         raise ClusterError("n2 is behind")
 
     operations = invite(served, "wafula", "operations").begin().client
-    monkeypatch.setattr(nodes, "_statuses", lambda _: None)
-    monkeypatch.setattr(nodes, "_layout", lambda *_: SimpleNamespace(node_ids=["n1"]))
+    monkeypatch.setattr(status_pages, "_statuses", lambda _: None)
+    monkeypatch.setattr(status_pages, "_layout", lambda *_: SimpleNamespace(node_ids=["n1"]))
     for work in (fail, lambda *_: None):
-        monkeypatch.setattr(nodes, "_lead_to", work)
+        monkeypatch.setattr(status_pages, "_lead_to", work)
         operations.http.post("/nodes/hand-over", data={"form_token": operations.form_token, "node": "n1"})
-        assert served.parts.jobs.find(nodes._JOB).ended.wait(60)
+        assert served.parts.jobs.find(status_pages._JOB).ended.wait(60)
     entries = served.parts.audit_log.newest(action="handed_over")[::-1]
     assert [one["outcome"] for one in entries] == ["pending", "failed", "pending", "done"]
     assert entries[1]["detail"] == "n1: n2 is behind"

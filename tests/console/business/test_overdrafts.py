@@ -5,13 +5,13 @@ import contextlib
 import pytest
 from click.testing import CliRunner
 
-from cluster.commands import overdraft as command
 from cluster.commands import shared_options
+from cluster.commands import wallet_services as command
 from cluster.commands.pay import pay
-from cluster.setup import demo_products as demo
+from cluster.setup import products as demo
 from cluster.setup.demo import CUSTOMERS
+from console import overdrafts
 from console.business import accounts
-from console.overdrafts import overdraft_pages
 from node.ledger.columns import AccountKind
 from tests.console.office import Office, _Caller
 from tests.service.one_node import PIN
@@ -65,7 +65,7 @@ def test_finance_downloads_the_reports_and_proposes_a_write_off(office, world):
 
 def test_lender_uploads_limits_and_a_file_with_an_error_changes_none(office, world, monkeypatch):
     credential = put_key(world.town.node, "credit", [world.lender.account])
-    for module in (accounts, overdraft_pages):
+    for module in (accounts, overdrafts):
         monkeypatch.setattr(module, "credential_of", lambda ctx: credential)
     lender, page = office.user("zuri", "business"), "/business/overdrafts"
     assert "50.50" in lender.get(page)
@@ -121,4 +121,4 @@ def test_demo_gets_a_lender_and_limits_once(office):
     for _ in range(2):
         demo.seed_overdraft(_Caller(office, "operator/operator"))
     own = office.run(office.bank.call("GetOverdraft", "care/neema", account_number=customer.account)).overdraft
-    assert (own.limit_minor, own.lender_name) == (demo.LIMIT_MINOR, "Kibubu Credit")
+    assert (own.limit_minor, own.lender_name) == (demo.OVERDRAFT_LIMIT_MINOR, "Kibubu Credit")

@@ -6,11 +6,12 @@ import pytest
 from kibubu.business.v1.operations_pb2 import Transaction
 from kibubu.rails.v1.rails_pb2 import BankAccount
 
-from cluster.setup import demo_products
-from cluster.setup.demo_products import QR_SAMPLE as SAMPLE
-from console.business import accounts, poster, settlement
+from cluster.setup import products
+from cluster.setup.products import QR_SAMPLE as SAMPLE
+from console.business import accounts, payouts
+from console.operations import outlets as poster
 from node.ledger.columns import AccountKind
-from node.products.qr import codes
+from node.products.qr import rules
 from node.products.qr.terms import TERMS
 from tests.console.office import _Caller
 from tests.service.api_keys.made import put_key
@@ -27,22 +28,24 @@ def outlets(office):
 def credential(office, outlets, monkeypatch):
     """The key of a business that has only the till."""
     made = put_key(office.bank.town.node, "kiosk", [outlets[0].account])
-    for module in (accounts, poster, settlement):
+    for module in (accounts, poster, payouts):
         monkeypatch.setattr(module, "credential_of", lambda _: made)
     return made
 
 
 def code_on(client):
-    return codes.read(scanned(re.search(r'data:image/png;base64,([^"]+)', client.last.text)[1]), TERMS.parse(SAMPLE))
+    return rules.read_code(
+        scanned(re.search(r'data:image/png;base64,([^"]+)', client.last.text)[1]), TERMS.parse(SAMPLE)
+    )
 
 
 def test_business_prints_its_own_poster_and_operations_print_any(office, outlets, credential):
     (till, agent), owner, staff = outlets, office.user("amina", "business"), office.user("baraka", "operations")
     assert "does not offer QR codes" in owner.get("/business/poster")
     for _ in range(2):  # Every start of the demo does this.
-        demo_products.seed_qr_codes(_Caller(office, "operator/operator"))
+        products.seed_qr_codes(_Caller(office, "operator/operator"))
     page = owner.get("/business/poster")
-    assert code_on(owner) == codes.Code("KES", "till", till.number)
+    assert code_on(owner) == rules.Code("KES", "till", till.number)
     assert office.bank.leader.view.parties.name_of(till.account) in page
     assert f"Dial *384*100# and choose 2. Enter the number {till.number}." in page
     with_app = SAMPLE + b'payer_apps = ["wallet-app"]\ntill_key = [4, 2]'
@@ -55,13 +58,13 @@ def test_business_prints_its_own_poster_and_operations_print_any(office, outlets
     staff.get("/outlets")
     assert f"/outlets/poster?kind=agent&amp;number={agent.number}&amp;currency=KES" in staff.last.text
     assert "choose 7." in staff.get("/outlets/poster", kind="agent", number=agent.number, currency="KES")
-    assert code_on(staff) == codes.Code("KES", "agent", agent.number)
+    assert code_on(staff) == rules.Code("KES", "agent", agent.number)
     staff.get("/outlets/poster", kind="msisdn", number=agent.phone)
     assert staff.last.status_code == 404
 
 
 def test_approver_is_warned_that_a_new_identifier_invalidates_posters(office):
-    demo_products.seed_qr_codes(_Caller(office, "operator/operator"))
+    products.seed_qr_codes(_Caller(office, "operator/operator"))
     body = SAMPLE.replace(b"2024", b"2099").replace(b"demo.", b"new.")
     preview = str(office.run(office.bank.call("PreviewDocument", "operator/amina", kind="qr", body=body)))
     assert "demo.kibubu.example -> new.kibubu.example" in preview
@@ -91,8 +94,8 @@ def test_whole_balance_is_settled_less_its_own_fee(office, outlets, credential, 
 
     town, till = office.bank.town, outlets[0].account
     town.fund([(till, 10_200_00 - town.balance(till))])
-    monkeypatch.setattr(settlement, "_quote", quote)
-    monkeypatch.setattr(settlement, "_bank_account", lambda *_: BankAccount(institution_name="Bank", account="1"))
+    monkeypatch.setattr(payouts, "_quote", quote)
+    monkeypatch.setattr(payouts, "_bank_account", lambda *_: BankAccount(institution_name="Bank", account="1"))
     assert shown in office.user("amina", "business").post("/business/settle", account=till)
 
 

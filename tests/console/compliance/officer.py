@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import sqlalchemy as sa
 
 from console.compliance.cases.alerts import MONITORING, Alert, open_case
-from console.compliance.goaml.profile import SAMPLE
+from console.compliance.goaml.document import SAMPLE_PROFILE
 from console.index.tables import payments
 from tests.service.products.compliance.test_servicer import register
 from tests.service.products.customers.counter import OWN_PIN, PHONE
@@ -48,7 +48,7 @@ class Officer:
 
     def begin_report(self, **alert):
         assert "applied" in self.upload("schema", SCHEMA_FILE.read_bytes())
-        assert "applied" in self.upload("profile", SAMPLE)
+        assert "applied" in self.upload("profile", SAMPLE_PROFILE)
         self.decide(case := self.alert(**alert))
         return case
 

@@ -9,7 +9,7 @@ import sqlalchemy as sa
 from console.compliance import worker
 from console.compliance.worker import Check, Worker
 from console.compliance_supervisor import checked_until_ns
-from console.database.tables.monitoring import compliance_cursor
+from console.database.tables.compliance import compliance_cursor
 from console.feed_reading import ReadAhead
 from kibubu_client import AheadOfLogError, TlsFiles
 from kibubu_client.leader import LeaderCaller

@@ -12,7 +12,7 @@ from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 
 from cluster.bench.unary import ready
-from cluster.operations import console_users, fraud_mode, lifecycle
+from cluster.operations import credentials, documents, lifecycle
 from cluster.operations.accounts import find_account
 from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup import demo
@@ -106,7 +106,7 @@ def town(request, tmp_path_factory):
         if request.param == "postgresql":
             move_to(layout, opened.enter_context(request.getfixturevalue("postgres_server").database()))
         with operator_caller(layout, deadline_s=20) as caller:
-            fraud_mode.change(caller, fraud_mode.WATCH, "test")  # whom the model asks depends on the hour
+            documents.change_fraud_mode(caller, documents.WATCH, "test")  # whom the model asks depends on the hour
             yield Town(layout, caller)
         assert " ERROR " not in layout.log_file("review").read_text(encoding="utf-8")
     finally:
@@ -158,7 +158,7 @@ def at_desk(town):
 
     def log_in(name):
         opened.append(client := Client(httpx.Client(base_url=town.layout.console_url, timeout=60, verify=False)))
-        client.post("/login", name=name, password=console_users.demo_logins(town.layout)[1])
+        client.post("/login", name=name, password=credentials.demo_logins(town.layout)[1])
         return client
 
     yield log_in

@@ -13,7 +13,7 @@ from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import Select, WebDriverWait
 
-from cluster.operations import console_users
+from cluster.operations import credentials
 
 NARROW, WIDE = 360, 1280
 WAIT_S = 60
@@ -40,7 +40,7 @@ class Desk:
     def log_in(self, name, password=""):
         self.forget()
         self.go("/login")
-        self.send("#login", name=name, password=password or console_users.demo_logins(self.layout)[1])
+        self.send("#login", name=name, password=password or credentials.demo_logins(self.layout)[1])
 
     def go(self, path):
         self.browser.get(self.url + path)

@@ -17,7 +17,7 @@ from kibubu.business.v1.operations_pb2 import SubmitOperationsRequest
 from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 from selenium.webdriver.common.virtual_authenticator import VirtualAuthenticatorOptions
 
-from cluster.operations.api_keys import all_keys, new_secret, put_key
+from cluster.operations.credentials import all_keys, new_secret, put_key
 from console.app import ROUTES
 from console.navigation import EVERYBODY
 from tests.cluster.phone import wait_for

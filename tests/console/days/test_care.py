@@ -8,8 +8,8 @@ from kibubu.savings.v1.savings_pb2 import ManageSavingsRequest
 from kibubu.standing_orders.v1.standing_orders_pb2 import CreateStandingOrderRequest, QuoteStandingOrderRequest
 from selenium.webdriver import ActionChains, Keys
 
-from cluster.operations import fraud_mode
-from cluster.setup import demo_products
+from cluster.operations import documents
+from cluster.setup import products
 from cluster.setup.demo import DEMO_PIN
 from kibubu_shared.admin.calls import ask_leader
 from kibubu_shared.admin.ids import new_id
@@ -165,7 +165,7 @@ def test_statement_complaint_sim_swap_id_and_closure(desk, town, at_desk):
 
 
 def test_savings_a_court_hold_and_a_stopped_standing_order(desk, town, at_desk):
-    demo_products.seed_savings_and_orders(town.caller)
+    products.seed_savings_and_orders(town.caller)
     phone, till = town.customer("Zuhura Mwinyi"), town.outlet("till", "Duka")
     account, signed = f"/accounts/{town.account(phone).account_number}", {"msisdn": phone, "pin": DEMO_PIN}
     ask_leader(
@@ -229,7 +229,7 @@ def hold(town, tmp_path):
         return payer, payee, outcome.receipt
 
     yield make
-    fraud_mode.change(town.caller, fraud_mode.WATCH, "test")
+    documents.change_fraud_mode(town.caller, documents.WATCH, "test")
 
 
 def test_an_analyst_reads_and_releases(desk, town, hold):

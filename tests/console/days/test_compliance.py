@@ -4,7 +4,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from console.compliance.goaml.profile import SAMPLE
+from console.compliance.goaml.document import SAMPLE_PROFILE
 from tests.cluster.phone import wait_for
 from tests.console.compliance.officer import DRAFT, SCHEMA_FILE
 from tests.console.days.conftest import restart_console
@@ -25,7 +25,7 @@ def test_an_officer_takes_an_alert_to_a_filed_report(desk, town, at_desk, tmp_pa
 
     desk.log_in("compliance")
     desk.follow("Settings")
-    (profile := tmp_path / "profile.toml").write_bytes(SAMPLE)
+    (profile := tmp_path / "profile.toml").write_bytes(SAMPLE_PROFILE)
     desk.send("#schema", file=SCHEMA_FILE)
     desk.send("#profile", file=profile)
     assert desk.see("compliance-settings").count("Uploaded by compliance") == 2

@@ -11,7 +11,7 @@ import sqlalchemy as sa
 from console.compliance.cases.alerts import alerts_of
 from console.compliance.monitoring.thresholds import Thresholds, ThresholdVersion, add_version, in_force, versions
 from console.config import load_config
-from console.database.tables.cases import cases
+from console.database.tables.compliance import cases
 from console.records import Records
 from kibubu_client.currencies import CURRENCIES
 from kibubu_shared.admin.layout import REVIEW

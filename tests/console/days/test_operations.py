@@ -6,8 +6,7 @@ import pytest
 
 from cluster.operations import lifecycle
 from kibubu_shared.admin.nodes import processes
-from kibubu_shared.admin.nodes.diagnosis import wait_for_healthy_nodes
-from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.health import find_leader, wait_for_healthy_nodes
 from tests.cluster.phone import dial
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -5,8 +5,8 @@ from decimal import Decimal
 
 import pytest
 
-from cluster.operations import fraud_mode, lifecycle
-from cluster.operations.api_keys import all_keys
+from cluster.operations import documents, lifecycle
+from cluster.operations.credentials import all_keys
 from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import Layout, free_port_base
 from tests.console.days.conftest import Town
@@ -20,7 +20,7 @@ def town(tmp_path_factory):
     try:
         lifecycle.up(layout, lambda _: None, with_prometheus=False, with_simulator=True)
         with operator_caller(layout, deadline_s=20) as caller:
-            fraud_mode.change(caller, fraud_mode.WATCH, "test")
+            documents.change_fraud_mode(caller, documents.WATCH, "test")
             yield Town(layout, caller)
     finally:
         lifecycle.down(layout, lambda _: None)

@@ -9,7 +9,7 @@ from kibubu.rails.v1 import reconciliation_pb2
 
 from console.finance.balances import BalanceRow
 from console.finance.bank.coverage import latest_position
-from console.finance.cover import Queues, cover_of
+from console.finance.trust import Queues, cover_of
 from kibubu_shared.admin.vocabulary import AccountKind
 from tests.console.finance.bank.desk import TODAY, Desk, statement
 from tests.service.products.rails.finance import Finance

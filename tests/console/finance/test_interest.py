@@ -11,12 +11,12 @@ from console.errors import RefusedError
 from console.finance import interest
 from console.finance.bank.matching import EPOCH
 from console.finance.interest import Shares, Terms, shared, shares_of
-from console.index import bulk, tables
+from console.index import tables, writer
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import BATCH_TRANSFERS_MAX
-from node.products.treasury import interest as node
+from node.products.treasury import terms as node
 from tests.console.index.conftest import db, shared_index  # noqa: F401 (fixtures)
 
 DAY = 20_700
@@ -33,8 +33,8 @@ def reckoned(db):  # noqa: F811
         """`balances`: by account and day. Odd accounts are in KES, even ones in UGX."""
         with db.begin_nested() as savepoint:
             numbers = {account for account, _ in balances}
-            bulk.insert(db, tables.accounts, [(one, 404 if one % 2 else 800, 1, b"", "") for one in numbers])
-            bulk.insert(db, tables.balances, [(one, DAY + day, minor) for (one, day), minor in balances.items()])
+            writer.bulk_insert(db, tables.accounts, [(one, 404 if one % 2 else 800, 1, b"", "") for one in numbers])
+            writer.bulk_insert(db, tables.balances, [(one, DAY + day, minor) for (one, day), minor in balances.items()])
             shares = shares_of(db, terms)
             savepoint.rollback()
         return shares

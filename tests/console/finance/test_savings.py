@@ -3,7 +3,7 @@
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.savings.v1 import savings_pb2 as pb
 
-from console.finance import savings
+from console.finance import books
 from console.finance.balances import BalanceRow
 from console.web.context import RequestContext
 from kibubu_shared.admin.vocabulary import AccountKind
@@ -33,7 +33,7 @@ def test_finance_sees_the_position_and_care_sees_a_customers_savings(served, inv
     ]
     amina, baraka = (invite(served, *one).begin().client for one in (("amina", "finance"), ("baraka", "care")))
     monkeypatch.setattr(RequestContext, "ask", lambda _, request: ANSWERS[type(request)])
-    monkeypatch.setattr(savings, "balance_rows", lambda *_: rows)
+    monkeypatch.setattr(books, "balance_rows", lambda *_: rows)
     page = amina.get("/savings")
     assert [one for one in ("Owed by the savings bank", "50.00", "900.00", "3.25 %", "6.5 %") if one not in page] == []
     page = baraka.get("/accounts/7/savings")

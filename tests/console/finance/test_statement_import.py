@@ -5,8 +5,8 @@ import re
 import pytest
 import sqlalchemy as sa
 
-from console.database.tables import bank, bank_formats
-from console.finance.bank.table_store import UPLOAD_KEPT_NS, UPLOADS_MAX
+from console.database.tables import bank
+from console.finance.statement_import import UPLOAD_KEPT_NS, UPLOADS_MAX
 from kibubu_shared.admin.access.console_users import FINANCE
 from kibubu_shared.admin.ids import new_id
 from tests.console.client import text_of
@@ -121,7 +121,7 @@ def test_the_preview_offers_an_encoding_and_names_no_flag(finance):
 
 
 def test_an_upload_belongs_to_one_person_and_does_not_stay(finance, served, invite):
-    uploads = bank_formats.bank_uploads.c
+    uploads = bank.bank_uploads.c
     for _ in range(UPLOADS_MAX + 1):
         served.now_ns += 1
         finance.upload(UNKNOWN)
@@ -132,7 +132,7 @@ def test_an_upload_belongs_to_one_person_and_does_not_stay(finance, served, invi
     other.press("preview")
     assert (other.client.last.status_code, other.form) == (400, {})
     with served.parts.records.transaction() as db:
-        db.execute(bank_formats.bank_uploads.update().values(time_ns=served.now_ns - UPLOAD_KEPT_NS - 1))
+        db.execute(bank.bank_uploads.update().values(time_ns=served.now_ns - UPLOAD_KEPT_NS - 1))
     assert "This upload has expired" in finance.press("preview")
     other.upload(UNKNOWN)
     assert finance.rows(uploads.person) == [("baraka",)]

@@ -16,14 +16,13 @@ from pypdf import PdfReader
 
 from cluster.commands import books, documents
 from cluster.operations import payments
-from cluster.publishing.cloud_events import EventWriter
+from cluster.publishing.publisher import EventWriter
 from console.operations import uploads
 from fraud.ledger.replay import Replay
 from kibubu_client.country_clock import clock_of
 from kibubu_shared.admin.reports.books import statement as transfers_of
-from kibubu_shared.admin.reports.customer_statement.pdf import write_pdf
-from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement
-from kibubu_shared.admin.reports.customer_statement.spreadsheet import write_csv
+from kibubu_shared.admin.reports.customer_statement import CustomerStatement, write_csv
+from kibubu_shared.admin.reports.statement_pdf import write_customer_pdf
 from kibubu_shared.admin.tables.documents import read_document
 from node.ledger import features
 from node.ledger.columns import AccountKind
@@ -163,7 +162,7 @@ def test_statements_commands_receipts_and_events_show_each_tax(office, sent, tmp
     legs = {(one.other_name, one.kind) for one in transfers_of(caller, bank.me.account, clock_of("KES"))}
     assert {kind for name, kind in legs if name == "VAT"} == {"tax", "tax returned", "end of hold", "end of reversal"}
     assert "excise duty" in {kind for _, kind in legs}
-    write_pdf(tmp_path / "statement.pdf", CustomerStatement(caller, account), "")
+    write_customer_pdf(tmp_path / "statement.pdf", CustomerStatement(caller, account), "")
     text = " ".join(PdfReader(tmp_path / "statement.pdf").pages[0].extract_text().split())
     assert all(one in text for one in ("Fee includes VAT 0.25, Levy 2.00", "The fees include VAT 1.50, Levy 22.00."))
 

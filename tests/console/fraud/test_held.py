@@ -6,7 +6,7 @@ import pytest
 from kibubu.review.v1 import review_pb2
 
 from console.web.context import RequestContext
-from kibubu_shared.admin.access.analyst_tokens import new_token
+from kibubu_shared.admin.access.console_users import new_analyst_token
 from tests.console.client import text_of
 
 PAYMENT = "/payments/" + "01" * 16
@@ -45,7 +45,7 @@ def page(served, answer, monkeypatch):
 
     monkeypatch.setattr(RequestContext, "ask", ask)
     client = served.client()
-    client.post("/login", token=new_token(served.parts.config.file.analysts_file, "amina"))
+    client.post("/login", token=new_analyst_token(served.parts.config.file.analysts_file, "amina"))
     return shown
 
 

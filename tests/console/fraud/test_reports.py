@@ -10,12 +10,12 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1.raft_pb2 import Command
 
-from console.compliance.monitoring.movements import movements_in
-from console.fraud.money_path import picture_of
+from console.compliance.monitoring.activity import movements_in
+from console.fraud.charts import money_path_of
 from console.web.flows import BOXES_MAX, OTHERS
 from kibubu_shared.admin.calls import _as_call_error
 from node.ledger.columns import AccountKind
-from node.products.rails import routes
+from node.products.rails import terms
 from node.protection_settings import Protection
 from node.service.payments import own_limits
 from node.service.settings.protection import TERMS
@@ -129,7 +129,7 @@ def test_the_queue_begins_with_the_first_hold_to_expire_and_no_decision_is_repla
 def test_the_picture_separates_outside_recipients_and_loses_no_money():
     first = {"depth": 1, "from_account": 5, "to_account": 9, "is_exit": True}
     path = [first | {"to_number": str(one), "amount_minor": one, "is_cancelled": one == 10} for one in range(1, 11)]
-    picture, received = picture_of(pb.FraudReport(account_number=5, path=path))
+    picture, received = money_path_of(pb.FraudReport(account_number=5, path=path))
     assert (len(picture.boxes), picture.boxes[0].out_minor) == (1 + BOXES_MAX, 45)
     assert [one.amount_minor for one in received[1, OTHERS]] == [1, 2, 3]
 
@@ -138,7 +138,7 @@ def make_all_wait(office):
     bank, town = office.bank, office.bank.town
     handle = {"key": "system", "value": "KES/partner-hub"}
     town.commands([Command(create_account={"ledger": 404, "kind": AccountKind.LIQUIDITY, "handles": [handle]})])
-    town.document("rails", routes.check_document("", PLAN.encode()), PLAN.encode())
+    town.document("rails", terms.check_document("", PLAN.encode()), PLAN.encode())
     processor = bank.leader.pipeline.processor
     processor.risk = replace(processor.risk, fraud=None)
     protect(office, "swap_allowance_minor = 200_000\nwait_from_minor = 1\nwarns_of_scams = false")

@@ -7,7 +7,7 @@ from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
 
 from console.errors import RefusedError
-from console.index import bulk, partitions, queries, tables, writer
+from console.index import queries, tables, writer
 from console.index.names import words_of
 from console.index.queries import PaymentFilter, Span
 from console.index.tables import position_and_offset
@@ -131,7 +131,7 @@ def _passes(row, wanted):
 
 def test_paging_through_any_filter_returns_each_matching_payment_once(db):
     draw, month = random.Random(5), 2027 * 12
-    times_ns = sorted(partitions.start_ns(month) + draw.randint(-20, 20) for _ in range(200))
+    times_ns = sorted(tables.month_start_ns(month) + draw.randint(-20, 20) for _ in range(200))
     choices = {
         "payer": (1, 2, 3, 4), "payee": (1, 2, 3, 4), "amount_minor": (5, 6, 7, 1 << 40), "ledger": (KES, UGX),
         "kind": (1, 2, 3), "state": (1, 2, 3), "status": (0, 9), "reference": ("", "ab-1", "AB-1", "ab%"),
@@ -140,8 +140,8 @@ def test_paging_through_any_filter_returns_each_matching_payment_once(db):
         {"place": place, "time_ns": time_ns} | {name: draw.choice(values) for name, values in choices.items()}
         for place, time_ns in enumerate(times_ns)
     ]
-    partitions.ensure(db, [month - 1, month])
-    bulk.insert(db, tables.payments, [[row.get(name) for name in tables.payments.c.keys()] for row in stored])  # noqa: SIM118
+    tables.ensure_partitions(db, [month - 1, month])
+    writer.bulk_insert(db, tables.payments, [[row.get(name) for name in tables.payments.c.keys()] for row in stored])  # noqa: SIM118
     for _ in range(60):
         possible = {
             "span": Span(*sorted(draw.sample(times_ns, 2))), "ledger": UGX, "kinds": draw.sample((1, 2, 3), 2),

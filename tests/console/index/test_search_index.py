@@ -9,8 +9,7 @@ import sqlalchemy as sa
 from sqlalchemy.exc import DatabaseError, DBAPIError, OperationalError
 
 from console.database import engine
-from console.database.engine import UnusableDatabaseError
-from console.database.lease import LeaseLostError
+from console.database.engine import LeaseLostError, UnusableDatabaseError
 from console.errors import RefusedError
 from console.index import search_index
 from console.index.search_index import SearchIndex

@@ -11,15 +11,15 @@ import pytest
 from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
 
-from console.index import bulk, partitions, queries, tables, writer
+from console.index import queries, tables, writer
 from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind as Kind
 from node.ledger.statuses import TransferCode
-from node.outputs.feed import transfer_events
+from node.outputs.feed import vectorised_events
 from node.payments.plan import Leg, pack_chain
-from node.products.treasury.interest import CODE as INTEREST
+from node.products.treasury.terms import INTEREST_CODE as INTEREST
 from tests.console.index.watched import DAY_S, Watched, rows, take
 from tests.service.every_kind.test_every_kind import ROWS
 from tests.service.every_kind.ways import CUSTOMER
@@ -180,12 +180,12 @@ def test_the_agents_commissions_add_up_to_the_commission_paid(history):
 def test_expired_months_are_removed_and_their_totals_stay(history):
     db = history[3]
     before, times = contents(db), [time_ns for (time_ns,) in rows(db, "SELECT time_ns FROM payments")]
-    month = partitions.month_of(max(times))
-    moved = [(-1 - early, partitions.start_ns(month) - early, *before["payments"][0][2:]) for early in (0, 1)]
-    partitions.ensure(db, [month - 1])
-    bulk.insert(db, tables.payments, moved)
-    assert partitions.remove_before(db, month)
-    kept = [row for row in before["payments"] + moved if row[1] >= partitions.start_ns(month)]
+    month = tables.month_of(max(times))
+    moved = [(-1 - early, tables.month_start_ns(month) - early, *before["payments"][0][2:]) for early in (0, 1)]
+    tables.ensure_partitions(db, [month - 1])
+    writer.bulk_insert(db, tables.payments, moved)
+    assert tables.remove_months_before(db, month)
+    kept = [row for row in before["payments"] + moved if row[1] >= tables.month_start_ns(month)]
     assert contents(db) == before | {"payments": sorted(kept, key=repr)}
 
 
@@ -263,7 +263,9 @@ def test_an_account_is_found_by_its_new_name_alone(index):
 
 async def test_events_from_whole_columns_say_what_those_of_single_records_say(played, db, monkeypatch):
     town, accounts, events = played
-    monkeypatch.setattr(transfer_events, "are_ordinary", lambda outcomes: np.zeros(len(outcomes), dtype=bool))
+    monkeypatch.setattr(
+        vectorised_events, "are_ordinary_transfers", lambda outcomes: np.zeros(len(outcomes), dtype=bool)
+    )
     whole = town.events(brief=False)
     at = {(one.position, one.offset): one for one in whole}
     shortened = [(brief, one) for brief in events if brief != (one := at.pop((brief.position, brief.offset)))]

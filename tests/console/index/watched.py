@@ -9,7 +9,7 @@ from console.index import writer
 from node.ledger.columns import AccountKind, Column
 from node.outputs.feed.events import FeedReader
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.ledger import LedgerServicer
 from tests.service import every_kind
 from tests.service.every_kind.all_ways import WAYS

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from console.access.disabled_users import disable
+from console.access.roster import disable_user
 from console.app import ROUTES
 from console.limits import PASSWORD_CHARACTERS_MAX, PASSWORD_CHARACTERS_MIN, WRONG_TRIES_MAX, WRONG_TRIES_S
 from console.login import login_pages
@@ -227,7 +227,7 @@ def test_a_form_that_is_still_arriving_when_its_user_is_disabled_changes_nothing
     amina, read_form = invite(served, "amina", console_users.OPERATIONS).begin(), guards.read_form
 
     def slowly(request, **how):
-        disable(served.parts.records, served.parts.roster.named("amina"))
+        disable_user(served.parts.records, served.parts.roster.named("amina"))
         return read_form(request, **how)
 
     monkeypatch.setattr(guards, "read_form", slowly)

@@ -6,7 +6,7 @@ import time
 import httpx
 import pytest
 
-from console.access.disabled_users import disable
+from console.access.roster import disable_user
 from console.database.transfer import lock_users
 from kibubu_shared.admin.access import console_users
 from tests.console.access.invited import actions, is_inside, login_of
@@ -70,7 +70,7 @@ def test_nobody_signs_on_to_a_restored_console(served, sign_on):
 
 @pytest.mark.usefixtures("amina")
 def test_a_disabled_user_is_refused_and_not_recorded_as_logged_in(served, sign_on):
-    disable(served.parts.records, served.parts.roster.named("amina"))
+    disable_user(served.parts.records, served.parts.roster.named("amina"))
     client = sign_on(served.client(), "subject-1")
     assert (client.last.status_code, is_inside(client), actions(served)) == (403, False, ["logged_in"])
 

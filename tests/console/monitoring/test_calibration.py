@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from kibubu.review.v1 import review_pb2
 
-from console.monitoring.calibration import MATURE_S, Calibration, CalibrationWatch, calibration_of
+from console.monitoring import MATURE_S, Calibration, CalibrationWatch, calibration_of
 
 
 def test_calibration_counts_what_was_scored() -> None:

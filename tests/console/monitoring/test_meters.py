@@ -6,7 +6,7 @@ import time
 import pytest
 from prometheus_client import CollectorRegistry, Counter, Gauge, generate_latest, start_http_server
 
-from console.monitoring.meters import FRESH_S, WINDOW_S, Meters, fetch_all
+from console.monitoring import FRESH_S, WINDOW_S, Meters, fetch_all
 
 
 class Process:
@@ -87,7 +87,7 @@ def test_pages_are_fetched_past_any_proxy(monkeypatch):
         closed.bind(("127.0.0.1", 0))
         nobody = f"127.0.0.1:{closed.getsockname()[1]}"
         monkeypatch.setenv("http_proxy", f"http://{nobody}")
-        monkeypatch.setattr("console.monitoring.meters._FETCH_S", 60)
+        monkeypatch.setattr("console.monitoring._FETCH_S", 60)
         try:
             page, nothing = fetch_all([f"127.0.0.1:{server.server_port}", nobody], "/metrics")
         finally:

@@ -10,8 +10,8 @@ from click.testing import CliRunner
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key, KeyAccount
 
 from cluster.commands.console import console as console_command
-from cluster.operations.console_users import invite as invite_by_command
-from console.operations.user_requests import command_for
+from cluster.operations.credentials import invite_user as invite_by_command
+from console.operations.users import command_for
 from kibubu_shared.admin.access import console_users
 from kibubu_shared.admin.layout import Layout
 from tests.console.access.invited import Invited, is_inside
@@ -149,7 +149,7 @@ def test_the_command_grants_exactly_the_requested_accounts_and_limits(monkeypatc
     invited = []
     monkeypatch.setattr("cluster.commands.console._layout", lambda: None)
     monkeypatch.setattr("cluster.commands.console.caller_as", nullcontext)
-    monkeypatch.setattr("cluster.operations.console_users.invite_to_business", lambda *got, **_: invited.append(got[4]))
+    monkeypatch.setattr("cluster.operations.credentials.invite_to_business", lambda *got, **_: invited.append(got[4]))
     result = CliRunner().invoke(console_command, words[2:])
     assert (result.exit_code, invited) == (0, [key]), result.output
 

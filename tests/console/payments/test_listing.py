@@ -36,7 +36,7 @@ def paid(office):
 
 
 def test_every_payment_is_on_a_page_and_in_the_export(office, paid, monkeypatch):
-    monkeypatch.setattr("console.payments.listing._EXPORT_PAGE_ROWS", 26)
+    monkeypatch.setattr("console.payments._EXPORT_PAGE_ROWS", 26)
     finance, bills = office.user("juma", "finance"), {"kind": int(PaymentKind.PAY_BILL), "state": "paid"}
     seen = finance.get("/transactions", **bills) + finance.follow("after")
     assert [one for one in re.findall(RECEIPT, seen) if not one.isdigit()] == paid[::-1]

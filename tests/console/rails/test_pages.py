@@ -21,7 +21,7 @@ def caller(tmp_path, monkeypatch):
     (folder := tmp_path / "ledger").mkdir()
     with hub_caller(folder) as caller:
         monkeypatch.setattr(RequestContext, "caller", caller)
-        monkeypatch.setattr("console.web.menu_counts._of_staff", lambda *_: {})  # This leader has no such services.
+        monkeypatch.setattr("console.web.routes._of_staff", lambda *_: {})  # This leader has no such services.
         hub = caller.hub
         caller.run(hub.leader.pay(1, **BANK))
         caller.run(hub.claims())

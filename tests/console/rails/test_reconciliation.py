@@ -9,7 +9,7 @@ from kibubu.rails.v1 import reconciliation_pb2 as pb
 from console.limits import FORM_BYTES_MAX
 from kibubu_client.country_clock import HOME
 from kibubu_shared.tables.limits import STREAMED_SCALE
-from node.products.rails.incoming import IncomingPayments
+from node.products.rails.jobs.crediting import IncomingPayments
 from tests.cluster.scripted import ScriptedCaller
 from tests.service.products.rails.exchange import FUNDS_MINOR
 

@@ -9,9 +9,8 @@ import numpy as np
 import pytest
 
 from fraud.ledger import store
-from fraud.ledger.impact import impact_of
-from fraud.ledger.labelling import split_with_enough_frauds
-from fraud.ledger.model_comparison import compare_models
+from fraud.ledger.impact import compare_models, impact_of
+from fraud.ledger.store import split_with_enough_frauds
 from fraud.paysim.errors import DataError
 from fraud.simulate import SimulatedHistory
 from node.ledger.statuses import FraudDecision

@@ -14,7 +14,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from fraud.ledger.store import HistoryFolder
 from node.consensus.contract import ProposalOutcome, ProposalStatus
-from node.ledger import scoring_context
+from node.ledger import overlay
 from node.ledger.entry import decode_entry
 from node.ledger.features import FEATURE_NAMES, HOUR_NS
 from node.service.fraud.client import Scores
@@ -75,8 +75,8 @@ async def test_every_row_is_the_one_that_was_scored(tmp_path: Path, monkeypatch:
     node = OneNode(tmp_path / "node")
     scored, log = await busy_days(node), entries(node)
     sights = np.concatenate([decode_entry(one.entry).payments["sight"] for one in log]).tolist()
-    assert {scoring_context.decode_context(one, 1, 0)[2] for one in sights} == {0, 1, 2}  # rounds in flight
-    assert sum(not one & scoring_context.BEGINS_ROUND for one in sights) > 100
+    assert {overlay.decode_context(one, 1, 0)[2] for one in sights} == {0, 1, 2}  # rounds in flight
+    assert sum(not one & overlay.BEGINS_ROUND for one in sights) > 100
     for first in range(0, len(log), 25):
         folder = HistoryFolder(tmp_path / "history", "c", facts_of(node))
         folder.follow([log[first : first + 25]])

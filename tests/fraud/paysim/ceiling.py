@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from fraud.baselines import light_gbm, logistic_regression
+from fraud.comparison import light_gbm, logistic_regression
 from fraud.evaluate import average_precision
 from fraud.fitting import Budget, fit, log_odds
 from fraud.paysim import reading

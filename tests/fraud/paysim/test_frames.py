@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from fraud.paysim.errors import DataError
+from fraud.paysim.frames import readable
 from fraud.paysim.reading import blocks
-from fraud.paysim.unpacking import readable
 from tests.kibubu_shared.tables.savings import SAVINGS, saved
 
 LOG = """step,type,amount,nameOrig,oldbalanceOrg,nameDest,oldbalanceDest,isFraud

@@ -9,7 +9,7 @@ import numpy.typing as npt
 import pytest
 
 from fraud.evaluate import average_precision, calibration_error
-from fraud.paysim.histogram import ScoreHistogram
+from fraud.paysim.train import ScoreHistogram
 
 
 def recall_at_false_positives(labels: npt.NDArray[Any], scores: npt.NDArray[Any], share: float) -> float:

@@ -13,11 +13,10 @@ import pytest
 from fraud.fitting import QUICK
 from fraud.paysim import train as training
 from fraud.paysim.errors import DataError
+from fraud.paysim.frames import readable
 from fraud.paysim.history import History, Labels
-from fraud.paysim.progress import EVERY_S, Progress
 from fraud.paysim.reading import STEP_MAX, Block, blocks, summarise
-from fraud.paysim.train import train
-from fraud.paysim.unpacking import readable
+from fraud.paysim.train import PROGRESS_EVERY_S, Progress, train
 from tests.fraud.paysim.test_train import GOOD, HEADER, read, silent
 from tests.fraud.paysim.worlds import make
 
@@ -177,7 +176,7 @@ def test_a_long_reading_says_how_far_it_is(plain: Path) -> None:
     pace = Progress(said.append, "read", 900, lambda: float(next(clock)))
     for _ in range(4):
         pace(300)
-    assert EVERY_S == 30
+    assert PROGRESS_EVERY_S == 30
     assert said == ["read 600 of 900 rows", "read 1,200 of 900 rows"]
     rows: list[int] = []
     assert summarise(plain, rows.append).rows == sum(rows)

@@ -12,11 +12,10 @@ import pytest
 
 from fraud.model import SHIPPED, load_model
 from fraud.simulate import DAY_NS, START_NS, SimulatedHistory, Typology, honest, incident_plans, ledger
-from fraud.simulate.check import ASSUMED, FraudCheck, as_a_node
+from fraud.simulate.check import ASSUMED, FraudCheck, Proof, Proofs, as_a_node
 from fraud.simulate.incident import RETRIES_MAX, Actor, Result
 from fraud.simulate.ledger import PreFilter
 from fraud.simulate.population import AIRTIME, BANK, HOUR_NS, IS_KNOWN, RAILS, SEND, Population, create_population
-from fraud.simulate.proofs import Proof, Proofs
 from fraud.simulate.replay import SimulationRun, joined
 from node.ledger import features as f
 from node.ledger import fraud_stops

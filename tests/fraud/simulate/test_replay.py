@@ -9,9 +9,9 @@ import pytest
 
 from fraud.evaluate import (
     average_precision,
+    leaky_features,
 )
 from fraud.friction import feature
-from fraud.leaks import leaky_features
 from fraud.simulate import SimulatedHistory, Typology, simulate
 from fraud.simulate.population import AIRTIME
 from node.ledger import features

@@ -12,7 +12,7 @@ import yaml
 from cluster.host import generation
 from cluster.host.plan import Plan, read_plan
 from cluster.packages import conda_program
-from cluster.profile.samples import new_profile
+from cluster.profile.files import new_profile
 from kibubu_client.operator import operator_of
 from tests.install.environments import OUTSIDE, ROOT, scratch
 
@@ -75,7 +75,7 @@ def write_plan(folder: Path, *parts: str) -> Path:
 def make_plan(folder: Path, *parts: str) -> Plan:
     """Write a plan and make its bundles."""
     plan = read_plan(write_plan(folder, *parts))
-    with patch("cluster.profile.checking._document_errors", return_value={}):  # It starts a slow process.
+    with patch("cluster.profile.files._document_errors", return_value={}):  # It starts a slow process.
         generation.make(plan, is_new=True)
     return plan
 

@@ -6,7 +6,7 @@ from cluster.operations import accounts
 from kibubu_shared.admin import vocabulary
 from node.ledger import columns, statuses
 from node.ledger.columns import AccountFlag
-from node.payments import taxes
+from node.payments import prices
 from node.service.rpc import codec
 
 
@@ -19,7 +19,7 @@ def test_the_numbers_are_the_ledgers() -> None:
     assert vocabulary.CODE_ISSUE == statuses.TransferCode.ISSUE
     assert vocabulary.CODE_PRINCIPAL == statuses.TransferCode.PRINCIPAL
     assert vocabulary.DEBITS_MUST_NOT_EXCEED_CREDITS == AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
-    assert vocabulary.TAX_MARK == taxes.TAX_MARK
+    assert vocabulary.TAX_MARK == prices.TAX_MARK
     assert vocabulary.STATUS_NOT_FOUND == codec.NOT_FOUND
     assert accounts.HANDLE_KEYS == columns.HANDLE_KEYS
     for kind in vocabulary.AccountKind:

@@ -6,7 +6,7 @@ from typing import Any
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from cluster.bench.collector import Collector
+from cluster.bench.trail import Collector
 
 
 def spans_of(collector: Collector, trace_id: bytes) -> list[tuple[str, Any]]:

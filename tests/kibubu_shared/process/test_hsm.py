@@ -15,8 +15,15 @@ from pkcs11 import Attribute, KeyType, ObjectClass
 from kibubu_shared.admin.access.certificates import write_secret
 from kibubu_shared.admin.access.key_wrapping import read_hsm_settings
 from kibubu_shared.process.hsm import Hsm, HsmError, HsmPinError, HsmSettings
-from kibubu_shared.process.pin_key_file import fingerprints_in, keys_in
-from kibubu_shared.process.wrapped_key_file import KeyKind, WrappedKey, WrappedKeys, wrapped_content, wrapped_in
+from kibubu_shared.process.key_formats import (
+    KeyKind,
+    WrappedKey,
+    WrappedKeys,
+    pin_fingerprints_in,
+    pin_keys_in,
+    wrapped_content,
+    wrapped_in,
+)
 from tests.softhsm import MODULE, PIN, create_token
 
 KEYS = (bytes(range(32)), b"a key from openssl rand -hex, with its newline\n", bytes(range(33, 66)) + b"\0\0")
@@ -114,11 +121,11 @@ def test_missing_library_names_the_extra(settings: HsmSettings, monkeypatch: pyt
 def test_truncated_or_swapped_file_is_never_taken_for_a_key() -> None:
     wrapped = WrappedKeys("a label", (WrappedKey("0a1b2c3d", 32, b"x" * 40), WrappedKey("4e5f6a7b", 32, b"y" * 40)))
     content = wrapped_content(KeyKind.PIN, wrapped)
-    assert fingerprints_in(content) == ("0a1b2c3d", "4e5f6a7b")
+    assert pin_fingerprints_in(content) == ("0a1b2c3d", "4e5f6a7b")
     for length in range(len(content) - 1):
         with pytest.raises(ValueError, match=r"damaged|format version|at least 32"):
-            fingerprints_in(content[:length])
+            pin_fingerprints_in(content[:length])
     with pytest.raises(ValueError, match="may be swapped"):
-        fingerprints_in(wrapped_content(KeyKind.MASTER, wrapped))
+        pin_fingerprints_in(wrapped_content(KeyKind.MASTER, wrapped))
     with pytest.raises(ValueError, match="format version"):  # This parser is the one of release 0.2.0.
-        keys_in(content)
+        pin_keys_in(content)

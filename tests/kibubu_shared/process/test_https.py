@@ -11,7 +11,7 @@ import pytest
 
 from kibubu_shared.admin.access import certificates
 from kibubu_shared.admin.access.certificates import ensure_certificates, write_secret
-from kibubu_shared.process.https import Https, server_context
+from kibubu_shared.process.certificates import Https, server_context
 
 
 async def test_new_connections_see_the_newest_good_pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,8 +5,7 @@ import httpx
 import pytest
 from prometheus_client import CollectorRegistry, Gauge
 
-from kibubu_shared.process.metrics_page import MetricsPage
-from kibubu_shared.process.start import serve_metrics
+from kibubu_shared.process.start import MetricsPage, serve_metrics
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import sys
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from cluster.bench.collector import collecting
+from cluster.bench.trail import collecting
 from kibubu_shared.admin.layout import PROJECT_ROOT
 from kibubu_shared.process.payment_tracing import ERROR, PaymentTracer
 from kibubu_shared.process.release import version

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import Column
 from node.payments.kinds import BUSINESS_KEYS
-from node.service.api_keys.limits import REQUESTS_PER_S_MAX
-from node.service.api_keys.records import (
+from node.service.api_keys.keys import (
     API_KEY,
     BUSINESS_ACCOUNT,
+    REQUESTS_PER_S_MAX,
     SECRET_OWNER,
     BoundAccount,
     BusinessAccount,

@@ -13,13 +13,13 @@ from kibubu.business.v1 import keys_pb2_grpc
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.raft.v1 import raft_pb2
 
-from node.service.api_keys import limits
+from node.service.api_keys import keys
 from node.service.api_keys.keys import Keys
 from node.service.approvals.maker_checker import Decision
 from node.service.approvals.proposals import Proposals
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.api_keys import KeysServicer
 from tests.service.limits.borders import at_most, text_of
 from tests.service.one_node import PIN_KEY, START_NS
@@ -91,7 +91,7 @@ async def test_a_token_counts_on_every_node_for_its_lifetime_and_cannot_be_chang
     foreign = Keys(office.node.store, b"another cluster", office.time_ns).new_token(KEY_ID, SECRET)
     for wrong in (foreign, token.replace("first", "other"), token.replace(".1", ".2", 1), "é"):
         assert not office.proves(token=wrong)
-    office.passed_s = limits.TOKEN_LIFETIME_S - 1
+    office.passed_s = keys.TOKEN_LIFETIME_S - 1
     assert office.proves(token=token)
     office.passed_s += 1
     assert not office.proves(token=token)
@@ -147,10 +147,10 @@ async def test_a_bad_request_changes_nothing_and_names_its_field(office: Office)
 
 
 async def test_each_limit(office: Office) -> None:
-    await at_most(limits.HOLDER_BYTES_MAX, lambda size: office.put(holder=text_of(size)))
-    await at_most(limits.KEY_ACCOUNTS_MAX, lambda size: office.put(accounts=[TILL] * size))
-    await at_most(limits.REQUESTS_PER_S_MAX, lambda size: office.put(requests_per_s_max=size))
-    await at_most(limits.FORMER_SECRET_LIFETIME_S_MAX, lambda size: office.put(NEW_SECRET, size))
+    await at_most(keys.HOLDER_BYTES_MAX, lambda size: office.put(holder=text_of(size)))
+    await at_most(keys.KEY_ACCOUNTS_MAX, lambda size: office.put(accounts=[TILL] * size))
+    await at_most(keys.REQUESTS_PER_S_MAX, lambda size: office.put(requests_per_s_max=size))
+    await at_most(keys.FORMER_SECRET_LIFETIME_S_MAX, lambda size: office.put(NEW_SECRET, size))
 
 
 async def test_under_two_persons_one_operator_can_only_take_away(office: Office) -> None:

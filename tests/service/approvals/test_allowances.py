@@ -8,7 +8,7 @@ import pytest
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind
-from node.service.approvals.allowances import check_document
+from node.service.approvals.maker_checker_rules import check_allowances_document
 from node.service.limits import ALLOWANCE_USES_MAX
 from tests.service.staff.desk import FINANCE, SECOND, WAITS, Desk
 from tests.service.street import AbortedError
@@ -76,4 +76,4 @@ async def test_so_many_uses_in_a_day(desk: Desk) -> None:
 )  # fmt: skip
 def test_a_document_that_says_no_amounts_is_refused(key: str, body: bytes, field: str) -> None:
     with pytest.raises(ValueError, match=f"^{field}: "):
-        check_document(key, body)
+        check_allowances_document(key, body)

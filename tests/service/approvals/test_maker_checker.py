@@ -20,25 +20,24 @@ from kibubu.review.v1 import review_pb2
 from node.business_wiring import BusinessApi
 from node.installed import APPROVAL_POLICIES
 from node.ledger.columns import AccountFlag
-from node.products.customers.personal_data_servicer import PersonalDataServicer
+from node.products.customers.servicer.personal_data import PersonalDataServicer
 from node.products.fraud_reports.servicer import FraudReportsServicer
 from node.products.holdings.servicer import HoldingsServicer
 from node.products.overdraft.servicer import OverdraftServicer
-from node.products.rails.bank_accounts import BANK_ACCOUNT
-from node.products.rails.engine import OutgoingEngine
-from node.products.rails.reconciliation_servicer import ReconciliationServicer
-from node.products.rails.staff_servicer import RailsServicer
-from node.products.rails.take_backs import open_reviews
-from node.service.accounts.legal_holds import LEGAL_HOLD
+from node.products.rails.jobs.engine import OutgoingEngine
+from node.products.rails.records.destinations import BANK_ACCOUNT
+from node.products.rails.records.incoming import open_reviews
+from node.products.rails.servicer.staff import RailsServicer, ReconciliationServicer
+from node.service.accounts.customer_records import LEGAL_HOLD
 from node.service.approvals.proposals import ProposalPolicy, Proposals
 from node.service.approvals.summaries import Summary
 from node.service.payments.stages.intake import order_of
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.record_type import RecordType
-from node.service.rpc.actors import Actor, write_for
+from node.service.rpc.audit import Actor, write_for
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.tariffs import TariffsInForce
 from node.servicers.config import ConfigServicer
 from tests.service.api_keys.made import put_key
@@ -390,7 +389,7 @@ async def test_an_unknown_id_finds_nothing(bank: Bank, request_id: str) -> None:
 
 
 async def test_a_long_list_says_that_it_is_cut(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.approvals.listing.PROPOSALS_SHOWN_MAX", 2)
+    monkeypatch.setattr("node.service.approvals.maker_checker.PROPOSALS_SHOWN_MAX", 2)
     for count, truncated in ((1, []), (2, []), (2, ["float"])):
         await bank.move(100)
         response = await bank.call("ListApprovals", MAKER)

@@ -20,8 +20,8 @@ from node.service.approvals.maker_checker_rules import parse_setting
 from node.service.approvals.proposals import EXPIRY_DAYS
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks
-from node.service.rpc.read_barrier import ReadBarrier
-from node.service.settings.kinds import KINDS
+from node.service.rpc.raft_waits import ReadBarrier
+from node.service.settings.documents import KINDS
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.servicers.config import ConfigServicer

@@ -12,7 +12,7 @@ from node.ledger import usage
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import RETURNS_AND_NUMBERS
 from node.service.approvals import staff_rules
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import KINDS
 from tests.service.staff.desk import ANALYST, CARE, FINANCE, OPERATIONS, WAITS, Desk
 from tests.service.street import AbortedError
 

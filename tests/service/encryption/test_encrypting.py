@@ -11,11 +11,11 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger import encrypted_text
 from node.ledger.entry import MalformedEntryError
 from node.ledger.statuses import CommandStatus
-from node.products.customers.registration_state import CustomerStates
+from node.products.customers.records import CustomerStates
 from node.service.accounts.customer_records import CUSTOMER, ID_CLAIMS, REGISTRATION
 from node.service.approvals.proposals import PROPOSAL, Proposals
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
-from node.storage.books import customer_keys
+from node.storage.books import personal_data
 from tests.service.encryption.steps import (
     BORN,
     DETAILS,
@@ -143,7 +143,7 @@ async def test_concurrent_writes_share_a_new_key_even_if_the_first_is_lost(count
     for number, name in enumerate(("First Name", "Second Name"), 1):
         writes.append(asyncio.create_task(submit(counter, renaming(counter, account, name))))
         await counter.node.until_waiting(number)
-    assert len({tuple(customer_keys.split_keys(data)[1]) for data, _ in counter.node.waiting}) == 1
+    assert len({tuple(personal_data.split_keys(data)[1]) for data, _ in counter.node.waiting}) == 1
     counter.node.lose_next(but_apply=False)
     counter.node.apply_next()
     lost, _ = await asyncio.gather(*writes, return_exceptions=True)
@@ -182,15 +182,15 @@ async def test_a_replayed_envelope_does_not_bring_back_a_destroyed_key(counter) 
     counter.node.immediate = True
     await erase(counter, (await write).account_number)
     counter.node.write(data)
-    ((key_id, wrapped),) = customer_keys.split_keys(data)[1]
+    ((key_id, wrapped),) = personal_data.split_keys(data)[1]
     assert counter.store.customer_key(key_id) == b""
     assert not any(wrapped in batch.entry for batch in counter.store.export(1, counter.store.applied_position, 1 << 30))
 
 
 def test_a_truncated_envelope_is_malformed() -> None:
-    data = customer_keys.with_keys(b"entry", {b"i" * 16: b"k" * 40}, {})
+    data = personal_data.with_keys(b"entry", {b"i" * 16: b"k" * 40}, {})
     with pytest.raises(MalformedEntryError):
-        customer_keys.split_keys(data[:30])
+        personal_data.split_keys(data[:30])
 
 
 @pytest.mark.parametrize("change", ["a new account", "a corrected ID"])

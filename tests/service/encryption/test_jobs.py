@@ -13,13 +13,12 @@ from node.jobs.personal_data import PersonalDataJob, keep_erasure_lists
 from node.ledger import encrypted_text
 from node.ledger.columns import AccountFlag
 from node.ledger.history import Erasure
-from node.products.customers.erasing import erasure_commands
-from node.products.customers.persons import find_person
-from node.products.customers.registration_state import CustomerStates
+from node.products.customers.records import CustomerStates
+from node.products.customers.rules.personal_data import erasure_commands, find_person
 from node.service.accounts.customer_records import CUSTOMER, REGISTRATION
 from node.service.rpc.errors import NotAppliedError
+from node.service.settings.key_checks import ENCRYPTION, MasterKeyCheck, MasterKeyRunner
 from node.service.settings.key_files import KeyFileError
-from node.service.settings.master_key import ENCRYPTION, MasterKeyCheck, MasterKeyRunner
 from node.storage.erasure_list import append_erasures, read_erasures
 from tests.service.encryption.steps import NAME, command, copy_of, erase, new_account, problems, reopen, submit
 from tests.service.products.customers.counter import ID_NUMBER, OTHER_PHONE, OWN_PIN, PHONE

@@ -8,9 +8,9 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.jobs import personal_data
-from node.products.customers.registration_state import CustomerStates
+from node.products.customers.records import CustomerStates
+from node.service.settings.key_checks import MasterKeyCheck
 from node.service.settings.key_files import KeyFileError
-from node.service.settings.master_key import MasterKeyCheck
 from node.storage.books.ledger_db import copy_ledger
 from tests.service.encryption.steps import NAME, command, copy_of, new_account, problems, reopen, submit
 from tests.service.encryption.test_jobs import job_of, start

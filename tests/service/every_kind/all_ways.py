@@ -12,7 +12,7 @@ from node.products.reversals.orders import propose_reversal
 from node.products.savings import orders as savings
 from node.service.payments.stages.outcome import refusal
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.payments import PaymentsServicer
 from tests.service.every_kind.by_key import ByKey
 from tests.service.every_kind.by_overdraft import Repayment

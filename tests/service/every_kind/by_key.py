@@ -10,13 +10,13 @@ from kibubu.consents.v1.consents_pb2_grpc import add_ConsentsServiceServicer_to_
 from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.products.mandates.store import ConsentStore
-from node.service.operations import operation_ids, stored
-from node.service.operations.operation_ids import IdSecret
+from node.products.mandates.records import ConsentStore
+from node.service.operations import stored
+from node.service.operations.stored import IdSecret
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stored import StoredPayments
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from tests.service.api_keys.made import put_key
 from tests.service.every_kind.ways import CUSTOMER, Case, Outcome, Way
 from tests.service.leader import Leader
@@ -46,9 +46,9 @@ class KeyHolders:
     def __init__(self, town: Town, leader: Leader) -> None:
         self._town, self._view, self._keys = town, leader.view, dict[Party, Credential]()
         town.document(
-            operation_ids.ID_SECRET.name,
-            operation_ids.KEY,
-            operation_ids.ID_SECRET.encode(IdSecret(ID_SECRET, has_unkeyed_ids=False)),
+            stored.ID_SECRET.name,
+            stored.ID_SECRET_KEY,
+            stored.ID_SECRET.encode(IdSecret(ID_SECRET, has_unkeyed_ids=False)),
         )
         barrier, guard = ReadBarrier(town.node, str), Guard(town.node, leader.metrics, str)
         self.business = BusinessApi(leader.view, leader.pipeline, leader.admission, barrier, guard)

@@ -7,8 +7,8 @@ from node.ledger.columns import AccountKind
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import Signer
 from node.payments.plan import Leg, pack_chain
-from node.products.overdraft.collecting import REPAYMENT, Collector
-from node.products.overdraft.debts import read_debt
+from node.products.overdraft.jobs import REPAYMENT, Collector
+from node.products.overdraft.records import read_debt
 from node.products.overdraft.terms import CONTROL
 from node.service.accounts.sub_accounts import opening
 from tests.service.every_kind.ways import Case, Outcome, Way

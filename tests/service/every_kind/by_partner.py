@@ -9,14 +9,14 @@ from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import Signer
-from node.products.rails import routes
-from node.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
-from node.products.rails.engine import OutgoingEngine
-from node.products.rails.incoming import IncomingPayments
+from node.products.rails import terms
+from node.products.rails.jobs.crediting import IncomingPayments
+from node.products.rails.jobs.engine import OutgoingEngine
+from node.products.rails.records.destinations import BANK_ACCOUNT, BankAccount
 from node.service.product import NodeParts
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from tests.service.every_kind.ways import OPENING, Case, Outcome, Way, reverse
 from tests.service.one_node import PIN, raw
 from tests.service.town import CURRENCY
@@ -33,10 +33,10 @@ banks.one = {{ name = "One", partner = "hub", code = "1" }}
 def _parts(case: Case) -> NodeParts:
     """Sets the partner up, unless an earlier case has."""
     node, leader, currency = case.town.node, case.leader, CURRENCY[case.ledger]
-    if not routes.partner_account(node.store, currency, "hub"):
+    if not terms.partner_account(node.store, currency, "hub"):
         node.account("system", f"{currency}/partner-hub", kind=AccountKind.LIQUIDITY, flags=0, ledger=case.ledger)
         plan = _PLAN.format(currency).encode()
-        case.town.document("rails", routes.check_document("", plan), plan)
+        case.town.document("rails", terms.check_document("", plan), plan)
     around = leader.admission, ReadBarrier(node, str), Guard(node, NodeMetrics(CollectorRegistry()), str)
     return BusinessApi(leader.view, leader.pipeline, *around).parts
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from node.ledger.columns import AccountKind
 from node.payments.kinds import KindTerms
-from node.products.savings.choices import CHOICES, Choices, Lock
 from node.products.savings.orders import LOCK
+from node.products.savings.records import CHOICES, Choices, Lock
 from node.service.accounts.sub_accounts import opening
 from tests.service.every_kind.ways import CUSTOMER, OPENING, Case, Outcome, Way, reverse, signed_by
 from tests.service.one_node import PIN

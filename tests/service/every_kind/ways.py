@@ -11,23 +11,22 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
-from node.products.airtime.delivery import AirtimeRunner
-from node.products.airtime.providers import SimulatedProvider
-from node.products.bulk.batches import Batches
-from node.products.bulk.documents import (
+from node.products.airtime.jobs import AirtimeRunner, SimulatedProvider
+from node.products.bulk.records import (
+    Batches,
     decision_command,
     header_of,
     lines_of,
     part_commands,
     parts_of,
-    put,
+    put_record,
     rows_in,
 )
 from node.products.bulk.servicer import BulkServicer
-from node.products.pay_requests.requests import PayRequests
+from node.products.pay_requests.records import PayRequests
 from node.service.payments.stages.outcome import refusal
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, raw
 from tests.service.town import CURRENCY, KES, MINOR, UGX, Party, Town
@@ -216,7 +215,7 @@ class Salary(Way):
             batch_id=case.batch_id, payer=f"paybill:{case.payer.number}", currency=CURRENCY[case.ledger], rows=[row]
         )
         parts = parts_of(lines_of(request.rows, request.currency))
-        header = put(case.batch_id, header_of(request, parts, rows_in(parts)), "amina")
+        header = put_record(case.batch_id, header_of(request, parts, rows_in(parts)), "amina")
         await case.leader.admission.submit(commands=[*part_commands(case.batch_id, parts, 0, "amina"), header])
         stored = Batches(case.town.node.store, case.leader.view).find(case.batch_id)
         assert stored is not None

@@ -20,10 +20,9 @@ from node.ledger import features
 from node.ledger.statuses import FraudDecision
 from node.service.fraud import client as fraud_client
 from node.service.fraud.client import MISSES_TO_OPEN, OPEN_S, BadAnswerError, Breaker, FraudClient, checked_scores
-from node.service.fraud.policy import decision_without_score
-from node.service.fraud.thresholds import thresholds_from
+from node.service.fraud.thresholds import decision_without_score, thresholds_from
+from node.service.rpc.auth import load_server_credentials
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.tls import load_server_credentials
 
 Answer = Callable[[fraud_pb2.ScoreRequest], fraud_pb2.ScoreResponse]
 ROWS = np.zeros((2, features.FEATURE_COUNT), dtype=np.float32)

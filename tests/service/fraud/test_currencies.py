@@ -13,18 +13,18 @@ from kibubu.raft.v1 import raft_pb2
 from prometheus_client import CollectorRegistry
 
 from console.compliance.monitoring.thresholds import sample_for
-from fraud.currencies import rows_in_kes
 from fraud.model import SHIPPED, Model, load_model
 from fraud.serve import BadRequestError, FraudServicer, Metrics, currencies_of
 from fraud.slots import Slots
+from fraud.stakes import rows_in_kes
 from kibubu_client.currencies import CURRENCIES, Currency
 from kibubu_client.default_amounts import minor_like
 from node.ledger.columns import AccountKind
 from node.ledger.features import FEATURE_NAMES, FEATURE_SCHEMA
 from node.ledger.statuses import Status, TransferCode
 from node.payments.tariffs import DatedTariffs, tariff_of
-from node.products.fraud_review.lists import rules_with
-from node.products.fraud_review.verdicts import analysts_needed
+from node.products.fraud_review.rules.lists import rules_with
+from node.products.fraud_review.rules.verdicts import analysts_needed
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.config import _fraud_rules
 from node.service.config_file import Fraud
@@ -33,7 +33,7 @@ from node.service.fraud.rules import rules_of
 from node.service.fraud.thresholds import Thresholds, thresholds_from
 from node.service.payments.calls import response_of
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, START_NS, raw

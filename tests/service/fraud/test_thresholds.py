@@ -8,7 +8,7 @@ import pytest
 
 from node.ledger.fraud_costs import Costs
 from node.service.fraud.thresholds import KIND, Thresholds, check_document, thresholds_from
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import KINDS
 
 RELEASED = Costs(alert_from=0.05, challenge_friction_minor=500, challenge_leaks_share=0.5, challenge_from=0.03)
 

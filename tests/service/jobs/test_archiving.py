@@ -18,8 +18,8 @@ from cluster.operations.archive import Archives
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.process import extras
 from kibubu_shared.process.config import ConfigError
-from node.jobs import archiving
-from node.jobs.archiving import Archiver
+from node.jobs import storage_maintenance
+from node.jobs.storage_maintenance import Archiver
 from tests.service.served import running
 from tests.service.test_export import Served
 from tests.storage.archive.moved import files_of, in_lmdb, move, oldest_file, three_days
@@ -27,7 +27,7 @@ from tests.storage.archive.moved import files_of, in_lmdb, move, oldest_file, th
 
 @pytest.fixture
 async def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Served]:
-    monkeypatch.setattr(archiving, "REST_PER_WORK", 0)
+    monkeypatch.setattr(storage_maintenance, "REST_PER_WORK", 0)
     async with running(Served(tmp_path)) as made:
         three_days(made.node)
         address = f"127.0.0.1:{made._port}"

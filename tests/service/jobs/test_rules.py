@@ -7,9 +7,9 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.jobs.rules import RulesRunner
 from node.ledger import ruleset
-from node.payments import keyed_receipts
+from node.payments import receipts
 from node.payments.plan import derived_id
-from node.service.fraud import mode
+from node.service.fraud import thresholds as mode
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import thresholds_in_force
 from tests.service.leader import Leader
@@ -33,9 +33,9 @@ async def test_each_version_comes_once(node: OneNode) -> None:
     assert await first.look()
     assert node.store.rules == ruleset.RETURNS_AND_NUMBERS
     assert [await second.look(), await first.look()] == [True, True]
-    assert node.store.document(keyed_receipts.KIND, keyed_receipts.KEY) is None
+    assert node.store.document(receipts.KIND, receipts.KEY) is None
     assert await second.look()
-    assert node.store.document(keyed_receipts.KIND, keyed_receipts.KEY) is not None
+    assert node.store.document(receipts.KIND, receipts.KEY) is not None
     for version in range(ruleset.SAFEGUARDS + 1, ruleset.NEWEST + 1):
         assert (await first.look(), node.store.rules) == (True, version)
     assert [await first.look(), await second.look()] == [False, False]
@@ -45,7 +45,7 @@ async def test_each_version_comes_once(node: OneNode) -> None:
 async def test_older_node_delays_the_key_of_the_receipts(node: OneNode) -> None:
     runner = RulesRunner(node, node.store, Leader(node).admission, lambda: ruleset.RELATIONS, lambda: PIN_KEY)
     assert [await runner.look() for _ in range(3)] == [True, True, False]
-    assert node.store.document(keyed_receipts.KIND, keyed_receipts.KEY) is None
+    assert node.store.document(receipts.KIND, receipts.KEY) is None
 
 
 async def test_request_id_that_another_command_took_does_not_block_a_version(node: OneNode) -> None:
@@ -70,6 +70,8 @@ async def test_a_new_ledger_begins_by_watching_and_an_upgraded_one_goes_on(node:
     thresholds = thresholds_in_force(node.store)()
     assert (thresholds.is_watching, thresholds.is_upgraded) == (is_new, not is_new)
     node.account("msisdn", "254713000001")
-    node.command(put_document=raft_pb2.PutDocument(kind=mode.KIND, key=mode.KEY, body=b'mode = "decide"', author="a"))
+    node.command(
+        put_document=raft_pb2.PutDocument(kind=mode.MODE_KIND, key=mode.MODE_KEY, body=b'mode = "decide"', author="a")
+    )
     thresholds = thresholds_in_force(node.store)()
     assert (thresholds.is_watching, thresholds.asks_in_cool_down(FraudRules())) == (False, is_new)

@@ -17,7 +17,7 @@ from node.ledger.statuses import CommandStatus
 from node.ledger.tiers import DORMANT_DAYS_MAX, NAME_CHARACTERS_MAX, TierError, parse_tiers
 from node.ledger.usage import TIERS_MAX
 from node.payments.rates import AGE_S_MAX, DIGITS_MAX, VALID_S_MAX, RateError, parse_rate
-from node.products.fraud_review.labels import COMMENT_LETTERS_MAX, check_document
+from node.products.fraud_review.rules.labels import COMMENT_LETTERS_MAX, check_document
 from node.service import limits
 from node.service.fraud.rules import LISTED_MAX, RulesError, rules_from
 from tests.ledger.building import command, commands_entry

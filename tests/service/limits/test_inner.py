@@ -9,9 +9,9 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import REPLY
-from node.outputs.feed import outbox_progress
-from node.products.bulk import batches, problems
-from node.products.bulk.documents import StoredRow
+from node.outputs.feed import outbox_lease
+from node.products.bulk import records, rules
+from node.products.bulk.records import StoredRow
 from node.service.api_keys import keys
 from node.service.rpc import codec
 from node.service.settings import revoked_certificates
@@ -50,8 +50,8 @@ async def test_certificates_whose_age_is_remembered(books, monkeypatch, above):
 
 @ABOVE
 async def test_rows_of_batches_that_are_remembered(books, stub, monkeypatch, above):  # noqa: F811
-    monkeypatch.setattr(batches, "BULK_ROWS_REMEMBERED_MAX", 5)
-    sizes, known = {"first": 2, "second": 3 + above}, batches.Batches(books.node.store, books.view)
+    monkeypatch.setattr(records, "BULK_ROWS_REMEMBERED_MAX", 5)
+    sizes, known = {"first": 2, "second": 3 + above}, records.Batches(books.node.store, books.view)
     for name, size in sizes.items():
         await stub.SubmitBatch(batch(size, name))
         assert len(known.rows(known.find(name))) == size
@@ -61,8 +61,8 @@ async def test_rows_of_batches_that_are_remembered(books, stub, monkeypatch, abo
 
 @ABOVE
 def test_the_sum_of_a_batch(above):
-    rows = [StoredRow("254712000001", amount, "") for amount in (problems.TOTAL_MINOR_MAX - 1, 1 + above)]
-    assert [problem.field for problem in problems.of_all_rows(rows)] == ["rows"] * above
+    rows = [StoredRow("254712000001", amount, "") for amount in (rules.TOTAL_MINOR_MAX - 1, 1 + above)]
+    assert [problem.field for problem in rules.problems_of_all_rows(rows)] == ["rows"] * above
 
 
 @ABOVE
@@ -72,18 +72,18 @@ async def test_ids_in_a_version_of_the_outboxs_progress(books, above):
     def longest(first, count):
         return {f"{number:015d}.{0:07d}.{'x' * 12}" for number in range(first, first + count)}
 
-    most, store = outbox_progress.IDS_IN_VERSION_MAX, books.node.store
-    staying, progress = longest(0, 3 * most), outbox_progress.StoredProgress(store)
+    most, store = outbox_lease.IDS_IN_VERSION_MAX, books.node.store
+    staying, progress = longest(0, 3 * most), outbox_lease.StoredProgress(store)
     for first in (10_000, 20_000):
         waiting = staying | longest(first, most + above)
         versions = progress.versions_for(OutboxProgress(waiting_ids=waiting))
         for body in versions:
             assert len(body) <= BODY_BYTES_MAX
             put = raft_pb2.PutDocument(
-                kind=outbox_progress.SMS_OUTBOX.name, key=outbox_progress.KEY, body=body, author="sms"
+                kind=outbox_lease.SMS_OUTBOX.name, key=outbox_lease.PROGRESS_KEY, body=body, author="sms"
             )
             books.node.command(put_document=put)
-        assert set(outbox_progress.StoredProgress(store).read().waiting_ids) == waiting
+        assert set(outbox_lease.StoredProgress(store).read().waiting_ids) == waiting
     assert len(versions) == 1 + above
 
 

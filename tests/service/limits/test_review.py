@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from kibubu.review.v1 import review_pb2 as pb
 
-from node.products.fraud_review.verdicts import OPINIONS, OPINIONS_MAX, Opinion, command_for
+from node.products.fraud_review.rules.verdicts import OPINIONS, OPINIONS_MAX, Opinion, command_for
 from node.service import limits
 from node.service.rpc.errors import InvalidRequestError
 from tests.service.limits.borders import at_most, text_of

@@ -19,7 +19,7 @@ from node.products.pay_requests.servicer import PayRequestsServicer
 from node.service.operations import stored
 from node.service.payments.order import Order
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from tests.service.api_keys.made import put_key
 from tests.service.leader import Leader
 from tests.service.one_node import PIN

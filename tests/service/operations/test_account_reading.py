@@ -9,7 +9,7 @@ from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 from kibubu.ledger.v1 import ledger_pb2
 
-from kibubu_shared.admin.reports.customer_statement.reading import Totals
+from kibubu_shared.admin.reports.customer_statement import Totals
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, PaymentKind

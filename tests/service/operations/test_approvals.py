@@ -9,7 +9,7 @@ from kibubu.business.v1.operations_pb2 import DECISION_APPROVE, DECISION_CANCEL,
 
 from node.service.operations.operation_limits import APPROVAL_S, AWAITING_APPROVAL_MAX
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.api_keys import KeysServicer
 from tests.service.operations.shop import Context, Shop, ending, pay
 

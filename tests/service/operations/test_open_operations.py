@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.service.operations.draft import Draft
+from node.service.operations.stored import Draft
 from node.service.operations.writer import SPAN_FACTOR, SPAN_MIN, OpenOperations
 from tests.service.one_node import OneNode, raw
 

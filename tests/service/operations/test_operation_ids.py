@@ -9,7 +9,7 @@ from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.ledger.ruleset import NEWEST
-from node.service.operations import operation_ids, stored
+from node.service.operations import stored
 from tests.service.operations.shop import Shop, ending, pay
 
 
@@ -25,7 +25,7 @@ async def test_an_id_does_not_follow_from_the_idempotency_key_alone_and_outlasts
 async def test_an_operation_from_before_the_upgrade_keeps_its_id(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     order, unkeyed_id = pay(shop.till, shop.friend), stored.operation_id_of("duka", "test", "old")
     with monkeypatch.context() as old_rules:
-        old_rules.setattr(operation_ids, "SAFEGUARDS", NEWEST + 1)
+        old_rules.setattr(stored, "SAFEGUARDS", NEWEST + 1)
         assert (await shop.run(order, idempotency_key="old")).operation_id == unkeyed_id
     again = await shop.submit(order, idempotency_key="old")
     assert (again.duplicate, again.operation.operation_id) == (True, unkeyed_id)
@@ -42,7 +42,7 @@ async def test_a_request_that_overlaps_the_upgrade_is_paid_once(shop: Shop, monk
         await may_go_on.wait()
 
     with monkeypatch.context() as old_rules:
-        old_rules.setattr(operation_ids, "SAFEGUARDS", NEWEST + 1)
+        old_rules.setattr(stored, "SAFEGUARDS", NEWEST + 1)
         old_rules.setattr(kind, "prepare", wait)
         slow = asyncio.create_task(shop.submit(order, idempotency_key="once"))
         await is_waiting.wait()

@@ -9,8 +9,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from node.ledger.columns import AccountFlag
-from node.products.customers.erasing import erasure_commands
-from node.products.customers.persons import find_person
+from node.products.customers.rules.personal_data import erasure_commands, find_person
 from node.service.operations.operation_limits import CONTEXT_BYTES_MAX
 from tests.service.one_node import raw
 from tests.service.operations.instruments import order

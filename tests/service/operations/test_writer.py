@@ -20,7 +20,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.client import Scores
 from node.service.operations import stored
-from node.service.operations.spending import SPENDING
+from node.service.operations.lifecycle import SPENDING
 from node.service.operations.stored import OPERATION
 from node.service.operations.writer import OpenOperations
 from node.service.rpc import admission

@@ -16,9 +16,9 @@ from node.ledger.features import HOUR_NS
 from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import FraudDecision, Question
 from node.payments.pin import stored_verifier
-from node.products.fraud_review.verdicts import Opinion, Verdicts
+from node.products.fraud_review.rules.verdicts import Opinion, Verdicts
 from node.service.accounts import customer_records
-from node.service.accounts.pin_origin import note_of_change
+from node.service.accounts.customer_records import note_of_pin_change
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PROOF_NUMBERS_MAX
@@ -212,7 +212,7 @@ async def test_changing_the_pin_gets_no_question_that_the_receipts_answer(she: W
     verifier = stored_verifier(she.node.store.columns[she.account].tolist())
     change = raft_pb2.SetPinVerifier(account_number=she.account, pin_verifier=verifier)
     commands = [raft_pb2.Command(request_id=b"c" * 16, set_pin_verifier=change)]
-    await she.admission.submit(commands=[*commands, note_of_change(she.node.store, she.account)])
+    await she.admission.submit(commands=[*commands, note_of_pin_change(she.node.store, she.account)])
     assert (await she.tries("100"), she.question) == (HELD, Question.ID_DIGITS)
 
 

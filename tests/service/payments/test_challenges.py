@@ -19,11 +19,11 @@ from node.ledger.records import answered_id
 from node.ledger.statuses import Answer, FraudDecision, PaymentStatus, Question
 from node.outputs.feed.events import FeedReader
 from node.payments.challenges import ANSWER_S, evaluate_answer, question_for
-from node.products.fraud_review.labels import Labels
-from node.products.fraud_review.queue import ReviewQueue
-from node.products.fraud_review.verdicts import Opinion, Verdicts
+from node.products.fraud_review.rules.labels import Labels
+from node.products.fraud_review.rules.queue import ReviewQueue
+from node.products.fraud_review.rules.verdicts import Opinion, Verdicts
 from node.products.reversals.orders import propose_reversal
-from node.products.reversals.review import pending_reversals
+from node.products.reversals.rules import pending_reversals
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds

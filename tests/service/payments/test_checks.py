@@ -13,7 +13,7 @@ from node.ledger import fraud_stops
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import FraudDecision
 from node.protection import DAY_NS
-from node.service.payments import id_checks, own_limits
+from node.service.payments import own_limits, protection
 from node.service.payments.calls import unpacked
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.settings.protection import DOCUMENT, TERMS
@@ -68,7 +68,7 @@ async def test_a_check_pays_nothing_and_holds_for_one_agent_and_a_short_time(she
     assert (await she.pay(refused, **CASH)).status_name == NEEDED
     assert available_minor(she.node, she.account) == 1_000_000
     assert await she.tries(**CASH) == OK
-    she.now_ns += id_checks.OPEN_NS
+    she.now_ns += protection.ID_CHECK_OPEN_NS
     assert [await she.tries(**CASH, amount_minor=10_000), await she.shows()] == [NEEDED, OK]
     assert await she.tries(**CASH | {"payee": "20002"}) == NEEDED
 
@@ -93,7 +93,7 @@ async def test_nobody_uses_up_the_guesses_without_the_customers_pin(she):
 async def test_concurrent_guesses_get_no_extra_answers(she):
     await she.tries(**CASH)
     answers = await asyncio.gather(*(she.shows(f"1111111{at}") for at in range(8)), return_exceptions=True)
-    assert 0 < answers.count(DIFFERS) <= id_checks.WRONG_IN_A_DAY_MAX
+    assert 0 < answers.count(DIFFERS) <= protection.WRONG_IDS_IN_A_DAY_MAX
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.statuses import PaymentKind
-from node.service.payments.deposits import WALK_MAX
+from node.service.payments.stages.pricing import DEPOSITS_WALK_MAX
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import OneNode, raw
 
@@ -93,7 +93,7 @@ async def test_giving_back_yesterdays_deposit_hides_none_of_todays(counter):
     assert [await counter.deposit(50_000) for _ in range(3)] == [800, 0, 0]
 
 
-@pytest.mark.parametrize(("transfers", "earned_minor"), [(WALK_MAX, 800), (WALK_MAX + 1, 0)])
+@pytest.mark.parametrize(("transfers", "earned_minor"), [(DEPOSITS_WALK_MAX, 800), (DEPOSITS_WALK_MAX + 1, 0)])
 async def test_no_piece_hides_behind_other_transfers(counter, transfers, earned_minor):
     counter.leader.now_ns += 24 * HOUR_NS
     for _ in range(transfers):

@@ -16,10 +16,9 @@ from fraud.model import SHIPPED, load_model
 from node.ledger.columns import AccountKind, Column
 from node.ledger.features import HOUR_NS
 from node.ledger.statuses import FraudDecision, Question
-from node.products.airtime.delivery import AirtimeRunner
-from node.products.airtime.providers import SimulatedProvider
-from node.products.rails import routes
-from node.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
+from node.products.airtime.jobs import AirtimeRunner, SimulatedProvider
+from node.products.rails import terms
+from node.products.rails.records.destinations import BANK_ACCOUNT, BankAccount
 from node.service.accounts import customer_records
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
@@ -74,7 +73,7 @@ class Customer(Exchange):
         super().__init__(node, fraud=fraud)
         self.check, self.account, self._ids, self.last = fraud, self.accounts["wanjiku"], itertools.count(1), 0
         node.account("system", "KES/partner-switch", kind=AccountKind.LIQUIDITY, flags=0)
-        node.command(put_document=routes.RAILS.put(routes.check_document("", PLAN), PLAN).put_document)
+        node.command(put_document=terms.RAILS.put(terms.check_document("", PLAN), PLAN).put_document)
         identity = customer_records.Identity("passport", "AK345678X", "1990-01-01")
         record = customer_records.Customer(b"r", "", "W K", identity, 0, 0)
         node.command(put_document=customer_records.CUSTOMER.put(self.account, record).put_document)

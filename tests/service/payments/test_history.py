@@ -7,7 +7,7 @@ import pytest
 from node.ledger.records import TransferFlag, leg_id
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.plan import VERDICT_LEG, Leg, derived_id, pack_chain, stop_end_id
-from node.products.bulk.batches import row_id
+from node.products.bulk.records import row_id
 from node.service.payments.history import PaymentHistory
 from tests.service.leader import Leader
 from tests.service.one_node import OneNode

@@ -12,16 +12,16 @@ from kibubu.screens.v1.screens_pb2 import ReadResponse
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
-from node.outputs.feed import transfer_events
+from node.outputs.feed import vectorised_events
 from node.payments.plan import Leg, pack_chain, pack_legs, pack_verdict
+from node.payments.prices import TAX_MARK
 from node.payments.tariffs import KIND_NAMES, DatedTariffs, Fee, tariff_of
-from node.payments.taxes import TAX_MARK
 from node.products.reversals.orders import propose_reversal
 from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX
 from node.service.payments.calls import unpacked
 from node.service.payments.stages import posting
 from node.service.payments.stages.intake import order_or_result
-from node.servicers.screens.quotes import Quotes
+from node.servicers.screens import Quotes
 from tests.service import every_kind
 from tests.service.every_kind.circumstances import COLUMNS
 from tests.service.every_kind.test_every_kind import ROWS, _scene
@@ -83,7 +83,7 @@ async def test_quote_outcome_retry_statement_and_feed_name_the_taxes(town, monke
     assert named(page.content.plain.taxes) == [("Duty", [100, 100]), ("VAT", [176, 176]), ("Levy", [1_500, 0])]
     assert named(page.content.plain.payee_taxes) == [(name, [0, minor]) for name, minor in OF_BILLER]
     together = events_of(town)
-    monkeypatch.setattr(transfer_events, "are_ordinary", lambda outcomes: np.zeros(len(outcomes), bool))
+    monkeypatch.setattr(vectorised_events, "are_ordinary_transfers", lambda outcomes: np.zeros(len(outcomes), bool))
     assert events_of(town) == together
 
 

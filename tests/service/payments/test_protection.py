@@ -16,10 +16,9 @@ from node.ledger.columns import Column
 from node.ledger.statuses import FraudDecision
 from node.payments.kinds import KINDS
 from node.products.rails import orders
-from node.products.rails.destinations import PartnerQuote
+from node.products.rails.records.destinations import PartnerQuote
 from node.protection import DAY_NS, PROTECTION_MODEL_VERSION
-from node.service.accounts.customer_records import PIN_CHANGE
-from node.service.accounts.pin_origin import note_of_change
+from node.service.accounts.customer_records import PIN_CHANGE, note_of_pin_change
 from node.service.fraud.thresholds import Thresholds
 from node.service.payments import payer_history, protection
 from node.service.payments.calls import unpacked
@@ -301,7 +300,7 @@ async def test_id_number_alone_proves_nothing_after_a_reset_without_a_score(she,
 async def test_changing_the_pin_does_not_renew_the_allowance(she):
     she.reset()
     assert await she.pay({}, 200_000) == OK
-    await she.event(put_document=note_of_change(she.node.store, she.account).put_document)
+    await she.event(put_document=note_of_pin_change(she.node.store, she.account).put_document)
     forged_row(she.node.store, she.account)[Column.PIN_SET_NS] = PIN_CHANGE.newest(
         she.node.store, she.account
     ).timestamp_ns

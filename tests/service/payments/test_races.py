@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag
 from node.payments.pin import verifier
-from node.service.api_keys.records import API_KEY
+from node.service.api_keys.keys import API_KEY
 from node.service.payments.calls import response_of
 from node.service.payments.repeats import REPEAT_RULE
 from node.warm_up import warm_up

@@ -20,7 +20,7 @@ from node.service.payments.extensions import ORDER_MAKERS, PRODUCT_RULES
 from node.service.payments.order import OK
 from node.service.payments.rules import Context, OnFastPath, PaymentRule, Phase
 from node.service.payments.stages.validation import RULES
-from node.servicers.screens.quotes import Quotes
+from node.servicers.screens import Quotes
 from tests.service.one_node import PIN, raw
 from tests.service.products.bulk.test_fast_path import Firm
 from tests.service.town import Town

@@ -16,8 +16,7 @@ from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
 from node.payments.plan import Leg, pack_chain, pack_stop_end, stop_end_id
 from node.service.limits import STOPPABLE_SHOWN_MAX
-from node.service.payments.stop_window_job import POSTS_IN_ENTRY_MAX, StopWindowJob
-from node.service.payments.stops import LOOKED_AT_MAX, PaymentStops
+from node.service.payments.stops import LOOKED_AT_MAX, POSTS_IN_ENTRY_MAX, PaymentStops, StopWindowJob
 from node.service.payments.stored import StoredPayments
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import OneNode

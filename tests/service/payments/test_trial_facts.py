@@ -5,8 +5,7 @@ from types import SimpleNamespace
 import numpy as np
 from kibubu.rails.v1.rails_pb2 import OUTCOME_SETTLED
 
-from fraud.recovery.controls import Controls
-from fraud.recovery.defences import Complaint
+from fraud.recovery.defences import Complaint, Controls
 from fraud.simulate import ledger
 from fraud.simulate.population import IS_KNOWN, OWN, RAILS
 from node.ledger.features import PIN_SET

@@ -10,7 +10,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind as Kind
 from node.service.payments import waits
 from node.service.payments.holdings import holdings_of
-from node.service.payments.stop_window_job import StopWindowJob
+from node.service.payments.stops import StopWindowJob
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN
 from tests.service.outputs.audit.bank import AMINA, Bank

@@ -27,7 +27,7 @@ from node.service.rpc import edge_limits
 from node.service.rpc.edge_limits import EdgeLimiter, EdgeLimits
 from tests.service.books import Books, open_books
 from tests.service.one_node import PIN
-from ussd_edge.readiness import probe
+from ussd_edge.app import probe_ledger
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 PHONES = ("254712000001", "254712000002", "254712000003")
@@ -234,4 +234,4 @@ async def test_the_health_check_says_that_the_edge_is_refused(books: Books) -> N
     books.edges._limits = EdgeLimits(wrong_pins=0)
     async with books.client("edge") as edge:
         await balance(edge, PHONES[0], "0000")
-        assert "the nodes refuse this edge" in await probe(edge)
+        assert "the nodes refuse this edge" in await probe_ledger(edge)

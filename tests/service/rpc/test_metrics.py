@@ -17,13 +17,13 @@ from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import PinVerdict, TransferCode
 from node.payments.tariffs import DatedTariffs
-from node.service.payments.health import PaymentsHealth
+from node.service.payments.pipeline import PaymentsHealth
 from node.service.rpc.metrics import EngineCollector, StorageCollector
 from node.storage.backup import take
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.disk.free_space import FreeBytes, SpaceLevel
 from node.storage.disk.host import SYSTEM_HOST
-from node.storage.ledger_end import LAST_BACKUP, read_mark
+from node.storage.manifest import LAST_BACKUP, read_mark
 from node.storage.tariff_files import load_tariffs
 from tests.service.books import Books, open_books
 from tests.service.leader import SENT, Leader

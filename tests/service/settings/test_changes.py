@@ -7,11 +7,10 @@ import datetime
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from cluster.setup.demo_products import QR_SAMPLE
+from cluster.setup.products import QR_SAMPLE
 from node.payments.tariff_changes import Changes
 from node.service.fraud.rules import FraudRules, rules_of
-from node.service.settings.changes import DESCRIBERS, DocumentChanges
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import DESCRIBERS, KINDS, DocumentChanges
 from node.service.settings.tariffs import TariffsInForce
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs
 from tests.service.one_node import START_NS, OneNode

@@ -12,19 +12,17 @@ from kibubu.payments.v1.payments_pb2 import ChangePinRequest
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_shared.admin.access.certificates import write_secret
-from kibubu_shared.process.pin_key_file import content_of, fingerprint_of
+from kibubu_shared.process.key_formats import fingerprint_of, key_file_content
 from node.ledger.tiers import NS
-from node.outputs.callbacks.records import SALTS
-from node.outputs.callbacks.signing import next_salts, signing_keys
+from node.outputs.callbacks.records import SALTS, next_salts, signing_keys
 from node.payments import pin as pin_rules
 from node.payments.rates import VALID_S_MAX
 from node.products.vouchers.orders import secret_of
-from node.service.api_keys.keys import Keys
-from node.service.api_keys.limits import TOKEN_LIFETIME_S
+from node.service.api_keys.keys import TOKEN_LIFETIME_S, Keys
 from node.service.payments.view import LedgerView
+from node.service.settings.key_checks import KeyFile, PinKeyCheck
 from node.service.settings.key_files import KeyFileError
 from node.service.settings.key_ring import KEY, ON_ITS_WAY_S, PIN_KEY_FINGERPRINT
-from node.service.settings.pin_key import KeyFile, PinKeyCheck
 from tests.service.api_keys import test_servicer as api_keys
 from tests.service.leader import Leader
 from tests.service.one_node import PIN_KEY, OneNode
@@ -43,7 +41,7 @@ SECOND, THIRD = b"2" * 32, b"3" * 32
 @pytest.fixture(autouse=True)
 def key_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KeyFile:
     """Every leader of these tests holds two successors, of which none is in force at first."""
-    write_secret(tmp_path / "keys" / "pin.key", content_of([PIN_KEY, SECOND, THIRD]))
+    write_secret(tmp_path / "keys" / "pin.key", key_file_content([PIN_KEY, SECOND, THIRD]))
     file = KeyFile(tmp_path / "keys" / "pin.key")
     for module in ("leader", "products.customers.counter", "api_keys.test_servicer"):
         monkeypatch.setattr(f"tests.service.{module}.PIN_KEY", file)
@@ -93,7 +91,7 @@ async def test_a_successor_waits_for_all_nodes_and_then_ends_one_without_it(
 
 def test_a_running_node_takes_only_a_whole_file_with_all_its_keys(key_file: KeyFile, tmp_path: Path) -> None:
     before = key_file.keys
-    longer = content_of([*before, b"4" * 32])
+    longer = key_file_content([*before, b"4" * 32])
     for content, problem in ((PIN_KEY, "lacks a key"), (b"4" * 32, "lacks a key"), (longer[:-9], "truncated")):
         write_secret(tmp_path / "keys" / "pin.key", content)
         key_file.reload()

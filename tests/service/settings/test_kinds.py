@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import KINDS
 from node.storage.tariff_files import SAMPLE_FOLDER
 
 

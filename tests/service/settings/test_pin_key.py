@@ -11,15 +11,9 @@ from kibubu.raft.v1 import raft_pb2
 from node.consensus.contract import LogEntry
 from node.ledger.entry import encode_entry
 from node.service.config import load_config
+from node.service.settings.key_checks import KEY, REPLACES_LOST, PinKeyCheck, PinKeyRunner, fingerprint_of
 from node.service.settings.key_files import KeyFileError, read_keys
 from node.service.settings.key_ring import PIN_KEY_FINGERPRINT
-from node.service.settings.pin_key import (
-    KEY,
-    REPLACES_LOST,
-    PinKeyCheck,
-    PinKeyRunner,
-    fingerprint_of,
-)
 from node.wiring import Node
 from tests.consensus.certs import Authority
 from tests.service.leader import Leader

@@ -11,7 +11,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client import Client, InvalidRequestError, NotAppliedError, TlsFiles
 from node.consensus import link_server
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import KINDS
 from node.service.settings.revoked_certificates import KIND, RefusedCertificates, refused_from
 from tests.consensus.certs import Authority
 from tests.consensus.test_links import Node

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
-from node.consensus.peer_settings import PeerSettings
+from node.consensus.handshake import PeerSettings
 from node.payments.tariffs import DatedTariffs, tariff_of
-from node.products.remittances.rate_ages import RateAges
+from node.products.remittances.product import RateAges
 from node.service.config import NodeConfig, TlsPaths
 from node.setting_digests import SAME, SettingsCollector, settings_of
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs

@@ -12,7 +12,7 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from kibubu_client.currencies import CURRENCIES
 from node.service.rpc.admission import Admission
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.tariffs import TariffsInForce
 from node.servicers.config import ConfigServicer
 from node.storage.tariff_files import SAMPLE_FOLDER, load_tariffs

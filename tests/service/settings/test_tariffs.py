@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from node.payments.reversal_fees import parse_reversal_fees
+from node.payments.fee_policies import parse_reversal_fees
 from node.payments.tariffs import DatedTariffs, TariffError, tariff_of
 from node.service.settings.tariffs import TariffsInForce
 from node.storage.tariff_files import SAMPLE_FOLDER

@@ -13,11 +13,11 @@ from kibubu.staff.v1 import staff_pb2
 
 from node.installed import APPROVAL_POLICIES
 from node.outputs.feed.events import FeedReader
-from node.products.bulk.batches import Batches
+from node.products.bulk.records import Batches
 from node.products.bulk.servicer import BulkServicer
 from node.service.api_keys.keys import Keys
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.servicers.api_keys import KeysServicer

@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from kibubu_shared.admin import vocabulary
-from node.products.treasury import interest
+from node.products.treasury import terms
 from node.service.rpc import roles
 from node.service.rpc.auth import STREAMED, RoleChecks
 from tests.service.street import AbortedError, Context
@@ -107,4 +107,4 @@ def test_the_command_uses_the_same_words() -> None:
         == {*vocabulary.CONSOLE_ROLES, roles.CONSOLE}
         == set(RIGHTS)
     )
-    assert interest.CODE == vocabulary.CODE_INTEREST
+    assert terms.INTEREST_CODE == vocabulary.CODE_INTEREST

@@ -8,11 +8,10 @@ from typing import Any
 
 from kibubu.ledger.v1 import ledger_pb2
 
-from kibubu_shared.admin.reports.customer_statement.reading import CustomerStatement, Totals
+from kibubu_shared.admin.reports.customer_statement import CustomerStatement, Totals
 from node.ledger.columns import AccountKind
-from node.service.statements.pages import customer_page
+from node.service.statements.customer_statements import customer_page, style_of
 from node.service.statements.periods import balance_at
-from node.service.statements.style import style_of
 from tests.service.every_kind.all_ways import WAYS
 from tests.service.every_kind.circumstances import Scene
 from tests.service.every_kind.ways import Case

@@ -14,8 +14,7 @@ from node.payments.kinds import KINDS
 from node.payments.plan import HOLD_TIMEOUT_S, Leg, pack_chain, pack_verdict
 from node.service.limits import STATEMENT_ISSUER_CHARACTERS_MAX
 from node.service.payments.stored import StoredPayments
-from node.service.statements.lines import WORDS
-from node.service.statements.style import check_document
+from node.service.statements.customer_statements import WORDS, check_style_document
 from tests.service.every_kind.all_ways import WAYS
 from tests.service.every_kind.circumstances import paid
 from tests.service.statements.reader import Reader, scene_of
@@ -174,7 +173,7 @@ async def test_people_are_shortened_where_the_operator_says_so_and_shops_never(t
 
 def test_a_slip_in_the_operators_choice_is_named() -> None:
     longest = b"x" * STATEMENT_ISSUER_CHARACTERS_MAX
-    assert check_document("", b'issuer = "%s"' % longest) == "all"
+    assert check_style_document("", b'issuer = "%s"' % longest) == "all"
     for key, body, complaint in (
         ("", b'issuer = "%sx"' % longest, "issuer: must be 1 to 60 characters"),
         ("", b"shorten_number = true", "unknown field `shorten_number`; the fields are issuer, shorten_numbers"),
@@ -183,4 +182,4 @@ def test_a_slip_in_the_operators_choice_is_named() -> None:
         ("KES", b"", "key: must be all"),
     ):
         with pytest.raises(ValueError, match=complaint):
-            check_document(key, body)
+            check_style_document(key, body)

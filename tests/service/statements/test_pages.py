@@ -8,7 +8,7 @@ import pytest
 from kibubu.ledger.v1.ledger_pb2 import StatementLine
 
 from kibubu_client.errors import KibubuError
-from kibubu_shared.admin.reports.customer_statement.reading import Totals
+from kibubu_shared.admin.reports.customer_statement import Totals
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from tests.service.every_kind.all_ways import WAYS

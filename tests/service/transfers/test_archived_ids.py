@@ -14,7 +14,7 @@ from node.ledger.statuses import Status
 from node.service.limits import ARCHIVED_ENTRIES_MAX
 from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.ledger import LedgerServicer
 from node.storage.archive.catalog import ArchiveError
 from tests.ledger.building import joined

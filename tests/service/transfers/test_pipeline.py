@@ -20,8 +20,8 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, PaymentKind, Status, TransferCode
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
-from node.products.fraud_review.queue import ReviewQueue
-from node.products.fraud_review.verdicts import verdict_of
+from node.products.fraud_review.rules.queue import ReviewQueue
+from node.products.fraud_review.rules.verdicts import verdict_of
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds

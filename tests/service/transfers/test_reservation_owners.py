@@ -15,7 +15,7 @@ from node.ledger.statuses import PaymentStatus, Status, TransferCode
 from node.products.reversals.orders import propose_reversal
 from node.service.payments.history import id_of
 from node.service.payments.stages.intake import order_of
-from node.service.transfers import reservation_owners as raw_ends
+from node.service.transfers import checks as raw_ends
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.warm_up import warm_up
 from tests.ledger.building import joined, transfer

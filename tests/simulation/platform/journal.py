@@ -11,8 +11,8 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.entry import decode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
-from node.payments.taxes import TAX_MARK
-from node.storage.books.customer_keys import split_keys
+from node.payments.prices import TAX_MARK
+from node.storage.books.personal_data import split_keys
 from tests.simulation.book import UTC_OFFSET_S
 
 POSTED, RESERVED, VOIDED = "posted", "reserved", "voided"

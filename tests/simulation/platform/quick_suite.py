@@ -42,7 +42,8 @@ def failing_test(fault, folder):
 
 def is_found(fault):
     function = FAULTS[fault][0]
-    package = "service/" + "/".join(function.partition(":")[0].split(".")[:-1])
+    folders = function.removeprefix("service.").partition(":")[0].split(".")[:-1]
+    package = "service/" + "/".join(folders[:2] if folders[0] == "products" else folders)
     if not os.fork():
         name = failing_test(fault, next((path for part, path in ELSEWHERE.items() if part in function), package))
         print(f"{fault}: {name or 'NOT FOUND'}", flush=True)

@@ -26,8 +26,8 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
 from cluster.chaos.cluster_under_test import NotRecoveredError, open_cluster, wait_for
 from cluster.chaos.faults.processes import leader_killed
-from cluster.chaos.preload import Preload
 from cluster.chaos.testbed import open_testbed
+from cluster.chaos.traffic import Preload
 from cluster.operations import inspection
 from cluster.setup import config_files
 from kibubu_client.attempts import MAYBE_HAPPENED, failure_of

@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from node.storage.archiver import mover
+from node.storage import archiver
 from tests.service.one_node import OneNode
 from tests.storage.archive.moved import three_days
 
 
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mover, "SEGMENT_BYTES", 8_000)
-    monkeypatch.setattr(mover, "GROUP_BYTES", 2_000)
-    monkeypatch.setattr(mover, "DELETED_AT_ONCE_MAX", 8)
+    monkeypatch.setattr(archiver, "SEGMENT_BYTES", 8_000)
+    monkeypatch.setattr(archiver, "GROUP_BYTES", 2_000)
+    monkeypatch.setattr(archiver, "DELETED_AT_ONCE_MAX", 8)
 
 
 @pytest.fixture

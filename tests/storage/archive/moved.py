@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from node.service.records.record_type import RETENTIONS
-from node.storage.archiver.mover import DAY_NS, Cutoff, Mover
+from node.storage.archiver import DAY_NS, Cutoff, Mover
 from node.storage.batch_codec import encode_batch
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.scrub import Scrubber

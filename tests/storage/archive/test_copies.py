@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kibubu_shared.process.restic import BackupError
-from node.storage.archive import files
+from node.storage.archive import catalog
 from node.storage.archive.catalog import ArchiveError
 from node.storage.backup import restore, take
 from node.storage.data_folder import open_data_folder
@@ -51,7 +51,7 @@ def test_a_replaced_node_gets_it_even_if_killed_while_unpacking(node: OneNode, t
             receiver.write(info, offset, sender.read(info, offset, PIECE_BYTES))
     while receiver.complete(info, 1) is None:
         held.started[-1].join()
-    write, killed = files.write, list[Path]()
+    write, killed = catalog.write_file, list[Path]()
 
     def write_between_copies(folder: Path, name: str, content: bytes) -> None:
         killed.append(shutil.copytree(tmp_path / "n2", tmp_path / f"before-{name}", ignore=JOURNAL))
@@ -59,7 +59,7 @@ def test_a_replaced_node_gets_it_even_if_killed_while_unpacking(node: OneNode, t
         killed.append(shutil.copytree(tmp_path / "n2", tmp_path / f"after-{name}", ignore=JOURNAL))
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(files, "write", write_between_copies)
+        patch.setattr(catalog, "write_file", write_between_copies)
         assert_starts_with(tmp_path / "n2", expected, archive)
     assert len(killed) == 6
     for folder in killed:

@@ -12,14 +12,13 @@ from typing import Any
 
 import pytest
 
-from node.storage.archive import entries, files
+from node.storage import archiver
+from node.storage.archive import catalog, parquet
 from node.storage.archive.catalog import ArchiveError
-from node.storage.archiver import mover
-from node.storage.archiver.mover import DAY_NS, Cutoff, Mover, NotMovedError
-from node.storage.archiver.scrub import ArchiveScrubber
+from node.storage.archiver import DAY_NS, ArchiveScrubber, Cutoff, Mover, NotMovedError
 from node.storage.books import scrub
 from node.storage.books.ledger_db import LedgerDb
-from node.storage.disk.folder import SystemFile, SystemFolder
+from node.storage.disk.files import SystemFile, SystemFolder
 from tests.ledger.building import START_NS, transfer, transfers_entry
 from tests.service.one_node import OneNode
 from tests.storage.archive.moved import ALL, assert_proven, files_of, flipped, history, in_lmdb, move, oldest_file
@@ -67,7 +66,7 @@ def test_nothing_moves_while_the_first_release_may_take_part(tmp_path: Path) -> 
 
 @pytest.mark.parametrize(("more_bytes", "last"), [(0, 3), (1, 4)])
 def test_a_segment_ends_at_its_size(node: OneNode, monkeypatch: pytest.MonkeyPatch, more_bytes: int, last: int) -> None:
-    monkeypatch.setattr(mover, "SEGMENT_BYTES", sum(map(len, history(node.store)[:3])) + more_bytes)
+    monkeypatch.setattr(archiver, "SEGMENT_BYTES", sum(map(len, history(node.store)[:3])) + more_bytes)
     assert Mover(node.store).move_next(ALL)
     assert oldest_file(node.store).name == f"entries-2026-11-24-000000000000001-00000000000000{last}.parquet"
 
@@ -113,11 +112,13 @@ def test_a_disk_that_fills_up_at_any_step_is_left_as_it_was(node: OneNode) -> No
 
 @pytest.mark.parametrize("fault", ["disk", "encoder"])
 def test_nothing_is_deleted_that_is_not_read_back(node: OneNode, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
-    write, encode = files.write, entries.without_chain_hash
+    write, encode = catalog.write_file, parquet.without_chain_hash
     if fault == "disk":
-        monkeypatch.setattr(files, "write", lambda folder, name, content: write(folder, name, flipped(content, 99)))
+        monkeypatch.setattr(
+            catalog, "write_file", lambda folder, name, content: write(folder, name, flipped(content, 99))
+        )
     else:
-        monkeypatch.setattr(entries, "without_chain_hash", lambda value: flipped(encode(value), 17))
+        monkeypatch.setattr(parquet, "without_chain_hash", lambda value: flipped(encode(value), 17))
     with pytest.raises((ArchiveError, NotMovedError), match="entries-2026-11-24"):
         move(node.store)
     assert (files_of(node.store), in_lmdb(node.store)) == ({}, node.store.applied_position)
@@ -148,6 +149,6 @@ def test_payments_and_the_scrubber_go_on_between_small_steps(node: OneNode, monk
         sizes.append(in_lmdb(store) - len(sizes))
 
     move(store, pause=pay)
-    assert max(before - after for before, after in pairwise(sizes)) == mover.DELETED_AT_ONCE_MAX
+    assert max(before - after for before, after in pairwise(sizes)) == archiver.DELETED_AT_ONCE_MAX
     run_pass(scrubber)
     assert_proven(store)

@@ -17,7 +17,7 @@ from node.payments.receipts import parse_receipt
 from node.service.payments.stored import StoredPayments
 from node.service.statements import trial_balance
 from node.service.statements.periods import balance_at, statement_page
-from node.storage.archiver.mover import DAY_NS, Cutoff
+from node.storage.archiver import DAY_NS, Cutoff
 from node.storage.books.ledger_store import LedgerStore
 from tests.ledger.building import START_NS, transfer, transfers_entry
 from tests.service.leader import Leader

@@ -9,9 +9,9 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.entry import encode_entry
 from node.ledger.ruleset import SAFEGUARDS
 from node.service.records.record_type import RETENTIONS, put_command
+from node.storage import archiver
 from node.storage.archive.catalog import ArchiveError
-from node.storage.archiver import records
-from node.storage.archiver.mover import NotMovedError
+from node.storage.archiver import NotMovedError
 from node.storage.books import documents
 from tests.service.one_node import START_NS, OneNode, raw
 from tests.storage.archive.moved import assert_proven, move
@@ -22,7 +22,7 @@ OPEN, DONE, IDS = b"open" * 200, b"done" * 200, count(1 << 64)
 @pytest.fixture(autouse=True)
 def tasks(monkeypatch):
     monkeypatch.setitem(RETENTIONS, "task", lambda body: body.startswith(b"done"))
-    monkeypatch.setattr(records, "STEP_BYTES", 2_000)
+    monkeypatch.setattr(archiver, "RECORD_STEP_BYTES", 2_000)
 
 
 def write(node, *writes, kind="task", replaces=None):

@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.storage.archive.catalog import ArchiveError
-from node.storage.archiver.mover import DAY_NS
-from node.storage.archiver.scrub import ArchiveScrubber
+from node.storage.archiver import DAY_NS, ArchiveScrubber
 from node.storage.damage import STORAGE_FAILURES
 from tests.ledger.building import START_NS, transfer, transfers_entry
 from tests.service.one_node import OneNode

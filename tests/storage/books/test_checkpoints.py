@@ -15,9 +15,8 @@ import pytest
 from node.consensus.contract import LogEntry
 from node.ledger.history import AppliedBatch, BrokenHistoryError
 from node.ledger.records import TransferFlag
-from node.storage.books.checkpoint_times import turn_of
 from node.storage.books.ledger_db import ForeignDataError
-from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.books.ledger_store import LedgerStore, StoreConfig, turn_of
 from node.storage.books.memtable import COMMAND_BYTES, Memtable
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.storage import applying_process

@@ -7,8 +7,7 @@ import random
 
 from node.ledger.history import Profile
 from node.ledger.tables import IdTable
-from node.storage.books.facts import fact_items, profile_in
-from node.storage.books.memtable import Memtable
+from node.storage.books.memtable import Memtable, fact_items, profile_in
 
 SIGNS = 'aZ9 "\\/\n\x00\x7fé,[]ũ€😀'
 

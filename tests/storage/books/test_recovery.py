@@ -22,9 +22,9 @@ from node.ledger.records import PAYMENT, Records, TransferFlag
 from node.ledger.redo import Redo
 from node.ledger.statuses import CommandStatus, PinVerdict
 from node.storage.books import recovery, row_chunks
-from node.storage.books.facts import number_key
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.memtable import number_key
 from node.storage.books.row_store import REBUILD_MARK, StaleRowError
 from node.storage.disk.checksums import add_checksum
 from tests.ledger.building import (

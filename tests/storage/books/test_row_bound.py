@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.storage.books.row_bound import HELD_ROWS_MIN, ROOM_STEPS, STEP_ROWS_MAX, RowBound
+from node.storage.books.row_chunks import HELD_ROWS_MIN, ROOM_STEPS, STEP_ROWS_MAX, RowBound
 
 BOUND, ACCOUNTS, MOST = RowBound(), 60_000_000, 12_000_000
 

@@ -18,8 +18,7 @@ from node.ledger.rows import Rows
 from node.ledger.statuses import Answer, FraudDecision, PinVerdict, Question, TransferCode
 from node.storage.books import ledger_db, row_chunks
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.row_bound import RowBound
-from node.storage.books.row_chunks import CHUNK_ROWS, RowSweep
+from node.storage.books.row_chunks import CHUNK_ROWS, RowBound, RowSweep
 from tests.ledger.building import START_NS, command, create, joined, tiers, tiers_document, transfer
 from tests.ledger.model import Tier
 from tests.ledger.plain_history import PlainLedger

@@ -15,9 +15,9 @@ from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.history import BrokenHistoryError
 from node.ledger.rows import ASKED_FOR_FROM
-from node.storage.books import row_scratch, row_store
-from node.storage.books.facts import number_key
+from node.storage.books import row_store, verify
 from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.memtable import number_key
 from node.storage.books.row_chunks import CHUNK_ROWS
 from node.storage.books.row_sums import RowScan
 from node.storage.disk.checksums import DamagedDataError, add_checksum
@@ -41,7 +41,7 @@ def opened(folder: Path, held: HeldHost | None = None, **config: Any) -> LedgerS
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_tiny_bound_changes_no_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    monkeypatch.setattr(row_scratch, "_PIECE_ROWS", 100)
+    monkeypatch.setattr(verify, "_PIECE_ROWS", 100)
     chance, plain, held = np.random.default_rng(seed), PlainLedger(), HeldHost()
     store, log = open_store(tmp_path, held=held, rows_held_min=HELD, **LAZY), []
     for n in range(70):
@@ -233,7 +233,7 @@ def test_the_disk_is_asked_only_where_a_sampled_page_is_not_in_memory(monkeypatc
     assert asked == list(range(1, row_store.SAMPLED_EVERY + 1))  # the row behind these is the last that is sampled
 
 
-SPARE_BYTES = row_scratch.SPARE_TIMES * ACCOUNTS * 384
+SPARE_BYTES = verify.SPARE_TIMES * ACCOUNTS * 384
 
 
 @pytest.mark.parametrize(
@@ -243,8 +243,8 @@ def test_verify_keeps_the_bound_where_the_disk_has_room_and_memory_has_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, less: int, spare_bytes: int, held: int
 ) -> None:
     store, found = opened(tmp_path, rows_held_min=HELD, **LAZY), []
-    monkeypatch.setattr(row_scratch, "free_bytes", lambda _: row_scratch.FREE_TIMES * (ACCOUNTS + 1) * 384 - less)
-    monkeypatch.setattr(row_scratch.Spill, "finish", lambda spill: found.append(spill._rows.held))
+    monkeypatch.setattr(verify, "free_bytes", lambda _: verify.FREE_TIMES * (ACCOUNTS + 1) * 384 - less)
+    monkeypatch.setattr(verify.Spill, "finish", lambda spill: found.append(spill._rows.held))
     files = sorted(tmp_path.iterdir())
     assert store.verify(spare_bytes=spare_bytes).ok
     assert (found, sorted(tmp_path.iterdir())) == ([held], files)

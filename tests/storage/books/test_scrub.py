@@ -14,7 +14,7 @@ import lmdb
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from node.jobs.scrubbing import ScrubThread
+from node.jobs.storage_maintenance import ScrubThread
 from node.storage.books.ledger_db import DATABASES, LedgerDb
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.books.scrub import Scrubber

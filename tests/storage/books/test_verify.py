@@ -21,7 +21,7 @@ from node.ledger.statuses import PinVerdict
 from node.storage.books import replayed_history
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.replayed_history import ReplayedHistory
-from node.storage.books.row_bound import RowBound
+from node.storage.books.row_chunks import RowBound
 from node.storage.books.verify import PROBLEMS_MAX, VerifyReport, verify_history
 from node.storage.disk.checksums import CHECKSUM_BYTES, add_checksum
 from tests.ledger.building import KES, START_NS, USD, command, commands_entry, transfer, transfers_entry

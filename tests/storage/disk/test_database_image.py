@@ -14,7 +14,7 @@ from lmdb.verify import verify
 
 from node.storage.disk import database_image as image
 from node.storage.disk.database_image import DatabaseImage, UnknownPagesError
-from node.storage.disk.folder import Bytes, SystemFile
+from node.storage.disk.files import Bytes, SystemFile
 from node.storage.disk.host import open_environment
 
 NAMES = ("one", "two")

@@ -15,9 +15,8 @@ from node.service.config import NodeConfig
 from node.storage.backup import BackupError, take
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.row_store import StaleRowError
-from node.storage.damage import DamagedFolderError
+from node.storage.damage import DIVERGED_MARK, DamagedFolderError
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
-from node.storage.disk.divergence import MARK
 from tests.ledger.building import START_NS, command, commands_entry, create, transfer, transfers_entry
 from tests.storage.stores import open_store, write
 
@@ -44,7 +43,7 @@ def test_a_node_whose_ledger_differs_does_not_start_again(tmp_path: Path, monkey
     with pytest.raises(BackupError, match="differs from the other nodes"):
         take(folder, tmp_path / "backup", CONFIG)
     assert not (tmp_path / "backup").exists()
-    (folder / MARK).unlink()  # somebody has looked
+    (folder / DIVERGED_MARK).unlink()  # somebody has looked
     again = open_data_folder(folder, CONFIG, alone=False)
     again.store.close()
     again.log.close()

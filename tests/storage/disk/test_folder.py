@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from node.storage.disk.folder import _PARTS_MAX, SystemFolder, content_of
+from node.storage.disk.files import _PARTS_MAX, SystemFolder, content_of
 
 
 @pytest.mark.parametrize("count", [_PARTS_MAX, _PARTS_MAX + 1])

@@ -4,7 +4,7 @@ import lmdb
 import pytest
 
 from node.storage.books.ledger_db import copy_ledger
-from node.storage.disk import page_slack
+from node.storage.disk import database_image
 
 
 def create_with_page_size(folder, page_bytes):
@@ -20,8 +20,8 @@ def create_with_page_size(folder, page_bytes):
 
 @pytest.mark.parametrize("page_bytes", [4_096, 16_384, 32_768])
 def test_a_copy_keeps_every_value_and_nothing_of_the_replaced_ones(tmp_path, monkeypatch, page_bytes):
-    monkeypatch.setattr(page_slack, "PAGES_AT_ONCE", 7)
-    monkeypatch.setattr(page_slack.os, "fsync", lambda _: None)
+    monkeypatch.setattr(database_image, "PAGES_AT_ONCE", 7)
+    monkeypatch.setattr(database_image.os, "fsync", lambda _: None)
     draw, values, secret = random.Random(1), {}, b"destroyed"
     full = page_bytes - 16  # the longest value in one overflow page
     sizes = (0, 9, 300, full // 2 - 21, full // 2 + 61, full - 1, full, full + 1, full + page_bytes, 9 * page_bytes)

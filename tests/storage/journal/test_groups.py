@@ -10,6 +10,7 @@ from node.storage.journal.errors import RaftLogCorruptError
 from node.storage.journal.groups import (
     BLOCK,
     GroupLocation,
+    LogIndex,
     State,
     blocks_of,
     damaged_entry,
@@ -18,7 +19,6 @@ from node.storage.journal.groups import (
     entries_of,
     measure,
 )
-from node.storage.journal.index import LogIndex
 
 KEY = bytes(range(32))
 STATE = State(7, "n3", 40, 12, 3, b"member record")

@@ -15,14 +15,14 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from node.storage.disk.folder import File, SystemFile, SystemFolder
+from node.storage.disk.files import File, SystemFile, SystemFolder
 from node.storage.disk.host import SYSTEM_HOST, Host
 from node.storage.journal.errors import RaftLogCorruptError, RaftLogError, RaftLogIdentityError
 from node.storage.journal.groups import BLOCK
 from node.storage.journal.member import Member, ProcessRun, encode_member
 from node.storage.journal.old_journal import OldJournal
 from node.storage.journal.raft_log import RaftLog
-from node.storage.journal.spares import SPARES_MAX
+from node.storage.journal.segments import SPARES_MAX
 
 SEGMENT = 16 * BLOCK
 

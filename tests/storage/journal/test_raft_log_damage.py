@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from node.storage.disk.folder import SystemFolder
+from node.storage.disk.files import SystemFolder
 from node.storage.journal.errors import RaftLogCorruptError
 from node.storage.journal.groups import BLOCK, MAGIC
 from node.storage.journal.identity import NOTE, SyncedNote

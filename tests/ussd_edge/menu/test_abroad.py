@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ussd_edge.menu.abroad import language_of, read_number
+from ussd_edge.menu.fields import language_of_number, read_number_abroad
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ from ussd_edge.menu.abroad import language_of, read_number
     ],
 )
 def test_a_number_says_its_country_and_its_money(typed: str, digits: str, currency: str) -> None:
-    assert read_number(typed, "KES") == (digits, currency)
+    assert read_number_abroad(typed, "KES") == (digits, currency)
 
 
 @pytest.mark.parametrize(
@@ -36,16 +36,16 @@ def test_a_number_says_its_country_and_its_money(typed: str, digits: str, curren
     ],
 )  # fmt: skip
 def test_what_is_no_mobile_number_abroad(typed: str) -> None:
-    assert read_number(typed, "KES") == ("", "")
+    assert read_number_abroad(typed, "KES") == ("", "")
 
 
 def test_money_goes_to_every_country_but_the_own() -> None:
-    assert read_number("+2250707123456", "GHS") == ("2250707123456", "XOF")
-    assert read_number("+254712000001", "UGX") == ("254712000001", "KES")
-    assert read_number("+256772000001", "UGX") == ("", "")
+    assert read_number_abroad("+2250707123456", "GHS") == ("2250707123456", "XOF")
+    assert read_number_abroad("+254712000001", "UGX") == ("254712000001", "KES")
+    assert read_number_abroad("+256772000001", "UGX") == ("", "")
 
 
 def test_a_number_says_in_which_language_it_is_written_to() -> None:
-    assert [language_of(number) for number in ("255754000001", "256772000001", "4915112345678", "x")] == [
+    assert [language_of_number(number) for number in ("255754000001", "256772000001", "4915112345678", "x")] == [
         "sw", "en", "", "",
     ]  # fmt: skip

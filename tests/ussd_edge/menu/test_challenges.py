@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from tests.ussd_edge.phone import ASKED_ABOUT, KES, PIN, SmallLedger, screen
 from ussd_edge import septets
 from ussd_edge.catalogues import load_words
-from ussd_edge.menu import challenges
+from ussd_edge.menu import paying
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.asks import Ask, AskAnswerChallenge, AskPay
 from ussd_edge.menu.marks import Challenged, Input, Mark
@@ -29,7 +29,7 @@ def asked(question: int) -> SmallLedger:
 @pytest.mark.parametrize("question", [1, 2, 3, 4, 5])
 def test_every_question_fits_a_screen_with_its_complaint(question: int, language: str) -> None:
     words = WORDS[language]
-    text = words.complaint(challenges.complaint(question)) + "\n" + challenges.shown(question, words)
+    text = words.complaint(paying.challenge_complaint(question)) + "\n" + paying.shown_challenge(question, words)
     assert septets.length(text) <= septets.SCREEN_SEPTETS_MAX
     assert all(f"\n{key} " in text for key in ("9", "0"))
 
@@ -72,7 +72,7 @@ def test_whatever_is_no_answer_is_asked_again(question: int, typed: str) -> None
         said.append(ask)
         return ledger(ask)
 
-    is_answer = challenges.accepts(question, typed.strip()) or typed.strip() in ("0", "00")
+    is_answer = paying.challenge_accepts(question, typed.strip()) or typed.strip() in ("0", "00")
     shown = screen([*TO_PIN, typed], answers)
     if not is_answer:
         assert shown.outcome == "question"
@@ -104,8 +104,8 @@ def test_the_answer_goes_with_the_place_of_the_pin() -> None:
 
 
 def test_who_was_talked_into_paying_can_say_so_instead_of_a_proof() -> None:
-    assert [challenges.accepts(question, "1") for question in (3, 4, 5)] == [False, True, True]
-    assert not challenges.accepts(5, "2")
+    assert [paying.challenge_accepts(question, "1") for question in (3, 4, 5)] == [False, True, True]
+    assert not paying.challenge_accepts(5, "2")
 
 
 def test_too_late_is_said() -> None:

@@ -24,9 +24,9 @@ from ussd_edge.menu.asks import (
     AskPaymentRequests,
     AskQuote,
 )
+from ussd_edge.menu.identity import MUST_CHANGE_PIN
 from ussd_edge.menu.marks import Input, WrongPin
 from ussd_edge.menu.orders import Kind, Order
-from ussd_edge.menu.pins import MUST_CHANGE
 from ussd_edge.menu.quoting import OF_AMOUNT
 from ussd_edge.menu.refusals import refused as refusal
 from ussd_edge.menu.session import dialled_inputs
@@ -348,7 +348,7 @@ def test_every_refusal_of_the_ledger_ends_with_a_sentence_that_says_no_success(s
         return Answer(status, tries_left=1) if isinstance(ask, AskPay) else SmallLedger()(ask)
 
     shown = screen(JOURNEYS["bill"], answers)
-    goes_on = {*NEW_QUOTE, *OF_AMOUNT, *MUST_CHANGE, "voucher_secret_wrong", "same_payment_was_just_made"}
+    goes_on = {*NEW_QUOTE, *OF_AMOUNT, *MUST_CHANGE_PIN, "voucher_secret_wrong", "same_payment_was_just_made"}
     assert shown.ends == (status not in {"pin_wrong", *goes_on})
     assert shown.outcome == ("continue" if status in goes_on else status)
     assert shown.text.startswith(texts.PRICE_CHANGED) == (status in NEW_QUOTE - {"quote_has_expired"})

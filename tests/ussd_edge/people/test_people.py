@@ -81,7 +81,7 @@ PLANTED = {
     "another payee": (Harm.NOT_SHOWN, "ledger.payments.PaymentAnswers._pay", _paying(payee="0712000003"), CALM),
     "another amount": (Harm.NOT_SHOWN, "ledger.payments.PaymentAnswers._pay", _paying(amount_minor=120_100), CALM),
     "no prompt": (Harm.STUCK, "menu.state.MenuState.asking", lambda at, *_: View(("Kibubu",), at.words.back), CALM),
-    "no news": (Harm.UNSURE, "dropped_sessions.DroppedSessions.before", _forgotten, CALM),
+    "no news": (Harm.UNSURE, "session_memory.DroppedSessions.before", _forgotten, CALM),
     "false news": (Harm.MISLED, "menu.payment_texts.recap_of", lambda *_: "Nothing was paid.", Temper(gives_up=1)),
     "any four digits are an amount": (Harm.PIN_SHOWN, "menu.paying._ROUND_UNITS", 1, HASTY),
 }

@@ -10,7 +10,7 @@ from smpplib import gsm
 
 from ussd_edge import septets
 from ussd_edge.smpp.alphabets import ALPHABETS, GSM, GSM_OCTETS, decode, encode
-from ussd_edge.smpp.deliver_sm import parse_deliver_sm
+from ussd_edge.smpp.connection import parse_deliver_sm
 from ussd_edge.smpp.ussd import Delivered, LinkSettings, UssdReply, delivered, submitted
 
 SETTINGS = LinkSettings("centre", 2775, "kibubu", "secret")

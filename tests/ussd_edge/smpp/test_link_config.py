@@ -16,7 +16,7 @@ from tests.ussd_edge.smpp.by_hand import by_hand, deliver_sm
 from tests.ussd_edge.smpp.test_deliver_sm import STEP
 from tests.ussd_edge.sms.gateways.sample import SMS
 from ussd_edge.smpp.config import load_config
-from ussd_edge.smpp.deliver_sm import DeliverSm
+from ussd_edge.smpp.connection import DeliverSm
 from ussd_edge.smpp.link import NotBoundError, SmppLink
 from ussd_edge.smpp.ussd import LinkSettings, UssdReply, submitted
 from ussd_edge.sms import config as outbox_config

@@ -16,7 +16,7 @@ from ussd_edge.septets import length
 from ussd_edge.sms.formatting import MPESA, SmsFormatter, SmsFormatters, Style, money
 from ussd_edge.sms.limits import NAME_SEPTETS_MAX, TEXT_SEPTETS_MAX
 from ussd_edge.sms.messages import messages_of
-from ussd_edge.sms.parties import SENTENCES
+from ussd_edge.sms.sentences import SENTENCES
 
 OTHER_ENDS = ("HELD", "CANCELLED", "EXPIRED", "REFUSED")
 

@@ -23,8 +23,7 @@ from ussd_edge.septets import length
 from ussd_edge.sms.formatting import MPESA, SmsFormatters, Style
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
 from ussd_edge.sms.messages import messages_of
-from ussd_edge.sms.parties import SENTENCES
-from ussd_edge.sms.sentences import COPY
+from ussd_edge.sms.sentences import COPY, SENTENCES
 
 NAME = "Peter Otieno Ouma"  # 17 letters
 WIDEST_NS = 1_795_550_580 * 10**9  # 24/11/26 at 11:03 PM

@@ -34,12 +34,11 @@ from ussd_edge.sms.interface import (
     ignore,
 )
 from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
-from ussd_edge.sms.metrics import Metrics
+from ussd_edge.sms.metrics import Metrics, SmsOutcomeLog
 from ussd_edge.sms.outbox import Outbox, pause_s
-from ussd_edge.sms.outcome_log import SmsOutcomeLog
 from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.shard_assignment import ShardAssignment
-from ussd_edge.sms.start_position import place_at
+from ussd_edge.sms.source import place_at
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
@@ -92,8 +91,8 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ussd_edge.sms.outbox.RETRY_S_MIN", 0.001)
     monkeypatch.setattr("ussd_edge.sms.outbox.RETRY_S_MAX", 0.004)
     monkeypatch.setattr("ussd_edge.sms.outbox.IDLE_S_MAX", 0.02)
-    monkeypatch.setattr("ussd_edge.sms.send_rate.ACCOUNT_PAUSE_S_MIN", 0.001)
-    monkeypatch.setattr("ussd_edge.sms.send_rate.TEXTS_PER_SECOND_MIN", 1_000)
+    monkeypatch.setattr("ussd_edge.sms.sending.ACCOUNT_PAUSE_S_MIN", 0.001)
+    monkeypatch.setattr("ussd_edge.sms.sending.TEXTS_PER_SECOND_MIN", 1_000)
 
 
 @contextlib.asynccontextmanager

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ussd_edge.sms.limits import TEXT_LOG_KEPT_S, TEXT_LOG_PLACES_MAX
-from ussd_edge.sms.outcome_log import SmsOutcomeLog
+from ussd_edge.sms.metrics import SmsOutcomeLog
 
 
 @pytest.fixture

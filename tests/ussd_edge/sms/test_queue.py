@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
-from ussd_edge.sms.queue import Queue, QueuedSms
+from ussd_edge.sms.sending import Queue, QueuedSms
 
 
 def text(number: int, msisdn: str = "254712000001") -> QueuedSms:

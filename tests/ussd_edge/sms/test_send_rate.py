@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from ussd_edge.sms.limits import ACCOUNT_PAUSE_S_MAX, RETRY_S_MAX
-from ussd_edge.sms.send_rate import SendRate
+from ussd_edge.sms.sending import SendRate
 
 
 @pytest.mark.parametrize("allowed_per_second", [10, 50, 400])

@@ -18,12 +18,9 @@ from tests.ussd_edge.sms.events import WORDS_OF
 from tests.ussd_edge.sms.test_standby import Machine, books, pay, until  # noqa: F401
 from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.interface import Sms
-from ussd_edge.sms.lease import Lease
-from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.outcome_log import SmsOutcomeLog
+from ussd_edge.sms.metrics import Metrics, SmsOutcomeLog
 from ussd_edge.sms.settings import OutboxSettings
-from ussd_edge.sms.shards import run_shards
-from ussd_edge.sms.standby import Standby
+from ussd_edge.sms.standby import Lease, Standby, run_shards
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -18,10 +18,9 @@ from tests.service.books import Books, open_books
 from tests.ussd_edge.sms.events import WORDS_OF
 from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, ignore
-from ussd_edge.sms.lease import Lease
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.settings import OutboxSettings
-from ussd_edge.sms.standby import Standby
+from ussd_edge.sms.standby import Lease, Standby
 from ussd_edge.sms.store import OutboxStore
 
 pytestmark = pytest.mark.timeout(300)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from ussd_edge.sms.interface import Sms
-from ussd_edge.sms.queue import QueuedSms
+from ussd_edge.sms.sending import QueuedSms
 from ussd_edge.sms.store import OutboxStore
 
 RELEASED = """

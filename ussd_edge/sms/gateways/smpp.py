@@ -16,8 +16,7 @@ from dataclasses import dataclass
 from smpplib import consts, gsm
 
 from ussd_edge.smpp import alphabets
-from ussd_edge.smpp.connection import LinkError
-from ussd_edge.smpp.deliver_sm import MESSAGE_STATE, RECEIPTED_MESSAGE_ID, DeliverSm
+from ussd_edge.smpp.connection import MESSAGE_STATE, RECEIPTED_MESSAGE_ID, DeliverSm, LinkError
 from ussd_edge.smpp.link import Login, NotBoundError, SmppLink
 from ussd_edge.sms.interface import (
     OnPart,

@@ -1,1 +1,1 @@
-"""Implements the GSMA resources. Each module has one resource's handlers, orders and JSON representation."""
+"""Implements the GSMA resources. Each module has the handlers, orders and JSON of related resources."""

@@ -10,13 +10,22 @@ from kibubu.customers.v1.customers_pb2 import Identity
 from api_edge.amounts import amount_text
 from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
-from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, refused, unknown
+from api_edge.dialects.gsma.formats import (
+    ERROR_FIELDS,
+    absent,
+    identifiers_of,
+    malformed,
+    non_empty,
+    operation_id_of,
+    payee_of,
+    refused,
+    time_text,
+    unknown,
+    value_of,
+)
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
-from api_edge.dialects.gsma.states import has_failed
-from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import identifiers_of, non_empty, operation_id_of, payee_of, value_of
+from api_edge.dialects.gsma.states import GsmaContext, context_of, echo_of, has_failed
 
 IDENTITY_ID = "1"  # an account has one holder
 _ID_KINDS = {
@@ -102,11 +111,11 @@ def _registration(body: Json, msisdn: str) -> Order:
         raise refused(common.REASON_WRONG_STATE, "identity[0].kycVerificationStatus", rule)
     kyc = holder["identityKyc"]
     if not kyc.get("idDocument"):
-        raise absent(FIELDS["id_kind"])
+        raise absent(ERROR_FIELDS["id_kind"])
     document = next((one for one in kyc["idDocument"] if one["idType"] in _ID_KINDS), None)
     if document is None:
         rule = f"must have one of {', '.join(_ID_KINDS)}"
-        raise refused(common.REASON_NOT_ALLOWED, FIELDS["id_kind"], rule, "idDocumentNotSupported")
+        raise refused(common.REASON_NOT_ALLOWED, ERROR_FIELDS["id_kind"], rule, "idDocumentNotSupported")
     names = kyc.get("subjectName", {})
     name = names.get("fullName") or " ".join(filter(None, map(names.get, ("firstName", "middleName", "lastName"))))
     identity = Identity(

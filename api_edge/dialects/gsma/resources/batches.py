@@ -9,19 +9,27 @@ from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order
 
-from api_edge.batch_slices import ORDER_BYTES_MAX
 from api_edge.dialect_interface import Response, json_bytes, json_response
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.context import GsmaContext, context_of
-from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, error_object, malformed, refused
+from api_edge.dialects.gsma.formats import (
+    TEXT_CHARACTERS_MAX,
+    error_object,
+    identifiers_of,
+    malformed,
+    minor_of,
+    non_empty,
+    party_of,
+    reference_of,
+    refused,
+    time_ns_of,
+    time_text,
+)
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.resources.transactions import CALLERS_REFERENCE, visible_reference
-from api_edge.dialects.gsma.states import dates_of, has_failed
-from api_edge.dialects.gsma.times import time_ns_of, time_text
-from api_edge.dialects.gsma.values import identifiers_of, minor_of, non_empty, party_of, reference_of
+from api_edge.dialects.gsma.states import GsmaContext, context_of, dates_of, has_failed
 from api_edge.refusals import RefusedError
-from api_edge.request import raise_refusal
+from api_edge.request import ORDER_BYTES_MAX, raise_refusal
 
 ROWS_MAX = 10_000
 BATCH_BYTES_MAX = 8 * 1_024 * 1_024

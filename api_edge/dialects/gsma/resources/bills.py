@@ -10,14 +10,24 @@ from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, Operatio
 from api_edge.amounts import amount_text
 from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.context import GsmaContext, context_of
-from api_edge.dialects.gsma.errors import absent, pairs, refused, unknown
+from api_edge.dialects.gsma.formats import (
+    absent,
+    minor_of,
+    non_empty,
+    pairs,
+    party_of,
+    payee_of,
+    reference_of,
+    refused,
+    time_text,
+    unknown,
+    value_of,
+    without,
+)
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.statements import LINE_STATUSES, operations_of
 from api_edge.dialects.gsma.resources.transactions import with_tokens
-from api_edge.dialects.gsma.states import STATUSES, dates_of
-from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import minor_of, non_empty, party_of, payee_of, reference_of, value_of, without
+from api_edge.dialects.gsma.states import STATUSES, GsmaContext, context_of, dates_of
 from api_edge.request import raise_refusal
 
 

@@ -12,7 +12,7 @@ from kibubu.ledger.v1 import ledger_pb2 as ledger
 from api_edge.amounts import amount_text
 from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call, Counted, list_response
-from api_edge.dialects.gsma.errors import unknown
+from api_edge.dialects.gsma.formats import identifiers_of, non_empty, operation_id_of, time_text, unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.readers import named_reader, reader
 from api_edge.dialects.gsma.resources.transactions import (
@@ -23,8 +23,6 @@ from api_edge.dialects.gsma.resources.transactions import (
     transaction_object,
     type_of,
 )
-from api_edge.dialects.gsma.times import time_text
-from api_edge.dialects.gsma.values import identifiers_of, non_empty, operation_id_of
 from api_edge.request import raise_refusal
 
 _STATES = {

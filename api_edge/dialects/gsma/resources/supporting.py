@@ -6,7 +6,7 @@ from kibubu.business.v1.operations_pb2 import DECISION_CANCEL
 
 from api_edge.dialect_interface import Response, json_response
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.errors import unknown
+from api_edge.dialects.gsma.formats import unknown
 from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.resources.transactions import decide
 from api_edge.dialects.gsma.states import link_of, request_state

@@ -16,9 +16,9 @@ from node.ledger.records import PAYMENT_WORDS, REPLY_WORDS, TRANSFER_WORDS
 from node.ledger.statuses import PaymentKind, PinVerdict
 from node.ledger.tiers import NS
 from node.payments import fast_path as c
-from node.payments.keyed_receipts import Receipts
 from node.payments.pin import PIN_DIGITS
-from node.payments.pin_tries import PIN_TRIES_MAX
+from node.payments.pin_kernels import PIN_TRIES_MAX
+from node.payments.receipts import Receipts
 from node.service.payments.fast_path.tables import KindTable
 from node.service.payments.named_taxes import packed_taxes
 from node.service.payments.order import Order, Posting

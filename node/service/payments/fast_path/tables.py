@@ -20,8 +20,8 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.payments import fast_path as c
 from node.payments.kinds import AIRTIME_BY_PROVIDER, KINDS, KindTerms
+from node.payments.prices import TAX_MARK, Tax, TaxDue
 from node.payments.tariffs import Fee, Tariff
-from node.payments.taxes import TAX_MARK, Tax, TaxDue
 from node.service.limits import REPEAT_WINDOW_S
 from node.service.payments.extensions import ORDER_MAKERS, RoutedOrders
 from node.service.payments.order import Posting

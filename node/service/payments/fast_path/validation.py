@@ -12,7 +12,7 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.payments import fast_path as c
 from node.payments.pin import PIN_DIGITS
-from node.payments.pin_columns import are_right
+from node.payments.pin_kernels import are_right
 from node.payments.plan import content_hash
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.fast_path.tables import FeeBands, KindTable, KindTables

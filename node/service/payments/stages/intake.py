@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.ledger.records import answered_id
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KINDS
-from node.service.payments import challenges, plain_orders, saved_billers
+from node.service.payments import challenges, plain_orders, recent_payees
 from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.history import id_of
 from node.service.payments.order import Order, Request, Signing
@@ -58,7 +58,7 @@ def order_of(
         return order
     order = with_conditions(order, payment)
     if order.terms.reference_needed and payment.save_biller and not order.refusal:
-        return saved_billers.saving(view, order)
+        return recent_payees.with_biller_saved(view, order)
     return order
 
 

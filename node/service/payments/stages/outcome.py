@@ -12,16 +12,16 @@ from kibubu_client.currencies import BY_NUMBER
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.payments.challenges import ANSWER_S
-from node.payments.gsma import gsma_error
-from node.payments.keyed_receipts import Receipts
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import BY_TRANSFER_STATUS
-from node.payments.pin_tries import PIN_TRIES_MAX
+from node.payments.pin_kernels import PIN_TRIES_MAX
+from node.payments.receipts import Receipts
+from node.payments.status_categories import gsma_error
 from node.service.payments.history import PaymentHistory
 from node.service.payments.named_taxes import add_taxes
 from node.service.payments.order import Order
+from node.service.payments.protection import warning_in
 from node.service.payments.rules import StagedPayment
-from node.service.payments.scam_warnings import warning_in
 from node.service.rpc.admission import Applied
 from node.service.rpc.codec import status_name
 

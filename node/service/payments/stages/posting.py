@@ -18,8 +18,7 @@ from node.payments.kinds import Agent
 from node.payments.plan import HOLD_TIMEOUT_S, Leg, Parties, derived_id, pack_chain, pack_legs
 from node.payments.tariffs import Fee
 from node.protection import REPORTERS_MAX, REPORTERS_REASON
-from node.service.accounts.notices import notice_command
-from node.service.accounts.pin_origin import note_of_change
+from node.service.accounts.customer_records import note_of_pin_change, notice_command
 from node.service.fraud.rules import WHILE_COOLING
 from node.service.payments import challenges, waits
 from node.service.payments.extensions import AllMerchantNotes
@@ -121,7 +120,7 @@ class Proposal:
         if signing.if_right is not None and payment.pin_verdict is PinVerdict.RIGHT:
             commands.append(signing.if_right)
             if signing.if_right.HasField("set_pin_verifier"):
-                commands.append(note_of_change(self._store, order.payer_account))
+                commands.append(note_of_pin_change(self._store, order.payer_account))
         elif signing.if_wrong is not None and payment.refusal is PaymentStatus.PIN_WRONG:
             commands.append(signing.if_wrong)
         elif signing.answer is _YES:

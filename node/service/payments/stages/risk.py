@@ -16,7 +16,7 @@ import numpy.typing as npt
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.ledger import fraud_stops, scoring_context
+from node.ledger import fraud_stops, overlay
 from node.ledger.columns import AccountKind, Column
 from node.ledger.history import Int64s
 from node.ledger.overlay import AMOUNT, FIELDS, KIND, PAYER, Payments
@@ -26,10 +26,9 @@ from node.ledger.usage import SIM_SHIFT
 from node.protection import add_reporters, may_concern
 from node.protection_settings import Protection
 from node.service.fraud.client import FraudClient, Scores
-from node.service.fraud.policy import decision_without_score
 from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Rule
-from node.service.fraud.thresholds import Thresholds
-from node.service.payments import challenges, destinations, protection, scam_warnings
+from node.service.fraud.thresholds import Thresholds, decision_without_score
+from node.service.payments import challenges, payer_history, protection
 from node.service.payments.challenges import ChallengePolicy
 from node.service.payments.order import Order
 from node.service.payments.own_limits import OwnLimits
@@ -49,9 +48,9 @@ _OBSTACLES = {
 _DECISIONS = {int(decision): decision for decision in FraudDecision}
 # In watch-only mode the model stops nothing. The record notes what it would have done, and the payment is allowed.
 _WOULD = {
-    _CHALLENGE: scoring_context.WatchOnlyDecision.ASK,
-    FraudDecision.HOLD: scoring_context.WatchOnlyDecision.HOLD,
-    FraudDecision.REFUSE: scoring_context.WatchOnlyDecision.REFUSE,
+    _CHALLENGE: overlay.WatchOnlyDecision.ASK,
+    FraudDecision.HOLD: overlay.WatchOnlyDecision.HOLD,
+    FraudDecision.REFUSE: overlay.WatchOnlyDecision.REFUSE,
 }
 _WATCHED = dict.fromkeys(_WOULD, _ALLOW) | {FraudDecision.HOLD_UNSCORED: FraudDecision.ALLOW_UNSCORED}
 
@@ -113,7 +112,7 @@ class RiskCheck:
         if self.fraud is None or not len(rows):
             return None
         store = self.view.store
-        features, sights = scoring_context.features_and_context(
+        features, sights = overlay.features_and_context(
             store.columns, store.applied_position, in_flight, batches, rows, answers, now_ns
         )
         for at, count in reporters.items():
@@ -160,7 +159,7 @@ class RiskCheck:
                 for field, label in _OBSTACLES.items():
                     self.metrics.protection_obstacles.labels(label).inc(bool(getattr(one.obstacles, field)))
             if one.risk.decision is _ANSWERED:
-                scam_warnings.keep_earlier_stops(self.view, one, context.now_ns)
+                protection.keep_earlier_stops(self.view, one, context.now_ns)
 
     def allow_fast(
         self,
@@ -282,7 +281,7 @@ class BatchRiskRules:
             decision = policy.instead_of(risk.decision) if payment.model_asks else risk.decision
         if thresholds.is_watching and not order.terms.is_only_watched and decision in _WOULD:
             self._check.metrics.fraud_watched.labels(decision.name.lower()).inc()
-            risk = replace(risk, sight=risk.sight | _WOULD[decision] << scoring_context.WATCHED_SHIFT)
+            risk = replace(risk, sight=risk.sight | _WOULD[decision] << overlay.WATCHED_SHIFT)
         if thresholds.is_watching or order.terms.is_only_watched:
             decision = _WATCHED.get(decision, decision)
         doubted = policy.in_doubt(decision)
@@ -299,7 +298,7 @@ class BatchRiskRules:
         order = payment.order
         is_stopped = payment.risk.decision in _WOULD and order.terms.kind is not PaymentKind.BUY_AIRTIME
         return (payment.model_asks or is_stopped) and (
-            destinations.is_known(self._view, order, self._now_ns)
+            payer_history.is_known_destination(self._view, order, self._now_ns)
             or protection.is_to_own_bank(self._view, order, self._now_ns, payment.reporters)
         )
 

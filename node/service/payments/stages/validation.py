@@ -16,8 +16,8 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, PinVerdict, Transfe
 from node.payments import pin as pin_rules
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import available_minor, limit_broken
-from node.payments.pin_tries import PIN_TRIES_MAX
-from node.service.accounts import blocks
+from node.payments.pin_kernels import PIN_TRIES_MAX
+from node.service.accounts import status
 from node.service.payments.challenges import without_second_guess
 from node.service.payments.extensions import PRODUCT_RULES
 from node.service.payments.order import OK, Order, first_broken
@@ -110,9 +110,9 @@ def _pin(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentS
 def _is_blocked(view: LedgerView, order: Order) -> bool:
     """Check a payment that needs no PIN. A cashier's wrong PINs do not stop a business's API key, but a block does."""
     account = order.payee_account if order.terms.signer is Signer.PAYEE else order.payer_account
-    if not blocks.is_locked(view.store, account):
+    if not status.is_locked(view.store, account):
         return False
-    return view.parties.kind_of(account) == _CUSTOMER or blocks.is_blocked(view.store, account)
+    return view.parties.kind_of(account) == _CUSTOMER or status.is_blocked(view.store, account)
 
 
 def _duplicate(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:

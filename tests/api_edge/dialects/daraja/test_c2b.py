@@ -12,8 +12,8 @@ from kibubu.business.v1.keys_pb2 import KeyAccount, SetValidationRequest
 from kibubu.business.v1.keys_pb2_grpc import KeysServiceStub
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_BILL, MakePaymentRequest, Payment
 
+from api_edge import sandbox
 from api_edge.dialects.daraja.c2b import read_validation
-from api_edge.sandbox import sandbox
 from tests.api_edge.shop import Shop
 from tests.service.one_node import PIN
 

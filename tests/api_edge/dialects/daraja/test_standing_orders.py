@@ -7,7 +7,7 @@ import pytest
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from kibubu_client import Client
-from node.products.standing_orders.api_orders import ANSWER_S
+from node.products.standing_orders.api import ANSWER_S
 from tests.api_edge.shop import Shop
 from tests.service.one_node import PIN, raw
 from tests.service.products.standing_orders.customer import KEY, SETTINGS

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import httpx
 
-from api_edge.dialects.daraja.context import operation_id_in
+from api_edge.dialects.daraja.formats import operation_id_in
 from kibubu_client.country_clock import HOME
 from node.service.operations import stored
 from tests.api_edge.running import SETTINGS, auth_of

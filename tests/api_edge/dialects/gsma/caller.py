@@ -20,8 +20,7 @@ from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Lookup, Operation
 from kibubu.consents.v1 import consents_pb2 as consents
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, MakePaymentRequest, Payment
 
-from api_edge.dialects.gsma import PREFIXES
-from api_edge.dialects.gsma.callbacks import render_callback
+from api_edge.dialects.gsma import PREFIXES, render_callback
 from api_edge.dialects.gsma.interface import ENDPOINTS, SCHEMAS, Json
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from tests.api_edge.running import Api

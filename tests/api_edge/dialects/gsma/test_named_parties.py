@@ -7,12 +7,11 @@ from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE
 
 from api_edge import request as request_module
 from node.outputs.feed.events import FeedReader
-from node.products.bulk import api_rows
-from node.products.fraud_review.queue import FRAUD
-from node.products.fraud_review.verdicts import Opinion, Verdicts
+from node.products.bulk import rules
+from node.products.fraud_review.rules.queue import FRAUD
+from node.products.fraud_review.rules.verdicts import Opinion, Verdicts
 from node.service.fraud.thresholds import thresholds_in_force
-from node.service.payments.blocked_parties import name_marks
-from node.service.payments.named_parties import HELD_S, NAMED
+from node.service.payments.screening import HELD_S, NAMED, name_marks
 from node.service.rpc.errors import InvalidRequestError
 from tests.api_edge.dialects.gsma.caller import ids
 from tests.api_edge.running import auth_of
@@ -73,7 +72,7 @@ async def test_a_sender_is_screened_under_each_name_and_pays_nobody_once_blocked
 
 @pytest.mark.parametrize(("verdict", "paid"), [("release", 4), ("refuse", 3)])
 async def test_a_batch_is_screened_before_approval_and_a_blocked_row_waits(api, gsma, monkeypatch, verdict, paid):  # noqa: F811
-    monkeypatch.setattr(api_rows, "PART_ROWS_MAX", 2)
+    monkeypatch.setattr(rules, "PART_ROWS_MAX", 2)
     rows = [to(api, ids(api.customer), type="disbursement", amount=f"{at}00.00") for at in (1, 2, 4, 8)]
     rows[3] |= SENDER
     before_minor = api.town.available(api.customer.account)
@@ -90,7 +89,7 @@ async def test_a_batch_is_screened_before_approval_and_a_blocked_row_waits(api, 
         assert api.town.available(api.customer.account) - before_minor == {3: 70_000, 4: 150_000}[len(completions)]
         return batch["batchStatus"], len(completions), batch["rejectionCount"]
 
-    await api.until(lambda: any(one.value.parts_done == 2 for page in api_rows.API_BATCH.pages(store) for one in page))
+    await api.until(lambda: any(one.value.parts_done == 2 for page in rules.API_BATCH.pages(store) for one in page))
     assert await shown() == ("approved", 3, 0)
     await lift_and_decide(api, verdict)
     await gsma.end(first)

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from api_edge.callback_addresses import AddressRules
 from api_edge.dialects.gsma.interface import ENDPOINTS
-from api_edge.settings import EdgeSettings
+from api_edge.request import EdgeSettings
 from tests.api_edge.dialects.gsma.caller import BASE, Caller, ids, validator
 from tests.api_edge.running import Api, running_api
 

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 from kibubu.business.v1.common_pb2 import Reason, Refusal
 
-from api_edge.dialects.gsma.errors import CODES, error_object
+from api_edge.dialects.gsma.formats import ERROR_CODES, error_object
 from api_edge.dialects.gsma.interface import SCHEMAS
 from api_edge.dialects.gsma.readers import COUNT_MAX, named_reader
-from api_edge.dialects.gsma.resources.mandates import FREQUENCIES
+from api_edge.dialects.gsma.resources.consents import FREQUENCIES
 from api_edge.dialects.gsma.resources.transactions import KINDS_OF_TYPE
 from api_edge.refusals import RefusedError
 from tests.api_edge.dialects.gsma.caller import fault, named, validator
@@ -67,6 +67,6 @@ def test_a_count_is_whole_and_bounded(count: Any) -> None:
 def test_every_value_of_either_side_has_its_translation() -> None:
     assert set(FREQUENCIES) == set(SCHEMAS["frequencyType"]["enum"])
     assert set(KINDS_OF_TYPE) == set(SCHEMAS["type"]["enum"])
-    assert set(CODES) == set(Reason.values())
-    for reason in CODES:
+    assert set(ERROR_CODES) == set(Reason.values())
+    for reason in ERROR_CODES:
         validator("errorObject").validate(error_object(Refusal(reason=reason, sentence="x" * 257), 0))

@@ -25,10 +25,9 @@ from prometheus_client import CollectorRegistry
 
 from connectors.config import load_config
 from connectors.connector import Connector
-from connectors.inbound import inbound_app
+from connectors.listeners import inbound_app, serving
 from connectors.metrics import Metrics
 from connectors.partner import Partner
-from connectors.serving import serving
 from tests.connectors.fspiop import manual
 from tests.connectors.fspiop.keys import key_files
 from tests.service.one_node import OneNode

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from console.compliance.cases.alerts import MONITORING, SANCTIONS, Alert, alerts_of, open_case
-from console.database.tables.cases import cases
+from console.database.tables.compliance import cases
 
 ALERT = Alert(key="a", kind=MONITORING, rule="structuring", account=7, currency="KES", places=(1 << 40,))
 

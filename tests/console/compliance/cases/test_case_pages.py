@@ -4,8 +4,7 @@ import pytest
 
 from console.compliance.cases import case_pages
 from console.compliance.cases.alerts import SANCTIONS, THRESHOLD
-from console.compliance.cases.kinds import VIEWS
-from console.compliance.cases.views import AlertDecision, AlertView
+from console.compliance.cases.evidence import VIEWS, AlertDecision, AlertView
 from console.errors import RefusedError
 from console.index.tables import HOUR_NS, payments
 from tests.console.conftest import database_table

@@ -7,8 +7,7 @@ import pytest
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError
 
-from console.access.audit_anchors import verify
-from console.access.audit_log import AuditLog
+from console.access.audit_log import AuditLog, verify
 from console.app import ROUTES
 from console.compliance.cases import evidence
 from console.database.tables import metadata

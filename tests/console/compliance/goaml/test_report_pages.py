@@ -5,11 +5,10 @@ import sqlalchemy as sa
 from kibubu.compliance.v1.compliance_pb2 import GetOutsidePaymentRequest, GetOutsidePaymentResponse
 
 from console.compliance.cases.alerts import THRESHOLD
-from console.compliance.erasing import erase_account
-from console.compliance.goaml.profile import SAMPLE
+from console.compliance.goaml.document import SAMPLE_PROFILE
 from console.compliance.goaml.schema import load_schema
 from console.database.tables import metadata
-from console.erasure import Erasures
+from console.erasure import Erasures, erase_from_cases
 from console.index.tables import accounts, erasures
 from console.web.context import RequestContext
 from kibubu_shared.admin.vocabulary import AccountKind
@@ -92,7 +91,7 @@ def test_every_missing_or_invalid_field_is_named(officer):
     for field, value in (("residence", "Kenya"), ("issue_date", "2020-02-30"), ("gender", "x"), ("city", "x" * 256)):
         officer.validate(case, **{field: value})
         assert f'name="{field}" aria-invalid' in officer.client.last.text
-    officer.upload("profile", SAMPLE.replace(b'"STR"', b'"SUS"'))
+    officer.upload("profile", SAMPLE_PROFILE.replace(b'"STR"', b'"SUS"'))
     assert "report/report_code : value doesn't match" in officer.validate(case)
     assert "has changed" in officer.file(case)
     assert "decision was saved" in officer.decide(case, "dismissed")
@@ -145,7 +144,7 @@ def test_a_holder_is_erased_from_a_report_whose_schema_has_no_client_numbers(off
     assert "report is valid" in officer.validate(case)
     assert ID_NUMBER.encode() in officer.download(case)
     with officer.parts.records.transaction() as db:
-        erase_account(db, officer.account)
+        erase_from_cases(db, officer.account)
     content = officer.download(case).decode()
     assert [one for one in ("Zawadi", ID_NUMBER, officer.receipts[0]) if one in content] == officer.receipts[:1]
 
@@ -159,4 +158,4 @@ def test_a_suspicion_without_payments_is_reported_as_an_activity_of_the_owner_wh
     assert texts(content, "report_code") + texts(content, "activity//personal_account_type") == ["SAR", "BUS"]
     assert "must be a valid XSD" in officer.upload("schema", b"not XML")
     assert "rentity_id: missing" in officer.upload("profile", b"")
-    assert officer.client.http.get("/compliance/settings/profile.toml").content == SAMPLE
+    assert officer.client.http.get("/compliance/settings/profile.toml").content == SAMPLE_PROFILE

@@ -1,6 +1,6 @@
 import pytest
 
-from console.compliance.goaml.profile import SAMPLE, read_profile
+from console.compliance.goaml.document import SAMPLE_PROFILE, read_profile
 from console.compliance.goaml.schema import SCHEMA_BYTES_MAX, SchemaError, load_schema
 from kibubu_shared.process.config import ConfigError
 
@@ -50,4 +50,4 @@ def test_an_unusable_schema_is_refused_with_the_reason(content, rule):
 )
 def test_a_mistake_in_the_profile_is_named(old, new, rule):
     with pytest.raises(ConfigError, match=rule):
-        read_profile(SAMPLE.replace(old, new))
+        read_profile(SAMPLE_PROFILE.replace(old, new))

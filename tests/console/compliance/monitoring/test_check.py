@@ -10,11 +10,11 @@ from console.compliance.cases.alerts import alerts_of
 from console.compliance.monitoring.check import TransactionMonitoring
 from console.compliance.monitoring.thresholds import Thresholds, ThresholdVersion, add_version
 from console.compliance.worker import Worker
-from console.database.tables.cases import cases
+from console.database.tables.compliance import cases
 from console.index.tables import place_of
 from console.records import Records
 from node.ledger.columns import AccountKind
-from node.products.compliance.owners import account_owners
+from node.products.compliance.servicer import account_owners
 from node.products.customers.public import CustomerStates
 from tests.console.index.watched import Watched
 from tests.service.one_node import START_NS

@@ -8,8 +8,7 @@ import msgspec
 import pytest
 from kibubu.feed.v1 import feed_pb2 as feed
 
-from console.compliance.monitoring.activity import Activity
-from console.compliance.monitoring.movements import HELD, RELEASED, Movement
+from console.compliance.monitoring.activity import HELD, RELEASED, Activity, Movement
 from console.compliance.monitoring.rules import CASH_ENTRIES_MAX, DAY_S, HOUR_S, Rules
 from console.compliance.monitoring.thresholds import ENTRIES_MAX, Thresholds, ThresholdVersion, sample_for
 from console.index.tables import place_of, position_and_offset

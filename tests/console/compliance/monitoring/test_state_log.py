@@ -4,14 +4,14 @@ import random
 
 import sqlalchemy as sa
 
-from console.compliance.monitoring import state_log
-from console.compliance.monitoring.state_log import StateLog
-from console.database.tables.monitoring import monitoring_state
+from console.compliance.monitoring import check
+from console.compliance.monitoring.check import StateLog
+from console.database.tables.compliance import monitoring_state
 
 
 def test_it_reads_back_what_was_committed_and_stays_within_a_multiple_of_its_values(records, monkeypatch):
-    monkeypatch.setattr(state_log, "SLACK_BYTES", 0)
-    monkeypatch.setattr(state_log, "VALUES_IN_ROW_MAX", 7)
+    monkeypatch.setattr(check, "SLACK_BYTES", 0)
+    monkeypatch.setattr(check, "VALUES_IN_ROW_MAX", 7)
     draw, log = random.Random(1), StateLog(records)
     expected = {key: bytes(30) for key in range(100)}
     with records.transaction() as db:

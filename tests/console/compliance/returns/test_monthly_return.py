@@ -4,7 +4,7 @@ import pytest
 from kibubu.review.v1 import review_pb2
 
 from console.database.tables.care import account_notes
-from console.database.tables.incidents import incidents
+from console.database.tables.compliance import incidents
 from console.index import tables
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind

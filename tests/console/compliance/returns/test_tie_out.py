@@ -7,8 +7,7 @@ from datetime import date
 
 import pytest
 
-from console.compliance.returns.figures import Month
-from console.compliance.returns.tie_out import tie_out
+from console.compliance.returns.figures import Month, tie_out
 from console.index import queries
 from console.index.search_index import SearchIndex
 from kibubu_client.currencies import currency_of

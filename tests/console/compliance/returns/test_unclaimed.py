@@ -7,7 +7,7 @@ from datetime import date
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from console.compliance.returns.unclaimed import months_before
+from console.compliance.returns.return_pages import months_before
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.plan import Leg, pack_chain

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from cluster.commands.sanctions import sanctions
+from cluster.commands.compliance import sanctions
 from console import maintenance
 from console.compliance.sanctions import lists
 from console.compliance.sanctions.entries import Born, Entry, SanctionsList, read_born, years

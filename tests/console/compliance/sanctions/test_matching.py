@@ -2,8 +2,7 @@
 
 import pytest
 
-from cluster.bench.sanctions import measure_screening
-from cluster.bench.sanctions_names import TUNING, People
+from cluster.bench.sanctions import TUNING, People, measure_screening
 from console.compliance.sanctions import matching
 from console.compliance.sanctions.entries import make_entry, read_born
 from console.compliance.sanctions.matching import Listed, Matcher, Subject

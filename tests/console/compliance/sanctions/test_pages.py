@@ -9,12 +9,11 @@ from kibubu.compliance.v1.compliance_pb2 import AccountHolder
 from kibubu.feed.v1.feed_pb2 import OutsidePayment
 
 from console.compliance.cases.alerts import open_case
-from console.compliance.sanctions import alert_view, freezes, lists, subjects
+from console.compliance.sanctions import lists, officer_pages, subjects
 from console.compliance.sanctions.matching import Matcher, Subject
 from kibubu_client import KibubuError
 from node.service.accounts.freezes import has_legal_freeze
-from node.service.payments.blocked_parties import BlockedParties
-from node.service.payments.named_parties import NAMED, Named, NamedPerson
+from node.service.payments.screening import NAMED, BlockedParties, Named, NamedPerson
 from tests.console.compliance.sanctions.test_files import SAMPLES
 from tests.service.products.compliance.test_servicer import receive, screening
 from tests.service.products.rails.exchange import payment_in_suspense
@@ -71,7 +70,7 @@ def test_a_confirmed_match_freezes_at_once_and_only_two_officers_lift_it(office)
         client.get(PAGE)
         said = client.post(f"{PAGE}/lift", alert=1, step=step, **fields)
         with office.served.parts.records.reading() as db:
-            return said, [bool(row.lifted_ns) for row in freezes.all_freezes(db)]
+            return said, [bool(row.lifted_ns) for row in lists.all_freezes(db)]
 
     assert lift(second, "approve")[1] == [False]
     assert "amina: Delisted." in lift(first, "request", why="Delisted.")[0]
@@ -120,14 +119,14 @@ def test_the_block_and_the_freeze_of_the_partys_own_wallet_are_stored_although_t
         for payment in screening(bank, start).outside_payments:
             (match,) = Matcher(lists.current_entries(db)).matches(subjects.party_of(payment))
             case = f"/compliance/cases/{open_case(db, subjects.payment_alert(db, records.secret, payment, match), 1)}"
-    monkeypatch.setattr(alert_view, "ask_leader", Mock(side_effect=KibubuError("no leader")))
+    monkeypatch.setattr(officer_pages, "ask_leader", Mock(side_effect=KibubuError("no leader")))
     for alert in (1, 2):
         assert f"#{bank.friend.account}" in officer.get(case)
         officer.post(f"{case}/alerts", decision="confirm", alert=alert, **{f"why_{alert}": "It is him."})
         officer.confirm()
     with records.reading() as db:
-        stored = {(row.alert, row.account) for row in freezes.all_freezes(db) if row.account or row.party_marks}
-    assert stored == {(1, bank.friend.account), *product((1, 2), (freezes.OUTSIDE, bank.me.account))}
+        stored = {(row.alert, row.account) for row in lists.all_freezes(db) if row.account or row.party_marks}
+    assert stored == {(1, bank.friend.account), *product((1, 2), (lists.OUTSIDE, bank.me.account))}
 
 
 def test_an_alert_about_a_payment_does_not_freeze_an_account_that_was_opened_after_it(office):

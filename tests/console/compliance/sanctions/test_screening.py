@@ -7,19 +7,18 @@ from kibubu.compliance.v1.compliance_pb2 import AccountHolder
 from kibubu.rails.v1 import rails_pb2
 
 from console.compliance.cases.alerts import alerts_of
-from console.compliance.sanctions import freezes, lists, screening, subjects
+from console.compliance.sanctions import lists, screening, subjects
 from console.compliance.sanctions.entries import SanctionsList, make_entry
 from console.compliance.sanctions.matching import Listed, Match
 from console.compliance.sanctions.screening import Screening
 from console.database import schema
-from console.database.tables.cases import case_alerts, cases
-from console.database.tables.sanctions import sanctions_freezes, sanctions_progress
+from console.database.tables.compliance import case_alerts, cases, sanctions_freezes, sanctions_progress
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.products.customers.public import CustomerStates
-from node.products.rails import routes
-from node.products.rails.incoming import IncomingPayments
+from node.products.rails import terms
+from node.products.rails.jobs.crediting import IncomingPayments
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
-from node.service.payments.blocked_parties import BLOCK, Block, BlockedParties
+from node.service.payments.screening import BLOCK, Block, BlockedParties
 from node.service.product import NodeParts
 from tests.console.compliance.test_worker import books, until, working  # noqa: F401
 
@@ -123,7 +122,7 @@ async def test_each_payment_from_a_listed_outside_party_raises_an_alert_until_it
     site.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
     plan = b'currency = "KES"\neffective = 2021-01-01T00:00:00Z\npartners.hub.receives = true'
     site.node.command(
-        put_document={"kind": "rails", "key": routes.check_document("", plan), "body": plan, "author": "a"}
+        put_document={"kind": "rails", "key": terms.check_document("", plan), "body": plan, "author": "a"}
     )
     made, customer = site.books, site.books.people["wanjiku"]
     incoming = IncomingPayments(NodeParts(made.view, made.pipeline, made.admission, None, None, None, None, {}))
@@ -187,7 +186,7 @@ async def test_the_worker_keeps_every_account_of_a_confirmed_person_frozen_until
         AccountHolder(account_number=reused, create_time_ns=1),  # A restore has given this number to somebody else.
     ]
     with site.records.transaction() as db:
-        freezes.add_freezes(db, {"alert": 1, "case_number": 1, "list_name": "KE", "reference": LISTED}, holders, 1)
+        lists.add_freezes(db, {"alert": 1, "case_number": 1, "list_name": "KE", "reference": LISTED}, holders, 1)
     async with working(site.books, site.records, Screening):
         await until(lambda: site.is_frozen(account))
         site.record_id(second, "Another Name")

@@ -9,8 +9,7 @@ from console.errors import RefusedError
 from console.finance.balances import BalanceRow, obligation_of
 from console.finance.bank import coverage
 from console.finance.bank.accounts import BankAccounts
-from console.finance.bank.coverage import Obligation, latest_position, position_on
-from console.finance.bank.reports import Reports
+from console.finance.bank.coverage import Obligation, Reports, latest_position, position_on
 from console.index.search_index import SearchIndex
 from console.limits import STATEMENT_AGE_DAYS_MAX
 from console.records import Records

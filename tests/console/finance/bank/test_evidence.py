@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from connectors.iso20022.documents import parse
-from connectors.iso20022.notifications import read_deposits
+from connectors.iso20022.reading import read_deposits
 from connectors.simulator.bank import TRUST_ACCOUNT
 from console.errors import RefusedError
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, TAKEN, BankEvidence

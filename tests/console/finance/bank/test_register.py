@@ -24,7 +24,7 @@ from kibubu_client.bank_references import is_same_account
 from kibubu_shared.tables.problems import TableError
 from kibubu_shared.tables.table import ReadOptions
 from node.ledger.columns import AccountKind
-from node.products.treasury.register import LINES, FloatLine
+from node.products.treasury.records import LINES, FloatLine
 from tests.console.days.test_finance import camt
 from tests.console.finance.bank.desk import TODAY, day, statement
 from tests.service.one_node import OneNode, raw

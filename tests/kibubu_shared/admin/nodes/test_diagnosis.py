@@ -16,8 +16,8 @@ from cluster.operations import lifecycle
 from cluster.setup.config_files import prepare
 from kibubu_client.errors import NotAppliedError
 from kibubu_shared.admin.layout import NODE_IDS, Layout
-from kibubu_shared.admin.nodes import diagnosis, processes, rolling_restart
-from kibubu_shared.admin.nodes.diagnosis import node_problems, wait_for_healthy_nodes
+from kibubu_shared.admin.nodes import health, processes, services
+from kibubu_shared.admin.nodes.health import node_problems, wait_for_healthy_nodes
 from kibubu_shared.admin.nodes.services import ClusterError
 from tests.cluster.phone import wait_for
 
@@ -94,7 +94,7 @@ def test_a_follower_that_trails_a_busy_leader_is_well(layout: Layout, monkeypatc
         nodes.say("n1", commit_position=2_050, applied_position=2_050)
         nodes.say("n2", commit_position=2_030, applied_position=2_030)
 
-    monkeypatch.setattr(diagnosis.time, "sleep", move_on)
+    monkeypatch.setattr(health.time, "sleep", move_on)
     assert node_problems(layout, nodes) == []
 
 
@@ -113,7 +113,7 @@ def test_after_an_interrupted_restart_the_next_one_names_the_missing_node_and_to
     nodes.said["n2"] = None
     run(layout, "n3")
     with pytest.raises(ClusterError, match=r"^n2 does not run: `kibubu start n2` \(nothing was restarted\)$"):
-        rolling_restart.restart(layout, nodes, NODE_IDS, print)
+        services.rolling_restart(layout, nodes, NODE_IDS, print)
     assert lifecycle.running(layout) == ["n3"]
 
 
@@ -128,9 +128,9 @@ def test_the_next_node_waits_for_the_vote_of_the_one_before(layout: Layout, monk
         left = iter(range(12))
         nodes.on_asked = lambda: nodes.say(node_id) if next(left, None) is None else None
 
-    monkeypatch.setattr(rolling_restart, "start_service", start)
-    monkeypatch.setattr(diagnosis, "_REPORT_AFTER_S", 0.0)
-    rolling_restart.restart(layout, nodes, NODE_IDS, said.append)
+    monkeypatch.setattr(services, "start_service", start)
+    monkeypatch.setattr(health, "_REPORT_AFTER_S", 0.0)
+    services.rolling_restart(layout, nodes, NODE_IDS, said.append)
     assert started == ["n2", "n3", "n1"]
     assert [line.partition(":")[0] for line in said] == [
         "waiting", "restarted n2", "waiting", "restarted n3", "waiting", "restarted n1, which led",
@@ -148,9 +148,9 @@ def test_a_restart_that_is_interrupted_says_which_node_may_not_run(
         raise KeyboardInterrupt
 
     said: list[str] = []
-    monkeypatch.setattr(rolling_restart, "start_service", interrupted)
+    monkeypatch.setattr(services, "start_service", interrupted)
     with pytest.raises(KeyboardInterrupt):
-        rolling_restart.restart(layout, Nodes(layout), ["n2"], said.append)  # type: ignore[arg-type]
+        services.rolling_restart(layout, Nodes(layout), ["n2"], said.append)  # type: ignore[arg-type]
     assert said == ["n2 was being restarted, and may be down: `kibubu start n2`"]
 
 

@@ -9,13 +9,13 @@ import pytest
 from cluster.setup.config_files import prepare
 from kibubu_shared.admin.access.certificate_authority import CertificateError
 from kibubu_shared.admin.layout import Layout
-from kibubu_shared.admin.nodes.settings_drift import differences
+from kibubu_shared.admin.nodes.health import setting_differences
 
 
 def test_the_odd_one_is_named() -> None:
     same = {"fraud.rules": "aa", "tariff.file": "bb"}
-    assert differences({"n1": same, "n2": same, "n3": {}}) == []
-    assert differences({"n1": same, "n2": same, "n3": same | {"fraud.rules": "ab"}}) == [
+    assert setting_differences({"n1": same, "n2": same, "n3": {}}) == []
+    assert setting_differences({"n1": same, "n2": same, "n3": same | {"fraud.rules": "ab"}}) == [
         "setting fraud.rules differs between n3 and n1, n2: it must be the same on all nodes"
     ]
 

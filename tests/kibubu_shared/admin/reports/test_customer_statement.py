@@ -87,7 +87,7 @@ def test_an_agent_reads_the_commission_and_the_operator_every_leg(layout: Layout
 
 
 def test_paper_of_several_pages(layout: Layout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    limit = "kibubu_shared.admin.reports.customer_statement.pdf.PDF_LINES_MAX"
+    limit = "kibubu_shared.admin.reports.statement_pdf.PDF_LINES_MAX"
     monkeypatch.setattr(limit, LINES - 1)
     assert "choose a shorter span" in kibubu(layout, *STATEMENT, "--pdf", tmp_path / "s.pdf", fails=True)
     assert not list(tmp_path.iterdir())

@@ -12,8 +12,7 @@ import pytest
 from pypdf import PdfReader
 
 from kibubu_client.currencies import CURRENCIES
-from kibubu_shared.admin.reports.books import BookLine
-from kibubu_shared.admin.reports.statement_files import PDF_LINES_MAX, TooLongError, write_csv
+from kibubu_shared.admin.reports.books import PDF_LINES_MAX, BookLine, TooLongError, write_csv
 from kibubu_shared.admin.reports.statement_pdf import Heading, write_pdf
 
 KES = CURRENCIES["KES"]

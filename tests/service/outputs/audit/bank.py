@@ -21,12 +21,12 @@ from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
 from kibubu_client.reasons import REASON_KEY
 from node.business_wiring import BusinessApi
 from node.ledger.entry import decode_entry
-from node.outputs.audit.servicer import AuditServicer
-from node.products.customers.servicer import CustomersServicer
+from node.outputs.audit_servicer import AuditServicer
+from node.products.customers.servicer.customers import CustomersServicer
 from node.products.pay_requests.servicer import PayRequestsServicer
 from node.service.rpc import auth, roles
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.report_threads import ReportThreads
 from tests.service.staff.desk import Desk
 from tests.service.street import Context

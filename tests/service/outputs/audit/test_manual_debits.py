@@ -14,9 +14,9 @@ from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
-from node.payments import keyed_receipts
+from node.payments import receipts
 from node.service.accounts.sub_accounts import opening
-from node.service.rpc.audit_records import MANUAL_CODE
+from node.service.rpc.audit import MANUAL_CODE
 from node.service.rpc.codec import pack_transfers
 from tests.service.one_node import PIN
 from tests.service.outputs.audit.bank import AMINA, BARAKA, Bank
@@ -39,7 +39,7 @@ async def looked_up(bank: Bank, receipt: str) -> Any:
 
 
 def use_keyed_receipts(bank: Bank) -> None:
-    bank.town.document(keyed_receipts.KIND, keyed_receipts.KEY, keyed_receipts.key_body(b"k" * 32, 1))
+    bank.town.document(receipts.KIND, receipts.KEY, receipts.key_body(b"k" * 32, 1))
 
 
 @pytest.mark.parametrize("is_keyed", [False, True])

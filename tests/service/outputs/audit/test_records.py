@@ -19,7 +19,7 @@ from node.consensus.contract import ProposalOutcome, ProposalStatus
 from node.ledger.columns import AccountKind
 from node.ledger.entry import decode_entry, encode_entry
 from node.service import limits
-from node.service.rpc.audit_records import INDEX_KEY, INDEX_KIND
+from node.service.rpc.audit import INDEX_KEY, INDEX_KIND
 from node.service.rpc.auth import PERSONS, STREAMED
 from node.service.rpc.codec import pack_transfers
 from node.service.rpc.roles import roles_allowed

@@ -18,7 +18,7 @@ from node.outputs.callbacks.wiring import Callbacks
 from node.service.api_keys.keys import Keys
 from node.service.operations.stored import OPERATION
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from tests.service.api_keys.made import put_key
 from tests.service.one_node import PIN_KEY
 from tests.service.operations.shop import Context

@@ -12,9 +12,8 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
-from node.outputs.callbacks.records import DELIVERY
-from node.outputs.callbacks.registrations import incoming_between
-from node.service.operations.party_names import add_payer_name, remove_payer_name
+from node.outputs.callbacks.records import DELIVERY, incoming_between
+from node.service.operations.personal_data import add_payer_name, remove_payer_name
 from tests.service.api_keys.made import put_key
 from tests.service.outputs.callbacks.office import URL, Office
 from tests.service.town import UGX

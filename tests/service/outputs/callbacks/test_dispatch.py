@@ -11,7 +11,7 @@ import pytest
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.operations_pb2 import STATE_PENDING
 
-from node.outputs.callbacks import dispatch, limits, records, writer
+from node.outputs.callbacks import deliveries, dispatch, limits, records
 from tests.service.outputs.callbacks.office import URL, Office
 
 DEAD = "https://dead.example/paid"
@@ -53,7 +53,7 @@ async def test_a_new_leader_takes_the_report_of_what_the_last_one_handed_out(off
 async def test_a_leader_that_dies_in_the_middle_of_an_entry_loses_and_doubles_nothing(
     office: Office, monkeypatch: pytest.MonkeyPatch, is_applied: bool
 ) -> None:
-    monkeypatch.setattr(writer, "WRITE_BYTES_MAX", 2_000)
+    monkeypatch.setattr(deliveries, "WRITE_BYTES_MAX", 2_000)
     ids = office.end_operations(20)
     office.node.immediate = False
     office.callbacks.dispatch().look()
@@ -168,7 +168,7 @@ async def test_a_new_leader_reads_as_little_of_a_long_queue_as_of_a_short_one(of
 
 
 async def test_the_log_is_read_no_faster_than_it_is_written(office: Office, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writer, "UNWRITTEN_CHANGES_MAX", 2)
+    monkeypatch.setattr(deliveries, "UNWRITTEN_CHANGES_MAX", 2)
     for _ in range(3):
         office.end_operations()
     await office.catch_up()
@@ -208,7 +208,7 @@ async def test_a_receiver_keeps_the_window_that_it_has_used_when_its_queue_empti
 async def test_a_report_of_success_shares_the_log_entry_of_the_next_deliveries(
     office: Office, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(writer, "LINGER_S", 3_600)
+    monkeypatch.setattr(deliveries, "LINGER_S", 3_600)
     office.end_operations()
     reporting = asyncio.create_task(office.report(await office.claim()))
     position = office.store.applied_position

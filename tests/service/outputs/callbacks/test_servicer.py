@@ -10,7 +10,7 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_NOT_FOUND, REASON_UNAUTHENTICATED, Credential
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ
 
-from node.outputs.callbacks import history, limits
+from node.outputs.callbacks import limits, servicer
 from tests.service.api_keys.made import put_key
 from tests.service.outputs.callbacks.office import Office
 
@@ -34,7 +34,7 @@ async def test_all_since_a_moment_page_by_page(office: Office, monkeypatch: pyte
     for _ in range(2):
         await office.call("ResendDeliveries", since_time_ns=now_ns)
     assert [one.ticket.number for one in await office.drain()] == [3, 4, 5]
-    monkeypatch.setattr(history, "LIST_WALK_MAX", 4)
+    monkeypatch.setattr(servicer, "LIST_WALK_MAX", 4)
     assert await numbers(office, state=pb.DELIVERY_STATE_FAILED) == ([], 4)
 
 
@@ -99,7 +99,7 @@ async def test_limits(office: Office, above: int) -> None:
 async def test_the_newest_attempts_are_shown_and_long_errors_are_cut(
     office: Office, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(history, "VERSIONS_SHOWN_MAX", 2)
+    monkeypatch.setattr(servicer, "VERSIONS_SHOWN_MAX", 2)
     office.end_operations()
     for attempts, (letter, shown) in enumerate((("a", "a"), ("b", "ba"), ("c", "cb"))):
         await office.report(await office.claim(), 0, error=letter * (limits.TEXT_KEPT_CHARACTERS_MAX + attempts))
@@ -119,7 +119,7 @@ async def test_the_newest_that_a_key_may_see_within_one_walk(office: Office, mon
     last = await office.call("ListDeliveries", newest_first=True, before_number=first.next_before_number)
     assert ([one.number for one in last.deliveries], last.next_before_number) == ([1], 0)
     for walk_max, expected in ((4, [1]), (3, [])):
-        monkeypatch.setattr(history, "LIST_WALK_MAX", walk_max)
+        monkeypatch.setattr(servicer, "LIST_WALK_MAX", walk_max)
         assert await numbers(office, newest_first=True, credential=reader) == (expected, 0)
 
 

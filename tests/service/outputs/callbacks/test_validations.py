@@ -11,7 +11,7 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, PAYMENT_KI
 
 from node.outputs.callbacks import limits
 from node.outputs.callbacks.dispatch import Dispatcher
-from node.products.pay_requests.requests import PayRequests
+from node.products.pay_requests.records import PayRequests
 from node.service.rpc.errors import NotAppliedError, QueueFullError
 from tests.service.operations.shop import Context
 from tests.service.outputs.callbacks.office import Office

@@ -12,7 +12,7 @@ import pytest
 from kibubu.feed.v1 import feed_pb2
 
 from node.ledger.statuses import PaymentKind
-from node.outputs.feed import transfer_events
+from node.outputs.feed import vectorised_events
 from node.outputs.feed.events import FeedReader, Page
 from node.outputs.feed.shards import WHOLE, Shard, shard_of
 from node.outputs.feed.single_events import SingleEvents
@@ -79,7 +79,7 @@ async def test_by_column_each_event_is_what_it_is_record_by_record(town: Town, m
         for one in quick
         if one.payment.outcome.position == one.position and (one.position, one.offset) not in singly
     ]
-    monkeypatch.setattr(transfer_events, "are_ordinary", lambda outcomes: np.zeros(len(outcomes), bool))
+    monkeypatch.setattr(vectorised_events, "are_ordinary_transfers", lambda outcomes: np.zeros(len(outcomes), bool))
     for one, slow in zip(quick, events_of(town, transfers=True), strict=True):
         assert one == slow
     assert {KINDS[one.payment.payment.kind].kind.name for one in made} == {

@@ -12,7 +12,7 @@ import pytest
 from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress, Shard
 
 from kibubu_client import InvalidRequestError, KibubuError
-from node.outputs.feed.outbox_progress import KEY, SMS_OUTBOX, StoredProgress
+from node.outputs.feed.outbox_lease import PROGRESS_KEY, SMS_OUTBOX, StoredProgress
 from node.service.limits import FEED_EVENTS_IN_PAGE_MAX, OUTBOX_LEASE_S, OUTBOX_WAITING_MAX
 from tests.service.books import Books, open_books
 from ussd_edge.sms.limits import WAITING_MAX
@@ -77,7 +77,7 @@ async def test_texts_that_wait_long_are_not_written_again_and_again(books: Books
         await ask(A, progress=OutboxProgress(next_position=position + 1, waiting_ids=waiting))
         of_a_new_leader = StoredProgress(books.node.store).read()
         assert (of_a_new_leader.next_position, set(of_a_new_leader.waiting_ids)) == (position + 1, waiting)
-    written = sum(len(one.body) for one in books.node.store.document_versions(SMS_OUTBOX.name, KEY, limit=200))
+    written = sum(len(one.body) for one in books.node.store.document_versions(SMS_OUTBOX.name, PROGRESS_KEY, limit=200))
     assert 2 < written / len(str(waiting)) < 4
 
 

@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2 as p
 
 from kibubu_shared.process.payment_tracing import TRACER
 from node.ledger.columns import AccountKind
-from node.products.bills.keys import BILL, BILLS, PAYMENTS, bill_key
+from node.products.bills.records import BILL, BILLS, PAYMENTS, bill_key
 from node.service.fraud.client import SCORED_STEPS
 from node.service.limits import PAYMENTS_IN_CALL_MAX, QUEUED_PAYMENTS_MAX
 from node.service.payments import pipeline as pipeline_module

@@ -44,7 +44,7 @@ async def status_of(call: asyncio.Future[Any]) -> str:
 
 
 def rounds_in_flight(ways: Ways, number: int) -> int:
-    """As the payment's record says (node/ledger/scoring_context.py)."""
+    """As the payment's record says (node/ledger/overlay.py)."""
     return int(ways.node.store.lookup_payment(number).record["sight"]) >> 20 & 3
 
 

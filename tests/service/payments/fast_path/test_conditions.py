@@ -19,7 +19,7 @@ from node.ledger.tiers import NS
 from node.payments import pin as pin_rules
 from node.payments.fast_path import bands_of
 from node.payments.tariffs import DatedTariffs, tariff_of
-from node.products.bills.keys import BILLS
+from node.products.bills.records import BILLS
 from node.service.accounts import customer_records
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import CAP_PROBES_AT_ONCE_MAX

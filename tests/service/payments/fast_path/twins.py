@@ -16,7 +16,7 @@ from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules
-from node.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
+from node.products.overdraft.records import CONSENT, LIMIT, Consent, Limit
 from node.service.accounts.sub_accounts import opening
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule

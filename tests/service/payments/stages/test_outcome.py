@@ -11,7 +11,7 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KINDS, Signer
-from node.products.pay_requests.requests import PayRequests
+from node.products.pay_requests.records import PayRequests
 from node.products.reversals.orders import propose_reversal
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, OneNode, raw

@@ -12,8 +12,16 @@ from node.ledger.entry import encode_entry
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import AIRTIME_WAITS_S
 from node.payments.plan import Leg, derived_id, pack_chain
-from node.products.airtime.delivery import PAUSE_S_MAX, PAUSE_S_MIN, AirtimeRunner
-from node.products.airtime.providers import PROVIDERS, AirtimeProvider, Purchase, SimulatedProvider, TopUp
+from node.products.airtime.jobs import (
+    PAUSE_S_MAX,
+    PAUSE_S_MIN,
+    PROVIDERS,
+    AirtimeProvider,
+    AirtimeRunner,
+    Purchase,
+    SimulatedProvider,
+    TopUp,
+)
 from node.service.payments.stored import StoredPayments
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode

@@ -8,7 +8,7 @@ import pytest
 from kibubu.business.v1 import accounts_pb2, operations_pb2
 
 from node.ledger.columns import AccountKind
-from node.products.bulk.api_rows import PART_ROWS_MAX
+from node.products.bulk.rules import PART_ROWS_MAX
 from node.service import limits
 from tests.service.operations.instruments import DAY_S, batch, order, read, recycle, row
 from tests.service.operations.shop import Shop, ending, named

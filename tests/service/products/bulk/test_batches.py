@@ -11,8 +11,7 @@ from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag
-from node.products.bulk.batches import Batches, row_id
-from node.products.bulk.documents import lines_of
+from node.products.bulk.records import Batches, lines_of, row_id
 from tests.service.books import Books
 from tests.service.products.bulk.test_servicer import (
     PAYEES,

@@ -16,8 +16,8 @@ from kibubu_shared.process.payment_tracing import TRACER
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.entry import encode_entry
 from node.payments.tariffs import DatedTariffs, tariff_of
-from node.products.bulk.batches import row_id
-from node.products.bulk.engine import FastPathRows
+from node.products.bulk.jobs import FastPathRows
+from node.products.bulk.records import row_id
 from node.service.payments import pipeline
 from tests.service.payments.fast_path.ways import HEADER
 from tests.service.products.bulk.test_fast_path import Firm

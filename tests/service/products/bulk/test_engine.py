@@ -10,8 +10,8 @@ from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.ledger.columns import AccountFlag, AccountKind
-from node.products.bulk import api_paying
-from node.products.bulk.engine import Engine
+from node.products.bulk import api
+from node.products.bulk.jobs import Engine
 from tests.service.operations.instruments import DAY_S, batch, read, row
 from tests.service.operations.shop import Context, Shop
 from tests.service.products.bulk.test_api_orders import decide
@@ -49,7 +49,7 @@ async def repeats(shop: Shop, *rows: dict[str, Any]) -> list[tuple[int, str, int
 async def test_an_api_batch_has_the_same_outcome_on_both_paths(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
-    monkeypatch.setattr(api_paying, "derived_id", lambda _, place: 1 << 100 | int(place.rpartition("/")[2]))
+    monkeypatch.setattr(api, "derived_id", lambda _, place: 1 << 100 | int(place.rpartition("/")[2]))
     pay_staged, staged, stories = Engine._pay_staged, [], []
     monkeypatch.setattr(Engine, "_pay_staged", lambda *args: staged.append(len(args[1])) or pay_staged(*args))
     for is_fast in (True, False):

@@ -13,12 +13,19 @@ from kibubu.bulk.v1 import bulk_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import PaymentKind
-from node.products.bulk import engine
-from node.products.bulk.batches import Batches, row_id
-from node.products.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
-from node.products.bulk.engine import Engine
-from node.products.bulk.paying import BatchPayer
-from node.products.bulk.row_reports import RowReports
+from node.products.bulk import jobs
+from node.products.bulk.jobs import Engine
+from node.products.bulk.orders import BatchPayer, RowReports
+from node.products.bulk.records import (
+    Batches,
+    header_of,
+    lines_of,
+    part_commands,
+    parts_of,
+    put_record,
+    row_id,
+    rows_in,
+)
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_PAY_ROWS_MAX
 from node.service.payments.fast_path.batch import FastBatch
@@ -49,7 +56,7 @@ class Firm:
         payer, currency = f"{self.payer.kind.name.lower()}:{self.payer.number}", CURRENCY[self.ledger]
         parts = parts_of(lines_of(rows, currency))
         header = header_of(bulk_pb2.SubmitBatchRequest(payer=payer, currency=currency), parts, rows_in(parts))
-        self.town.commands([*part_commands("may", parts, 0, "amina"), put("may", header, "amina")])
+        self.town.commands([*part_commands("may", parts, 0, "amina"), put_record("may", header, "amina")])
         self.stored, self.numbers = self.bulk.find("may"), range(1, len(rows) + 1)
 
     def hire(self, count: int) -> list:
@@ -143,7 +150,7 @@ async def test_rows_that_another_runner_paid_while_they_were_read_are_not_propos
 
 async def test_rows_that_were_new_in_another_term_are_not_proposed(tmp_path, monkeypatch) -> None:
     firm = Firm(tmp_path, by_column=True)
-    staff, unused = firm.hire(5), engine.unused
+    staff, unused = firm.hire(5), jobs.unused
 
     def before_an_election(store, ids):
         found = unused(store, ids)
@@ -151,7 +158,7 @@ async def test_rows_that_were_new_in_another_term_are_not_proposed(tmp_path, mon
         return found
 
     with monkeypatch.context() as patch:
-        patch.setattr(engine, "unused", before_an_election)
+        patch.setattr(jobs, "unused", before_an_election)
         assert not any(one.decided for one in await firm.pay())
     assert {firm.town.balance(one.account) for one in staff} == {0}
     assert [one.outcome.status_name for one in await firm.pay()] == ["ok"] * 5

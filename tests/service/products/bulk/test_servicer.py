@@ -18,9 +18,9 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
-from node.products.bulk.batches import Batches, row_id
+from node.products.bulk.records import Batches, row_id
 from node.service.api_keys.changes import account_after
-from node.service.api_keys.records import BUSINESS_ACCOUNT, BoundAccount, BusinessAccount
+from node.service.api_keys.keys import BUSINESS_ACCOUNT, BoundAccount, BusinessAccount
 from node.service.limits import BULK_ROWS_MAX, BULK_SAME_AMOUNT_S, BULK_SAME_ROW_S
 from node.service.payments.order import Order, Posting
 from node.service.payments.stages.intake import order_of

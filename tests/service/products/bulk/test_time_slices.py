@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from node.products.bulk import time_slices
+from node.products.bulk import jobs
 from node.service.limits import BULK_REST_S_MAX
 
 
@@ -20,8 +20,8 @@ async def test_rests(monkeypatch: pytest.MonkeyPatch, queue_length: int, slice_s
     async def rest(seconds: float) -> None:
         rests_s.append(seconds)
 
-    monkeypatch.setattr(time_slices.asyncio, "sleep", rest)
-    taking = time_slices.TimeSlicer(lambda: queue_length, itertools.count(0, slice_s).__next__)
+    monkeypatch.setattr(jobs.asyncio, "sleep", rest)
+    taking = jobs.TimeSlicer(lambda: queue_length, itertools.count(0, slice_s).__next__)
     with taking.under_way(7):
         assert [some async for some in taking.slices("abcde", 2)] == ["ab", "cd", "e"]
     assert rests_s == pytest.approx([rest_s] * 2)

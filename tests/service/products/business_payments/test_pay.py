@@ -11,10 +11,10 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
-from node.products.pay_requests.requests import EXPIRE_S_MAX
+from node.products.pay_requests.records import EXPIRE_S_MAX
 from node.service.operations import stored
-from node.service.operations.operation_ids import OperationIds
 from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX, REFERENCE_CHARACTERS_MAX
+from node.service.operations.stored import OperationIds
 from tests.service.operations.shop import Shop, by_phone, ending, named, pay
 from tests.service.town import KES, UGX
 

@@ -8,7 +8,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
-from node.service.accounts import blocks
+from node.service.accounts import status
 from node.service.operations.operation_limits import VALIDATED_AT_ONCE_MAX
 from node.service.payments import pin_orders
 from node.service.payments.order import Order
@@ -69,10 +69,10 @@ async def test_wrong_pins_do_not_stop_a_key_and_a_block_does(shop: Shop) -> None
             await shop.leader.pipeline.decide(
                 pin_orders.from_other_phone(view, guess, "254799000001") if is_stranger else guess, "0000"
             )
-        assert blocks.is_locked(shop.store, party.account) != is_stranger
+        assert status.is_locked(shop.store, party.account) != is_stranger
         assert ending(await shop.run(pay(shop.till, shop.friend))) == "completed"
     assert ending(await shop.run(draw)) == "payer_not_active"
-    await shop.leader.admission.submit(commands=[blocks.mark_of(shop.store, shop.till.account)])
+    await shop.leader.admission.submit(commands=[status.block_mark(shop.store, shop.till.account)])
     assert ending(await shop.run(pay(shop.till, shop.friend))) == "payer_not_active"
 
 

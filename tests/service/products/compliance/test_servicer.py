@@ -14,7 +14,7 @@ from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision, PaymentKind
-from node.products.rails.incoming import IncomingPayments
+from node.products.rails.jobs.crediting import IncomingPayments
 from node.products.savings.orders import SAVE, WITHDRAW
 from node.service.accounts.freezes import LEGAL_FREEZE
 from node.service.limits import HOLDERS_PAGE_MAX

@@ -12,10 +12,10 @@ from kibubu.payments.v1 import payments_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from node.ledger.columns import AccountKind
-from node.products.customers.registration_state import CustomerStates
-from node.products.customers.servicer import CustomersServicer
+from node.products.customers.records import CustomerStates
+from node.products.customers.servicer.customers import CustomersServicer
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.ledger import LedgerServicer
 from node.servicers.payments import PaymentsServicer
 from tests.service.one_node import PIN, PIN_KEY, raw

@@ -14,13 +14,12 @@ from kibubu.raft.v1 import raft_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from node.ledger.columns import AccountFlag
-from node.products.customers.decisions import DecisionLog, Fingerprint
-from node.products.customers.registering import RegistrationRequest
-from node.products.customers.registration_state import CustomerStates
-from node.products.customers.servicer import CustomersServicer
+from node.products.customers.records import CustomerStates, DecisionLog, Fingerprint
+from node.products.customers.rules.registration import RegistrationRequest
+from node.products.customers.servicer.customers import CustomersServicer
 from node.service import limits
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.ledger import LedgerServicer
 from tests.service.one_node import PIN_KEY, raw
 from tests.service.operations.instruments import notices, order, read

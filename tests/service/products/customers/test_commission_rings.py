@@ -9,7 +9,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import AccountKind
 from node.service.accounts.customer_settings import settings_from
-from node.service.payments.deposits import NEW_CUSTOMER_DAYS
+from node.service.payments.stages.pricing import NEW_CUSTOMER_DAYS
 from tests.service.products.customers.counter import DAY_S, Counter
 from tests.service.town import Party
 

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.products.customers.legal_holds import HOLDS_MAX
+from node.products.customers.rules.personal_data import HOLDS_MAX
 from tests.service.outputs.audit.bank import AMINA, BARAKA
 from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN
 from tests.service.products.customers.test_personal_data import BY_PHONE, NAME, Registry

@@ -6,7 +6,7 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
-from node.products.customers.names import RELOAD_S, SHOWN_CHARACTERS_MAX, marked
+from node.products.customers.rules.registration import NAMES_RELOAD_S, SHOWN_CHARACTERS_MAX, marked_name
 from node.service.accounts.customer_settings import settings_from
 from node.service.accounts.identity import skeleton
 from tests.service.products.customers.counter import AbortedError, Counter
@@ -50,7 +50,7 @@ async def test_new_businesses_are_known_at_once_and_renamed_ones_later(counter: 
     rename(counter, till.account, "Maji Safi")
     assert await alone(counter, "Maji Safi") == "name_not_allowed"
     rename(counter, till.account, "Maji Baridi")
-    counter.wait(RELOAD_S)
+    counter.wait(NAMES_RELOAD_S)
     assert [await alone(counter, name) for name in ("Maji Safi", "Maji Baridi")] == ["ok", "name_not_allowed"]
 
 
@@ -62,7 +62,7 @@ async def test_an_unchecked_name_is_marked_until_the_id_is_recorded(counter: Cou
 
 
 def test_a_long_name_does_not_push_its_mark_off_the_screen() -> None:
-    assert marked("Headquarters Refundsdepartment", "(no ID)") == "Headquarters Ref (no ID)"
+    assert marked_name("Headquarters Refundsdepartment", "(no ID)") == "Headquarters Ref (no ID)"
     assert SHOWN_CHARACTERS_MAX == NAME_SEPTETS_MAX == limits.NAME_SEPTETS_MAX
 
 

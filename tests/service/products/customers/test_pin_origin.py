@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import Column
-from node.service.accounts.pin_origin import last_reset_ns
+from node.service.accounts.customer_records import last_reset_ns
 from tests.service.one_node import PIN
 from tests.service.products.customers.counter import DAY_S, NEW_PIN, OWN_PIN, Context, Counter
 

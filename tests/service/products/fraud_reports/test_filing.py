@@ -9,10 +9,11 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind
-from node.products.fraud_reports import cases, filing, holds
-from node.products.rails import routes
-from node.service.accounts.blocks import is_blocked
+from node.products.fraud_reports import servicer
+from node.products.fraud_reports.rules import cases, holds
+from node.products.rails import terms
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
+from node.service.accounts.status import is_blocked
 from node.service.payments import waits
 from node.service.payments.fraud_reports import REPORT
 from tests.service.leader import tariffs_with_stop
@@ -154,30 +155,30 @@ async def test_an_invalid_request_changes_nothing(bank):
     assert (await bank.report()).status_name == "reports_not_offered"
 
 
-@pytest.mark.parametrize(("races", "held_minor"), [(1, 4_900), (filing.ATTEMPTS_MAX, 0)])
+@pytest.mark.parametrize(("races", "held_minor"), [(1, 4_900), (servicer.ATTEMPTS_MAX, 0)])
 async def test_a_case_opens_even_if_the_money_moves_meanwhile(bank, monkeypatch, races, held_minor):
     await bank.send(bank.me, bank.mule, 5_000)
-    commit, moves = filing.ReportFiling._commit, [(bank.mule.account, -100)] * races
+    commit, moves = servicer.ReportFiling._commit, [(bank.mule.account, -100)] * races
 
     async def late(*arguments):
         if moves:
             bank.town.fund([moves.pop()])
         return await commit(*arguments)
 
-    monkeypatch.setattr(filing.ReportFiling, "_commit", late)
+    monkeypatch.setattr(servicer.ReportFiling, "_commit", late)
     assert ((await bank.report(kind=TAKEOVER)).number, bank.held(bank.mule)) == (1, [held_minor])
     assert bank.notices(bank.me) == [(pb.REPORT_OCCASION_REPORTED, 0)]
 
 
 async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeypatch):
     await bank.send(bank.me, bank.mule, 5_000)
-    commit = filing.ReportFiling._commit
+    commit = servicer.ReportFiling._commit
 
     async def late(*arguments):
         await bank.send(bank.me, bank.other, 3_000)
         return await commit(*arguments)
 
-    monkeypatch.setattr(filing.ReportFiling, "_commit", late)
+    monkeypatch.setattr(servicer.ReportFiling, "_commit", late)
     answer = await bank.report(kind=TAKEOVER, since_s=600)
     assert (answer.disputed_minor, answer.held_minor, bank.held(bank.mule, bank.other)) == (
         8_000,
@@ -260,7 +261,7 @@ async def test_waiting_money_is_held_and_the_outside_payments_of_victim_and_mule
     view, processor = bank.leader.view, bank.leader.pipeline.processor
     processor.risk = replace(processor.risk, fraud=None)
     bank.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
-    bank.town.document("rails", routes.check_document("", PLAN.encode()), PLAN.encode())
+    bank.town.document("rails", terms.check_document("", PLAN.encode()), PLAN.encode())
     await bank.send(bank.me, bank.mule, 60_000)
     take_reports(bank.town, "wait_from_minor = 1\nwarns_of_scams = false")
     assert (await bank.pay(payee=bank.mule.phone, amount_minor=5_000)).wait_until_ns

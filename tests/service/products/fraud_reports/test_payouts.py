@@ -10,12 +10,13 @@ from click.testing import CliRunner
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from kibubu.rails.v1 import rails_pb2
 
-from cluster.commands.fraud_reports import report
+from cluster.commands.fraud import report
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import PaymentKind
-from node.products.rails import booking, states
-from node.products.rails.connector_servicer import ConnectorServicer
-from node.products.rails.engine import OutgoingEngine
+from node.products.rails.jobs.engine import OutgoingEngine
+from node.products.rails.records import outgoing
+from node.products.rails.rules import booking
+from node.products.rails.servicer.payments import ConnectorServicer
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.service.products.fraud_reports.hotline import DAY_S, TAKEOVER
 from tests.service.products.rails.exchange import purchase_in_review
@@ -123,7 +124,7 @@ async def test_a_partners_later_refund_repays_the_fund(bank, is_overtaken):
     await partner_reports(rails_pb2.OUTCOME_SETTLED)
     await bank.report()
     await bank.judge()
-    standing = states.standing_of(bank.store, states.find(parts.view, int.from_bytes(payment_id)))
+    standing = outgoing.standing_of(bank.store, outgoing.find_outgoing(parts.view, int.from_bytes(payment_id)))
     stale = booking.pack_booking(parts.view, standing)
     for minor in 10_000, 20_000:
         await bank.pay_out(reimburses=True, amount_minor=minor)

@@ -7,8 +7,9 @@ from msgspec import structs
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
-from node.products.fraud_reports.renewals import HoldRenewals
-from node.products.rails import routes, states
+from node.products.fraud_reports.jobs import HoldRenewals
+from node.products.rails import terms
+from node.products.rails.records import outgoing
 from node.service.payments.fraud_reports import REPORT
 from node.service.records.transaction import Transaction
 from tests.service.leader import tariffs_with_stop
@@ -91,12 +92,15 @@ async def test_a_reported_outside_payment_is_cancelled_only_while_it_is_unsent(b
     view, processor = bank.leader.view, bank.leader.pipeline.processor
     processor.risk = replace(processor.risk, fraud=None)
     bank.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
-    bank.town.document("rails", routes.check_document("", PLAN.encode()), PLAN.encode())
+    bank.town.document("rails", terms.check_document("", PLAN.encode()), PLAN.encode())
     take_reports(bank.town, f"wait_from_minor = 1\nwarns_of_scams = false\nwait_h = {wait_h}")
     await bank.pay(payment_id=(sent_id := bank.new_id()), **BANK)
-    reserved, sent = bank.held(bank.me), states.standing_of(bank.store, states.find(view, int.from_bytes(sent_id)))
+    reserved, sent = (
+        bank.held(bank.me),
+        outgoing.standing_of(bank.store, outgoing.find_outgoing(view, int.from_bytes(sent_id))),
+    )
     claim = Transaction(bank.store, view.time_ns(), "connector")
-    claim.put(states.PROGRESS, sent.payment.key, structs.replace(sent.progress, send_time_ns=claim.now_ns))
+    claim.put(outgoing.PROGRESS, sent.payment.key, structs.replace(sent.progress, send_time_ns=claim.now_ns))
     assert await claim.commit(bank.leader.admission)
     await bank.pay(**BANK | {"amount_minor": 20_000})
     answer = await bank.report(kind=TAKEOVER, since_s=600)

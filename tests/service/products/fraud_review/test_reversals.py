@@ -10,7 +10,7 @@ from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.service.limits import RECENT_WALK_MAX
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import KINDS
 from tests.service.street import AbortedError, Street
 from tests.service.town import Party
 

@@ -12,8 +12,7 @@ import pytest
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
 from kibubu_shared.admin.access.certificates import ensure_certificates
-from node.service.rpc.auth import RoleChecks, server_options
-from node.service.rpc.tls import load_server_credentials
+from node.service.rpc.auth import RoleChecks, load_server_credentials, server_options
 from node.warm_up import warm_up
 from tests.consensus.certs import Authority
 from tests.service.one_node import OneNode

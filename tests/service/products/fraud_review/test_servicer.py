@@ -22,11 +22,11 @@ from node.ledger.records import leg_id
 from node.ledger.statuses import CommandStatus, FraudDecision, PaymentStatus
 from node.payments.kinds import KindTerms
 from node.payments.plan import HOLD_TIMEOUT_S, VERDICT_LEG
-from node.products.fraud_review.labels import KIND as LABELS
-from node.products.fraud_review.labels import Labels
-from node.products.fraud_review.queue import ReviewQueue
-from node.products.fraud_review.verdicts import Verdicts
-from node.products.pay_requests.requests import PayRequests
+from node.products.fraud_review.rules.labels import KIND as LABELS
+from node.products.fraud_review.rules.labels import Labels
+from node.products.fraud_review.rules.queue import ReviewQueue
+from node.products.fraud_review.rules.verdicts import Verdicts
+from node.products.pay_requests.records import PayRequests
 from node.service.fraud.client import FraudClient
 from node.service.fraud.rules import KIND as RULES
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule, rules_in_force
@@ -37,8 +37,8 @@ from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.read_barrier import ReadBarrier
-from node.service.settings.kinds import KINDS
+from node.service.rpc.raft_waits import ReadBarrier
+from node.service.settings.documents import KINDS
 from node.servicers.review import ReviewServicer
 from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up

@@ -11,15 +11,15 @@ from kibubu.review.v1.review_pb2 import VERDICT_REFUSE, VERDICT_RELEASE
 from console.index import writer
 from kibubu_client.currencies import CURRENCIES
 from node.installed import PRODUCTS
-from node.ledger import frozen_owners, ruleset
+from node.ledger import rules, ruleset
 from node.ledger.columns import SUB_ACCOUNT_KINDS, AccountFlag
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode
 from node.products.customers.public import CustomerStates
-from node.products.holdings import court_holds
-from node.products.reversals.reversible_payments import PaymentReturns
-from node.products.savings.choices import NOTICE
-from node.products.savings.daily import daily_run
+from node.products.holdings.rules import court_holds_of
+from node.products.reversals.rules import PaymentReturns
+from node.products.savings.jobs import daily_run
+from node.products.savings.records import NOTICE
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
 from node.service.accounts.freezes import freeze_of
 from node.service.payments.holdings import DECLARED, FUNDS, Holdings, fund_accounts
@@ -142,7 +142,7 @@ def test_every_product_declares_its_holdings_and_every_sub_account_has_one_produ
     assert [name for name, product in PRODUCTS.items() if product.holdings == Holdings()] == []
     assert sorted(kind for one in DECLARED for kind in (*one.funds, *one.debts)) == sorted(SUB_ACCOUNT_KINDS)
     # The ledger's freeze and the console's list of dormant money cannot import the declarations.
-    assert {*FUNDS} == {*frozen_owners._SAVINGS} == {*writer.SAVINGS}
+    assert {*FUNDS} == {*rules._SAVINGS} == {*writer.SAVINGS}
 
 
 async def test_no_transfer_code_passes_a_legal_freeze_in_either_direction(saver):
@@ -230,7 +230,7 @@ async def test_court_hold_lasts_until_two_people_end_it(saver, pays_out):
     saver.freeze()
     assert [await saver.hold(60_000, request_id=request_id), await saver.hold(60_000, " hc  12/2027")] == [60_000] * 2
     assert await saver.hold(500_000, "Second") == 40_000
-    leg = court_holds.holds_of(saver.lending.view, saver.party.account)["SECOND"][0].record
+    leg = court_holds_of(saver.lending.view, saver.party.account)["SECOND"][0].record
     void = {"id": bank.new_id(), "pending_id": (int(leg["id_hi"]) << 64 | int(leg["id_lo"])).to_bytes(16)}
     await bank.call("CreateTransfers", AMINA, transfers=[void | {"flags": TransferFlag.VOID}])
     bank.wait(400 * DAY_S)
@@ -383,7 +383,7 @@ async def test_reservation_of_an_earlier_release_with_code_48_is_no_court_hold(t
     old = bank.transfer(code=48, flags=TransferFlag.PENDING)
     await bank.leader.admission.submit(transfers=pack_transfers([old]))
     bank.town.document(ruleset.KIND, ruleset.KEY, b"5")
-    assert not court_holds.holds_of(bank.leader.view, bank.me.account)
+    assert not court_holds_of(bank.leader.view, bank.me.account)
     assert await raw_end(bank, old.id, TransferFlag.VOID) == "ok"
     bank.close()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.products.mandates import managing
+from node.products.mandates import api
 from tests.service.operations.instruments import CODE, MANDATE, asking, read
 from tests.service.operations.shop import Shop, ending
 
@@ -13,7 +13,7 @@ from tests.service.operations.shop import Shop, ending
 async def test_pages_hold_each_consent_of_the_business_once(
     shop: Shop, monkeypatch: pytest.MonkeyPatch, page_size: int
 ) -> None:
-    monkeypatch.setattr(managing, "PAGE_CONSENTS_MAX", page_size)
+    monkeypatch.setattr(api, "PAGE_CONSENTS_MAX", page_size)
     wanted = [(shop.customer, MANDATE)] * 3 + [(shop.friend, MANDATE), (shop.friend, CODE)]
     made = [(await shop.run(asking(*one))).consent.consent_id for one in wanted]
     await shop.run(asking(shop.customer), credential=shop.rivals_key)

@@ -10,7 +10,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
-from node.products.mandates.store import CONSENT
+from node.products.mandates.records import CONSENT
 from node.service import limits
 from tests.service.one_node import raw
 from tests.service.operations.instruments import CODE, approve, asking, granted, notices, numbers, order, phone

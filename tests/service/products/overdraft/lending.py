@@ -8,10 +8,10 @@ from typing import Any
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 
-from cluster.setup.system_accounts import TIERS_FILE
+from cluster.setup.initial_data import TIERS_FILE
 from kibubu_client.overdrafts import agree_to_borrow
 from node.ledger.columns import AccountKind
-from node.products.overdraft.collecting import Collector
+from node.products.overdraft.jobs import Collector
 from node.products.overdraft.terms import TERMS
 from node.service.payments.quotes import quote_of
 from tests.service.one_node import PIN

@@ -8,8 +8,8 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.overdrafts import LOAN_BOOK_AMOUNTS
 from node.ledger.columns import AccountFlag, AccountKind
-from node.products.overdraft import loan_book
-from node.products.overdraft.metrics import LenderFunds
+from node.products.overdraft import records
+from node.products.overdraft.jobs import LenderFunds
 from tests.service.operations.shop import put_key
 from tests.service.outputs.audit.bank import AMINA
 from tests.service.street import AbortedError
@@ -115,7 +115,7 @@ async def test_loan_book_explains_any_period_to_the_lender_of_each_debt(world, m
         lines = [[getattr(one, name) for name in names] for page in pages for one in page.lines]
         return pages[0].refusal.sentence or lines
 
-    monkeypatch.setattr(loan_book, "ENTRIES_IN_PAGE", 1)
+    monkeypatch.setattr(records, "ENTRIES_IN_PAGE", 1)
     times, other = [0], await world.borrower()
     await world.pay(other, 15_000)
     await world.pay(me, 20_000)

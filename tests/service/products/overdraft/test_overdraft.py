@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision
-from node.products.overdraft import collecting, debts, servicer
+from node.products.overdraft import jobs, records, servicer
 from node.products.reversals.orders import propose_reversal
 from node.service.payments.pipeline import FAST_PATH_FROM
 from node.service.payments.stages.intake import order_of
-from node.servicers.screens.quotes import Quotes
+from node.servicers.screens import Quotes
 from node.storage.archive.catalog import ArchiveError
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN
@@ -264,7 +264,7 @@ async def test_lender_that_cannot_be_repaid_earns_no_daily_fees(world, me, monke
     world.town.fund([(me.account, 121_200)])
     await world.days_pass(2)
     with monkeypatch.context() as patch:
-        patch.setattr(collecting, "read_debt", spy := Mock(wraps=collecting.read_debt))
+        patch.setattr(jobs, "read_debt", spy := Mock(wraps=jobs.read_debt))
         await world.collect()
     assert spy.call_count == 0, "a waiting debt must not be read in every round"
     world.town.set_flags(world.lender.account)
@@ -301,7 +301,7 @@ async def test_debt_in_an_unreadable_archive_stops_no_other_debt_or_payment(worl
 
 
 async def test_many_small_draws_and_repayments_do_not_grow_a_history_without_bound(world, me, monkeypatch):
-    monkeypatch.setattr(debts, "ENTRIES_MAX", 6)
+    monkeypatch.setattr(records, "ENTRIES_MAX", 6)
     draws = [(await world.pay(me, minor)).status_name for minor in (20_000, 1_000, 1_100, 1_200)]
     assert draws == ["ok"] * 3 + [SHORT]
     for _ in range(3):
@@ -417,7 +417,7 @@ async def test_limits_do_not_get_around_maker_checker(world, me):
 
 async def test_pages_and_rounds_reach_every_debtor(world, monkeypatch):
     monkeypatch.setattr(servicer, "ACCOUNTS_IN_PAGE_MAX", 2)
-    monkeypatch.setattr(collecting, "ACCOUNTS_IN_LOOK_MAX", 2)
+    monkeypatch.setattr(jobs, "ACCOUNTS_IN_LOOK_MAX", 2)
     debtors = [await world.borrower() for _ in range(3)]
     for one in debtors:
         await world.pay(one, 20_000)

@@ -6,8 +6,8 @@ from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu_client.country_clock import HOME
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
-from node.products.overdraft import drawing
-from node.products.overdraft.reminders import Reminders
+from node.products.overdraft import orders
+from node.products.overdraft.jobs import Reminders
 from node.service.payments.pipeline import FAST_PATH_FROM
 from tests.service.one_node import PIN
 from tests.service.products.overdraft.lending import Lending
@@ -35,7 +35,7 @@ async def test_fees_do_not_lift_a_debt_into_a_dearer_band_and_a_repayment_lowers
 async def test_new_terms_change_only_later_debts(world, me, monkeypatch, is_by_older_release):
     other = await world.borrower()
     if is_by_older_release:
-        monkeypatch.setattr(drawing, "TERMS_NARRATIVE", b"%.0r")  # empty
+        monkeypatch.setattr(orders, "TERMS_NARRATIVE", b"%.0r")  # empty
     await world.pay(me, 70_000)
     await world.days_pass(0.001)
     world.put_terms(*DEARER)

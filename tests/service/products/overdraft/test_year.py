@@ -13,8 +13,8 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.country_clock import HOME
 from node.ledger.columns import AccountKind, Column
-from node.products.overdraft.collecting import Collector
-from node.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
+from node.products.overdraft.jobs import Collector
+from node.products.overdraft.records import CONSENT, LIMIT, Consent, Limit
 from node.products.overdraft.terms import CONTROL
 from node.service.accounts.sub_accounts import SubAccounts, opening
 from node.service.payments.stages.intake import order_of

@@ -14,12 +14,12 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from node.ledger.columns import AccountKind
 from node.outputs.feed.events import FeedReader
 from node.payments.plan import derived_id
-from node.products.pay_requests.requests import EXPIRE_S_DEFAULT, EXPIRE_S_MAX, OPEN_REQUESTS_MAX, PayRequests
+from node.products.pay_requests.records import EXPIRE_S_DEFAULT, EXPIRE_S_MAX, OPEN_REQUESTS_MAX, PayRequests
 from node.products.pay_requests.servicer import PayRequestsServicer
 from node.service.operations.operation_limits import REQUESTS_OF_BUSINESS_MAX
 from node.service.payments.stored import StoredPayments
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from tests.service.books import open_books
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN, START_NS, OneNode, raw

@@ -13,20 +13,18 @@ from kibubu.rails.v1 import reconciliation_pb2
 from node.business_wiring import BusinessApi
 from node.installed import APPROVAL_POLICIES
 from node.ledger.columns import AccountKind
-from node.products.rails import orders, routes
-from node.products.rails.connector_servicer import ConnectorServicer
-from node.products.rails.destinations_servicer import DestinationsServicer
-from node.products.rails.differences import key_of_reference
-from node.products.rails.engine import OutgoingEngine
-from node.products.rails.incoming import IncomingPayments
-from node.products.rails.incoming_states import incoming_id
+from node.products.rails import orders, terms
+from node.products.rails.jobs.crediting import IncomingPayments
+from node.products.rails.jobs.engine import OutgoingEngine
 from node.products.rails.product import PRODUCT
-from node.products.rails.reconciliation_servicer import ReconciliationServicer
-from node.products.rails.staff_servicer import RailsServicer
+from node.products.rails.records.incoming import incoming_id
+from node.products.rails.rules.books import key_of_reference
+from node.products.rails.servicer.payments import ConnectorServicer, DestinationsServicer
+from node.products.rails.servicer.staff import RailsServicer, ReconciliationServicer
 from node.service.fraud.rules import FraudRules
 from node.service.product import NodeParts
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.tariffs import TariffsInForce
 from node.servicers.config import ConfigServicer
 from tests.service.leader import Leader, available_minor
@@ -52,7 +50,7 @@ async def purchase_in_review(street: Street, parts: NodeParts) -> bytes:
     parts.view.order_makers[kind] = orders.buy_airtime
     street.town.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
     plan = PLAN.replace('"beta"', '"alpha"').encode()
-    street.town.document("rails", routes.check_document("", plan), plan)
+    street.town.document("rails", terms.check_document("", plan), plan)
     payment_id = await street.id_of((await street.pay(kind=kind, payee=ALPHA)).receipt)
     await engine.claim([pb.Capacity(partner="alpha", sends_max=1)])
     street.wait(1_000)
@@ -65,7 +63,7 @@ async def payment_in_suspense(street: Street, parts: NodeParts) -> str:
     for name, kind in (("partner-hub", AccountKind.LIQUIDITY), ("suspense", AccountKind.SUSPENSE)):
         street.town.node.account("system", f"KES/{name}", kind=kind, flags=0)
     plan = b'currency = "KES"\neffective = 2021-01-01T00:00:00Z\npartners.hub.receives = true'
-    street.town.document("rails", routes.check_document("", plan), plan)
+    street.town.document("rails", terms.check_document("", plan), plan)
     await IncomingPayments(parts).receive(pb.Incoming(partner="hub", reference="1", amount_minor=1, currency="KES"))
     return f"{incoming_id('hub', '1'):032x}"
 
@@ -79,7 +77,7 @@ async def closing_a_review(parts: NodeParts) -> dict[str, Any]:
 def unknown_line(street: Street) -> tuple[dict, dict]:
     """Returns the requests that record a difference with the partner "hub", and that close it."""
     day, store = "2026-11-01", street.town.node.store
-    key = key_of_reference(routes.partner_account(store, "KES", "hub"), "R", is_incoming=False)
+    key = key_of_reference(terms.partner_account(store, "KES", "hub"), "R", is_incoming=False)
     statement = {
         "period": {"partner": "hub", "currency": "KES", "first_day": day, "last_day": day}, "read_time_ns": 1,
         "mismatches": [{"reference": "R", "days": [{"day": day, "theirs_minor": 1}]}], "source": "hub.csv",
@@ -94,9 +92,7 @@ class Exchange:
         node.put_rules()
         for name in ("alpha", "beta"):
             self.accounts[name] = node.account("system", f"KES/partner-{name}", kind=AccountKind.AIRTIME, flags=0)
-        node.command(
-            put_document=routes.RAILS.put(routes.check_document("", PLAN.encode()), PLAN.encode()).put_document
-        )
+        node.command(put_document=terms.RAILS.put(terms.check_document("", PLAN.encode()), PLAN.encode()).put_document)
         self.start(START_NS)
 
     def new_leader(self) -> None:

@@ -11,7 +11,7 @@ from kibubu_client.country_clock import clock_of
 from kibubu_shared.admin.reconciliation import matching
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
-from node.products.rails.incoming import IncomingPayments
+from node.products.rails.jobs.crediting import IncomingPayments
 from tests.service.one_node import OneNode
 from tests.service.products.rails.hub import Hub
 

@@ -12,7 +12,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
 from node.outputs.feed.events import FeedReader
-from node.products.rails import routes
+from node.products.rails import terms
 from node.service.fraud.rules import rules_of
 from tests.service.leader import SENT, available_minor
 from tests.service.one_node import OneNode
@@ -67,8 +67,8 @@ class Hub(Exchange):
         self.load(PLAN)
 
     def load(self, plan: str) -> None:
-        key = routes.check_document("", plan.encode())
-        self.node.command(put_document=routes.RAILS.put(key, plan.encode()).put_document)
+        key = terms.check_document("", plan.encode())
+        self.node.command(put_document=terms.RAILS.put(key, plan.encode()).put_document)
 
     def restrict(self, msisdn: str, verdict: str) -> None:
         """Puts a number on a fraud list."""

@@ -10,11 +10,10 @@ from typing import Any
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
-from node.products.rails import routes
-from node.products.rails.bank_accounts import BANK_ACCOUNT, BankAccount
-from node.products.rails.connector_servicer import ConnectorServicer
-from node.products.rails.destinations_servicer import DestinationsServicer
-from node.products.rails.engine import OutgoingEngine
+from node.products.rails import terms
+from node.products.rails.jobs.engine import OutgoingEngine
+from node.products.rails.records.destinations import BANK_ACCOUNT, BankAccount
+from node.products.rails.servicer.payments import ConnectorServicer, DestinationsServicer
 from node.service.product import NodeParts
 from tests.service.one_node import OneNode
 from tests.service.products.rails.hub import PLAN
@@ -43,8 +42,8 @@ class Partner:
         )
 
     def load(self, plan: str) -> None:
-        key = routes.check_document("", plan.encode())
-        self._node.command(put_document=routes.RAILS.put(key, plan.encode()).put_document)
+        key = terms.check_document("", plan.encode())
+        self._node.command(put_document=terms.RAILS.put(key, plan.encode()).put_document)
 
     def register(self, account: int, number: str = "0000014579", name: str = "Mama Mboga Ltd") -> None:
         own = BankAccount(institution="first", account=number, name=name)

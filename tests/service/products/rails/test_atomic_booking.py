@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
-from node.products.rails import states
+from node.products.rails.records import outgoing
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 
 
@@ -33,24 +33,24 @@ async def test_refused_discount_does_not_keep_the_payer_waiting(node, exchange):
 
 
 def overtake_next_entry(exchange, state):
-    node, propose, key = exchange.node, exchange.node.propose, states.find(exchange.leader.view, 1).key
+    node, propose, key = exchange.node, exchange.node.propose, outgoing.find_outgoing(exchange.leader.view, 1).key
 
     def write_first(data, callback):
-        node.propose, progress = propose, replace(states.PROGRESS.read(node.store, key), state=state)
-        node.command(put_document=states.PROGRESS.put(key, progress).put_document)
+        node.propose, progress = propose, replace(outgoing.PROGRESS.read(node.store, key), state=state)
+        node.command(put_document=outgoing.PROGRESS.put(key, progress).put_document)
         propose(data, callback)
 
     node.propose = write_first
 
 
 async def test_answer_that_a_refund_overtakes_moves_no_money(exchange):
-    overtake_next_entry(exchange, states.OutgoingState.FAILED)
+    overtake_next_entry(exchange, outgoing.OutgoingState.FAILED)
     assert await exchange.report(1, pb.OUTCOME_SETTLED, discount_minor=200) == pb.STATE_FAILED
     assert (exchange.money(), await exchange.in_review()) == ((0, 0), [1])
 
 
 async def test_discount_of_a_refused_group_is_booked_once_and_can_be_taken_back(exchange):
-    overtake_next_entry(exchange, states.OutgoingState.NEEDS_REVIEW)
+    overtake_next_entry(exchange, outgoing.OutgoingState.NEEDS_REVIEW)
     assert await exchange.report(1, pb.OUTCOME_SETTLED, discount_minor=200) == pb.STATE_SETTLED
     assert exchange.money() == (PRICE_MINOR, PRICE_MINOR - 200)
     assert await exchange.report(1, pb.OUTCOME_REVERSED) == pb.STATE_REVERSED

@@ -12,7 +12,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import PaymentKind
 from node.products.compliance.servicer import ComplianceServicer
-from node.service.payments.blocked_parties import MARKS_MAX, marks_to_block, name_marks, number_marks
+from node.service.payments.screening import MARKS_MAX, marks_to_block, name_marks, number_marks
 from tests.service.one_node import OneNode, raw
 from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import AMOUNT_MINOR, BANK, BILL, PLAN, WALLET, Hub

@@ -7,14 +7,14 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.staff.v1 import staff_pb2
 
 from connectors.iso20022.documents import parse
-from connectors.iso20022.notifications import read_deposits
+from connectors.iso20022.reading import read_deposits
 from connectors.simulator.bank import TRUST_ACCOUNT
 from kibubu_client.country_clock import HOME
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
-from node.products.rails.deposits import TrustDeposits
-from node.products.rails.incoming import IncomingPayments
-from node.products.rails.incoming_states import Facts
+from node.products.rails.jobs.crediting import IncomingPayments
+from node.products.rails.records.incoming import Facts
+from node.products.rails.rules.deposits import TrustDeposits
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.servicers.staff import StaffServicer
 from tests.connectors.test_iso20022 import detail, entry, notification

@@ -16,9 +16,10 @@ from node.consensus.contract import ProposalOutcome, ProposalStatus
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
-from node.products.rails import incoming, suspense
-from node.products.rails.incoming_states import incoming_id
-from node.products.rails.metrics import RailsMetrics
+from node.products.rails.jobs import crediting
+from node.products.rails.jobs.monitoring import RailsMetrics
+from node.products.rails.records.incoming import incoming_id
+from node.products.rails.rules import incoming_review
 from node.products.treasury.public import BankReferences
 from tests.service.leader import Check
 from tests.service.one_node import OneNode
@@ -257,7 +258,7 @@ async def test_suspense_money_cannot_go_to_the_operator(hub: Hub, name):
 
 
 async def test_days_payments_are_listed_in_pages(hub: Hub, monkeypatch):
-    monkeypatch.setattr(suspense, "PAGE_MAX", 2)
+    monkeypatch.setattr(incoming_review, "PAGE_MAX", 2)
     day = {"currency": "KES", "partner": "hub", "day": str(HOME.date_of(hub.leader.now_ns))}
     for number, pause_s in enumerate((1, 1, 86_400, 0)):
         await hub.receive(reference=f"R{number}")
@@ -373,12 +374,12 @@ async def test_each_reference_has_one_result_whatever_fails(hub: Hub, seed):
 
 
 async def test_fault_test_catches_a_repeat_that_is_credited_again(hub: Hub, monkeypatch):
-    facts_of = incoming.IncomingPayments._facts_of
+    facts_of = crediting.IncomingPayments._facts_of
 
     def with_new_reference(self, payment):
         payment.reference += f"-{hub.node.term}"
         return facts_of(self, payment)
 
-    monkeypatch.setattr(incoming.IncomingPayments, "_facts_of", with_new_reference)
+    monkeypatch.setattr(crediting.IncomingPayments, "_facts_of", with_new_reference)
     with pytest.raises(AssertionError):
         await _run_with_faults(hub, 0)

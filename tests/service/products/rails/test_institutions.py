@@ -12,12 +12,12 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountKind
-from node.products.rails import lookups, routes
-from node.products.rails.destinations import DESTINATION, QUOTE_VALID_S, is_nuban
+from node.products.rails import orders, terms
+from node.products.rails.records.destinations import DESTINATION, QUOTE_VALID_S, is_nuban
 from node.service.limits import NAME_LOOKUPS_DAY_MAX
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.stored import StoredPayments
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 from tests.service.leader import SENT, Check
 from tests.service.one_node import PIN, OneNode, raw
 from tests.service.products.rails.exchange import FUNDS_MINOR
@@ -118,7 +118,7 @@ async def test_answer_is_repeated_for_a_while_and_a_failure_is_not(hub: Hub):
     first, _ = await hub.quote(ABROAD, receive_minor=14_000)
     again, asked = await hub.quote(ABROAD, receive_minor=13_000)
     assert (refused.status_name, again, asked) == ("provider_refused", first, [])
-    await hub.wait(lookups.REPEATED_NS / 1e9)
+    await hub.wait(orders.LOOKUP_REPEATED_NS / 1e9)
     assert (await hub.quote(ABROAD, receive_minor=13_000))[0].payee_amount_minor == 13_000
 
 
@@ -148,7 +148,7 @@ async def test_refused_quote_has_no_signature_and_bad_input_asks_no_partner(
 
 
 async def test_silent_partner_times_out_and_delays_no_other(hub: Hub, monkeypatch):
-    monkeypatch.setattr(lookups, "WAITING_MAX", 1)
+    monkeypatch.setattr(orders, "LOOKUPS_WAITING_MAX", 1)
     far = SENT | BANK | {"institution": "far"}
     waiting = asyncio.create_task(hub.call("QuoteOutgoingPayment", "operator/a", payment=far))
     assert (await hub.quote(BANK))[0].status_name == "ok"
@@ -156,7 +156,7 @@ async def test_silent_partner_times_out_and_delays_no_other(hub: Hub, monkeypatc
     assert (crowded.quote.status_name, waiting.done()) == ("provider_refused", False)
     waiting.cancel()
     hub.new_leader()
-    monkeypatch.setattr(lookups, "ANSWER_S", 0.01)
+    monkeypatch.setattr(orders, "LOOKUP_ANSWER_S", 0.01)
     assert (await hub.call("QuoteOutgoingPayment", "operator/a", payment=far)).quote.status_name == "provider_refused"
 
 
@@ -336,9 +336,9 @@ async def test_bad_document_is_refused_with_its_field(hub: Hub, old, new, error)
     changes = DocumentChanges.__new__(DocumentChanges)
     changes.store = hub.node.store
     assert hub.leader.view.parties.kind_of(hub.accounts["alpha"]) == AccountKind.AIRTIME
-    routes.describe_change(changes, raft_pb2.PutDocument(body=PLAN.encode()))
+    terms.describe_change(changes, raft_pb2.PutDocument(body=PLAN.encode()))
     with pytest.raises(ValueError, match=error):
-        routes.describe_change(changes, raft_pb2.PutDocument(body=PLAN.replace(old, new).encode()))
+        terms.describe_change(changes, raft_pb2.PutDocument(body=PLAN.replace(old, new).encode()))
 
 
 async def test_no_request_id_confirms_a_guess_of_the_payees_name(hub: Hub):

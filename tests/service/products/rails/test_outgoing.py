@@ -21,15 +21,16 @@ from node.ledger.generation import Generation, entry_of
 from node.ledger.statuses import FraudDecision, Question
 from node.outputs.feed.events import FeedReader
 from node.payments.tariffs import DatedTariffs, tariff_of
-from node.products.airtime.delivery import AirtimeRunner
-from node.products.airtime.providers import SimulatedProvider
-from node.products.rails import connector_servicer, routes, staff_servicer, states
-from node.products.rails.engine import BATCH_MAX
-from node.products.rails.metrics import RailsMetrics
+from node.products.airtime.jobs import AirtimeRunner, SimulatedProvider
+from node.products.rails import terms
+from node.products.rails.jobs.engine import BATCH_MAX
+from node.products.rails.jobs.monitoring import RailsMetrics
+from node.products.rails.records import outgoing
+from node.products.rails.servicer import payments, staff
 from node.service.fraud.rules import FraudRules
 from node.service.payments.mini_statement import recent_payments
 from node.service.payments.stages.intake import order_of
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import SENT, Check, Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
@@ -257,7 +258,7 @@ async def test_unanswered_queries_after_settlement_come_to_an_end(sent: Exchange
     ("method", "fields"),
     [
         ("ClaimPayments", {"capacities": [{"sends_max": BATCH_MAX, "queries_max": 1}]}),
-        ("ClaimPayments", {"capacities": [{}] * (connector_servicer.PARTNERS_IN_CLAIM_MAX + 1)}),
+        ("ClaimPayments", {"capacities": [{}] * (payments.PARTNERS_IN_CLAIM_MAX + 1)}),
         ("ReportOutcomes", {"reports": [{}] * (BATCH_MAX + 1)}),
         ("RequestQueries", {"queries": [{}] * (BATCH_MAX + 1)}),
     ],
@@ -305,7 +306,7 @@ async def test_long_queue_is_not_read_again_for_each_check_or_decision(exchange:
     await exchange.claim()
     with patch.object(exchange.engine.routes, "partner", wraps=exchange.engine.routes.partner) as settings_read:
         await exchange.wait(OVERDUE_S)
-    with patch.object(states, "standing_of", wraps=states.standing_of) as payments_read:
+    with patch.object(outgoing, "standing_of", wraps=outgoing.standing_of) as payments_read:
         await exchange.approve(await exchange.propose(3, pb.RESOLUTION_REFUND))
     assert {call.args[1].payment_id for call in payments_read.call_args_list} == {3}
     assert (settings_read.call_count, len(await exchange.in_review())) == (1, 9)
@@ -330,9 +331,9 @@ async def test_payment_that_no_connector_takes_in_time_is_refunded_without_staff
 
 async def test_unsent_payment_in_review_can_only_be_refunded_and_is_then_never_sent(exchange: Exchange) -> None:
     await exchange.buy(1)
-    flagged = states.Progress(payment_id=raw(1).hex(), state=states.OutgoingState.NEEDS_REVIEW)  # by release 0.3.0
+    flagged = outgoing.Progress(payment_id=raw(1).hex(), state=outgoing.OutgoingState.NEEDS_REVIEW)  # by release 0.3.0
     exchange.node.command(
-        put_document=states.PROGRESS.put(states.find(exchange.leader.view, 1).key, flagged).put_document
+        put_document=outgoing.PROGRESS.put(outgoing.find_outgoing(exchange.leader.view, 1).key, flagged).put_document
     )
     with pytest.raises(AbortedError, match="must be refund"):
         await exchange.propose(1, pb.RESOLUTION_DELIVERED)
@@ -413,7 +414,7 @@ async def test_report_and_metrics_show_one_partners_day(sent: Exchange, monkeypa
     await sent.claim()
     await sent.engine.look()
     await sent.report(2, pb.OUTCOME_SETTLED)
-    monkeypatch.setattr(staff_servicer, "BATCH_MAX", 2)
+    monkeypatch.setattr(staff, "BATCH_MAX", 2)
     day = {"partner": "alpha", "currency": "KES", "day": f"{datetime.fromtimestamp(START_NS // 10**9, UTC):%F}"}
     first = await sent.call("GetPartnerReport", **day)
     second = await sent.call("GetPartnerReport", page_token=first.next_page_token, **day)
@@ -426,4 +427,4 @@ async def test_report_and_metrics_show_one_partners_day(sent: Exchange, monkeypa
     assert values["partner_prepaid_minor", "alpha", "KES"] == 70_000
     assert values["partner_prepaid_low_minor", "alpha", "KES"] == 700
     assert [values["outgoing_payments", "alpha", state] for state in ("sending", "needs_review")] == [2, 1]
-    assert routes.partner_account(sent.node.store, "KES", "gamma") == 0
+    assert terms.partner_account(sent.node.store, "KES", "gamma") == 0

@@ -13,8 +13,8 @@ from kibubu_shared.admin.reconciliation import matching
 from kibubu_shared.admin.reconciliation.statement import Line
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
-from node.products.rails import books
-from node.service.payments.blocked_parties import name_marks
+from node.products.rails.rules import books
+from node.service.payments.screening import name_marks
 from node.service.supervision import Jobs
 from tests.service.one_node import OneNode, raw
 from tests.service.products.rails.finance import DAY_S, Finance

@@ -10,7 +10,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from node.ledger import ruleset
 from node.outputs.feed.events import FeedReader
 from node.outputs.feed.servicer import FeedServicer
-from node.products.rails import references
+from node.products.rails.records import outgoing
 from tests.service.one_node import raw
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 from tests.service.products.rails.hub import BILL, Hub
@@ -74,12 +74,12 @@ async def test_only_a_contradicting_callback_is_stored_and_outlasts_an_outage(no
 
 
 async def test_denied_delivery_is_found_a_page_at_a_time_without_an_index_record(node, monkeypatch):
-    monkeypatch.setattr(references, "PAGE_MAX", 2)
-    monkeypatch.setattr(references, "WANTED_MAX", 1)
+    monkeypatch.setattr(outgoing, "SEARCH_PAGE_MAX", 2)
+    monkeypatch.setattr(outgoing, "WANTED_MAX", 1)
     exchange = await sent(node, 3)
     for number in (1, 2, 3):
         await exchange.report(number, pb.OUTCOME_SETTLED, provider_reference=f"AT-{number}")
-    assert not references.REFUNDED.page(node.store)
+    assert not outgoing.REFUNDED.page(node.store)
     exchange.new_leader()
     queries = [{"partner": "alpha", "provider_reference": f"AT-{n}", "denies_delivery": n > 1} for n in (1, 3, 2)]
     await exchange.call("RequestQueries", queries=queries)

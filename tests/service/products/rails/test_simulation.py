@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
-from node.products.rails.states import Standing
+from node.products.rails.records.outgoing import Standing
 from tests.service.one_node import OneNode
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 from tests.service.street import AbortedError

@@ -11,9 +11,9 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu_shared.admin.partner_days import incoming_state
 from node.ledger.columns import AccountFlag, AccountKind
 from node.payments.plan import Leg, pack_chain
-from node.products.rails import take_backs
-from node.products.rails.incoming import COMMIT_WAIT_NS, IncomingPayments
-from node.products.rails.metrics import RailsMetrics
+from node.products.rails.jobs.crediting import COMMIT_WAIT_NS, IncomingPayments
+from node.products.rails.jobs.monitoring import RailsMetrics
+from node.products.rails.records import incoming
 from node.service.accounts import sub_accounts
 from node.service.accounts.freezes import LEGAL_FREEZE, LegalFreeze
 from tests.service.products.rails.exchange import FUNDS_MINOR
@@ -50,8 +50,8 @@ class Scheme(Hub):
         """Returns what the partner has sent, after checking that reconciliation can explain each transfer."""
         view = self.leader.view
         posted = [one for one in view.past.transfers(self.accounts["hub"]) if not one.outcome["status"]]
-        payments = {take_backs.incoming_of(view, one) for one in posted}
-        sent_minor = sum(minor for one in payments for _, minor in take_backs.postings_of(view, one))
+        payments = {incoming.incoming_of(view, one) for one in posted}
+        sent_minor = sum(minor for one in payments for _, minor in incoming.postings_of(view, one))
         assert sent_minor == -self.available("hub")
         return sent_minor
 

@@ -9,11 +9,11 @@ from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger import ruleset
-from node.outputs.feed import transfer_events
+from node.outputs.feed import vectorised_events
 from node.outputs.feed.events import FeedReader
 from node.outputs.feed.single_events import SingleEvents
-from node.products.rails import routes
-from node.products.rails.metrics import RailsMetrics
+from node.products.rails import terms
+from node.products.rails.jobs.monitoring import RailsMetrics
 from node.service.payments import pipeline
 from node.service.payments.calls import unpacked
 from tests.service.leader import SENT, Check
@@ -27,7 +27,7 @@ LIMITED = PLAN.replace("balance_low_minor = 700", "backlog_max = 2\namount_max_m
 
 def limited(node):
     exchange = Exchange(node, fraud=Check())
-    node.command(put_document=routes.RAILS.put(routes.check_document("", LIMITED), LIMITED).put_document)
+    node.command(put_document=terms.RAILS.put(terms.check_document("", LIMITED), LIMITED).put_document)
     return exchange
 
 
@@ -107,7 +107,7 @@ async def test_endings_of_several_entries_are_those_built_record_by_record(node,
     reader, last = FeedReader(node.store, exchange.leader.view), node.store.applied_position
     with patch.object(SingleEvents, "_payment", side_effect=AssertionError):
         together = reader.read(1, 0, last, payments=True, transfers=True).events
-    with patch.object(transfer_events, "are_ordinary", lambda outcomes: np.zeros(len(outcomes), bool)):
+    with patch.object(vectorised_events, "are_ordinary_transfers", lambda outcomes: np.zeros(len(outcomes), bool)):
         assert together == reader.read(1, 0, last, payments=True, transfers=True).events
     assert sum(one.HasField("payment") for one in together) == 11
 

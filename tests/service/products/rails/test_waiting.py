@@ -10,7 +10,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
 from node.products.holdings.servicer import HoldingsServicer
-from node.products.rails.metrics import RailsMetrics
+from node.products.rails.jobs.monitoring import RailsMetrics
 from node.products.rails.public import cancel_in, waiting_payments
 from node.service.payments.stops import PaymentStops, number_of
 from node.service.records.transaction import Transaction

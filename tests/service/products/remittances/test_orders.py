@@ -18,7 +18,7 @@ from node.ledger.statuses import PaymentStatus
 from node.service.payments.order import Promise
 from node.service.payments.stages.intake import order_of
 from node.service.payments.stored import StoredPayments
-from node.service.settings.kinds import KINDS
+from node.service.settings.documents import KINDS
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import OneNode
 

@@ -10,9 +10,9 @@ from kibubu.review.v1 import review_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.outputs.feed.events import FeedReader
-from node.products.reversals import disputes
+from node.products.reversals import records
 from node.products.reversals.orders import WINDOW_S
-from node.products.reversals.reversible_payments import PaymentReturns
+from node.products.reversals.rules import PaymentReturns
 from node.service.limits import RECENT_WALK_MAX
 from node.storage.tariff_files import SAMPLE_FOLDER
 from tests.service.leader import Leader
@@ -46,7 +46,7 @@ async def test_payer_cannot_ask_again_after_a_refusal(office: Office, amount_min
     await office.send(1)
     first = await office.take_back(2, 1, WANJIKU, amount_minor)
     view = office.leader.view
-    await office.leader.admission.submit(commands=[disputes.command(view.past.payment(2), view.pin_key)])
+    await office.leader.admission.submit(commands=[records.dispute_command(view.past.payment(2), view.pin_key)])
     await office.decide(2, REFUSE)
     assert (await office.take_back(3, 1, WANJIKU)).status_name == "original_is_not_reversible"
     assert (await office.take_back(2, 1, WANJIKU, amount_minor)).receipt == first.receipt

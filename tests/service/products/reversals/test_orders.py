@@ -16,15 +16,15 @@ from node.ledger.columns import AccountFlag
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.plan import Leg, derived_id, pack_chain
-from node.products.fraud_review.labels import Labels
-from node.products.fraud_review.queue import ReviewQueue
-from node.products.fraud_review.verdicts import Verdicts
+from node.products.fraud_review.rules.labels import Labels
+from node.products.fraud_review.rules.queue import ReviewQueue
+from node.products.fraud_review.rules.verdicts import Verdicts
 from node.products.reversals.orders import BY_PAYEE_MAX, BY_PAYER_MAX, RESERVED_S, WINDOW_S
 from node.service.fraud.thresholds import thresholds_in_force
 from node.service.payments.history import REVERSALS_OF_A_PAYMENT_MAX
 from node.service.payments.stored import StoredPayments
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.review import ReviewServicer
 from node.storage.tariff_files import load_tariffs
 from tests.service.leader import Leader, available_minor

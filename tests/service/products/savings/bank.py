@@ -12,11 +12,11 @@ from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
 from node.payments.kinds import KindTerms
 from node.products.savings import terms
-from node.products.savings.choices import savings_of
-from node.products.savings.daily import daily_run
+from node.products.savings.jobs import daily_run
+from node.products.savings.records import savings_of
 from node.products.savings.servicer import SavingsServicer
 from node.service.rpc.guard import Guard
-from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.raft_waits import ReadBarrier
 from tests.service.one_node import PIN, OneNode, raw
 from tests.service.street import Context
 from tests.service.town import Party, Town

@@ -9,10 +9,10 @@ from kibubu.savings.v1.savings_pb2 import GetSavingsTermsRequest
 from kibubu_client.country_clock import HOME, date_of_day
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.ruleset import NEWEST, SAFEGUARDS
-from node.products.savings import daily, terms
+from node.products.savings import jobs, terms
 from node.products.savings.orders import SAVE, WITHDRAW
-from node.products.savings.posting import last_posting_day
-from node.service.accounts.closings import closing_records, is_closed
+from node.products.savings.rules import last_posting_day
+from node.service.accounts.status import closing_records, is_closed
 from node.service.accounts.sub_accounts import opening
 from node.service.rpc.errors import InvalidRequestError
 from tests.service.one_node import OneNode
@@ -86,7 +86,7 @@ def close(bank, account):
 
 @pytest.mark.parametrize("place", range(5))
 async def test_closing_waits_for_the_accrued_interest(town, monkeypatch, place):
-    monkeypatch.setattr(daily, "PAGE_ACCOUNTS", 2)
+    monkeypatch.setattr(jobs, "PAGE_ACCOUNTS", 2)
     bank, savers = await monthly_savers(town, 5)
     await bank.pass_days(10)
     await bank.move(savers[place], WITHDRAW, 365_000)

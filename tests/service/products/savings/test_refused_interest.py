@@ -5,7 +5,7 @@ import pytest
 from node.consensus.contract import ProposalOutcome, ProposalStatus
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.entry import decode_entry
-from node.products.savings import daily, terms
+from node.products.savings import jobs, terms
 from node.products.savings.orders import SAVE
 from tests.service.products.savings.bank import Bank
 from tests.service.products.savings.test_savings import DAY_MINOR, SAVED_MINOR
@@ -44,7 +44,7 @@ async def test_account_that_is_frozen_during_the_run_gets_its_interest_later(tow
 
 
 async def test_bank_account_that_runs_out_pays_the_first_savers_and_owes_the_others(town, monkeypatch):
-    monkeypatch.setattr(daily, "REFUSALS_MAX", 2)
+    monkeypatch.setattr(jobs, "REFUSALS_MAX", 2)
     bank, _ = await bank_with_savers(town)
     account, before = terms.system_account(bank.store, "KES", terms.BANK), bank.store.transfers_total
     town.fund([(account, 2 * DAY_MINOR)])
@@ -59,7 +59,7 @@ async def test_bank_account_that_runs_out_pays_the_first_savers_and_owes_the_oth
 async def test_page_whose_record_is_refused_pays_nothing_until_a_later_poll(town, monkeypatch):
     bank, _ = await bank_with_savers(town)
     with monkeypatch.context() as malformed:
-        malformed.setattr(daily.PAGE, "author", "")
+        malformed.setattr(jobs.PAGE, "author", "")
         await bank.pass_days(1)
     assert bank.system_minor(terms.BANK) == 0
     await bank.pass_days(0)

@@ -13,7 +13,7 @@ from node.products.savings.orders import LOCK, SAVE, WITHDRAW
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.rpc.metrics import NodeMetrics
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.documents import DocumentChanges
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.one_node import raw
 from tests.service.payments.test_destinations import ShippedModel

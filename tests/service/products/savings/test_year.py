@@ -2,13 +2,13 @@
 
 import pytest
 
-from node.products.savings import daily, day_end
+from node.products.savings import jobs
 from tests.service.products.savings.year import Year
 
 
 @pytest.mark.parametrize("posting", ["daily", "monthly"])
 async def test_two_months_match_the_plain_calculation(town, monkeypatch, posting):
-    monkeypatch.setattr(daily, "PAGE_ACCOUNTS", 16)
+    monkeypatch.setattr(jobs, "PAGE_ACCOUNTS", 16)
     year = Year(town, customers=20, seed=1, posting=posting)
     await year.live(60, acts_a_day=4)
     assert year.interruptions
@@ -16,7 +16,7 @@ async def test_two_months_match_the_plain_calculation(town, monkeypatch, posting
 
 
 async def test_simulation_notices_interest_on_money_that_moved_after_midnight(town, monkeypatch):
-    monkeypatch.setattr(day_end.DayEnd, "_add", lambda *_: None)
+    monkeypatch.setattr(jobs.DayEnd, "_add", lambda *_: None)
     with pytest.raises(AssertionError, match="Party"):
         await Year(town, customers=10, seed=1).live(10, acts_a_day=4)
 

@@ -17,8 +17,8 @@ import numpy as np
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from node.ledger.columns import AccountKind
-from node.products.standing_orders.instalments import credentials_of
-from node.products.standing_orders.store import RUN, OrderStore
+from node.products.standing_orders.orders import credentials_of
+from node.products.standing_orders.records import RUN, OrderStore
 from tests.service.one_node import raw
 from tests.service.operations.shop import Shop
 from tests.service.products.standing_orders.customer import KEY, SETTINGS, Customer

@@ -11,7 +11,7 @@ from kibubu.standing_orders.v1.standing_orders_pb2_grpc import add_StandingOrder
 
 from kibubu_client.country_clock import HOME, date_of_day
 from node.outputs.feed.events import FeedReader
-from node.products.standing_orders.run import OrderRun
+from node.products.standing_orders.jobs import OrderRun
 from node.service.product import NodeParts
 from tests.service.one_node import PIN
 from tests.service.operations.shop import Context, Shop

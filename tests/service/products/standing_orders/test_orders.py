@@ -19,12 +19,12 @@ from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision
 from node.payments.pin import verifier
 from node.payments.tariffs import DatedTariffs, tariff_of
-from node.products.overdraft.customers import CONSENT, LIMIT, Consent, Limit
-from node.products.savings.choices import savings_of
+from node.products.overdraft.records import CONSENT, LIMIT, Consent, Limit
 from node.products.savings.public import SAVE
-from node.products.standing_orders import api_orders, instalments, run
-from node.products.standing_orders.run import PAGE_ORDERS_MAX
-from node.products.standing_orders.store import ENDED_LISTED_MAX, RUN
+from node.products.savings.records import savings_of
+from node.products.standing_orders import api, jobs, orders
+from node.products.standing_orders.jobs import PAGE_ORDERS_MAX
+from node.products.standing_orders.records import ENDED_LISTED_MAX, RUN
 from node.service.accounts.sub_accounts import opening
 from node.service.limits import NAME_LOOKUPS_DAY_MAX
 from tests.service.one_node import PIN, PIN_KEY, raw
@@ -169,19 +169,19 @@ async def test_a_new_leader_pays_and_reminds_exactly_once(customer: Customer, sh
 
 
 async def test_a_new_leader_continues_from_the_cursor(customer: Customer, shop: Shop, monkeypatch) -> None:
-    monkeypatch.setattr(run, "SEGMENT_ORDERS", 1)
-    monkeypatch.setattr(run, "PAGE_ORDERS_MAX", 1)
+    monkeypatch.setattr(jobs, "SEGMENT_ORDERS", 1)
+    monkeypatch.setattr(jobs, "PAGE_ORDERS_MAX", 1)
     await customer.create(kind=2, payee=shop.till.number, every_days=7)
     for every_days in (7, 1, 1):
         await customer.create(every_days=every_days)
-    shop.leader.pipeline.payee_check, tried, attempt = SlowPayee(shop.till), [], run.OrderRun._attempt
+    shop.leader.pipeline.payee_check, tried, attempt = SlowPayee(shop.till), [], jobs.OrderRun._attempt
 
     async def losing_the_term(self, keys, *arguments):
         tried.extend(key[-3:] for key in keys)
         shop.node.term += len(tried) == 3
         return await attempt(self, keys, *arguments)
 
-    monkeypatch.setattr(run.OrderRun, "_attempt", losing_the_term)
+    monkeypatch.setattr(jobs.OrderRun, "_attempt", losing_the_term)
     await customer.next_day()
     shop.elect()
     await customer.run()
@@ -362,9 +362,9 @@ async def test_each_instalment_is_scored(
 async def test_one_bad_order_does_not_stop_the_others(customer: Customer, monkeypatch: pytest.MonkeyPatch) -> None:
     for _ in range(2):
         await customer.create()
-    real = instalments.instalment
+    real = orders.instalment
     monkeypatch.setattr(
-        instalments, "instalment", lambda view, one, day, **more: real(view, one, day // (one.number - 101), **more)
+        orders, "instalment", lambda view, one, day, **more: real(view, one, day // (one.number - 101), **more)
     )
     await customer.next_day()
     assert [await customer.results(index) for index in range(2)] == [[], ["ok"]]
@@ -374,14 +374,14 @@ async def test_one_bad_order_does_not_stop_the_reminders(customer: Customer, mon
     for _ in range(2):
         await customer.create(every_days=7, first_day=customer.today + 2)
     customer.new_texts()
-    real = instalments.event_of
+    real = orders.event_of
 
     def event_of(view: Any, stored: pb.StoredOrder, *more: Any) -> pb.StandingOrderEvent:
         if stored.number == 101:
             raise ValueError("a bad order")
         return real(view, stored, *more)
 
-    monkeypatch.setattr(instalments, "event_of", event_of)
+    monkeypatch.setattr(orders, "event_of", event_of)
     await customer.next_day()
     assert [text[:18] for text in customer.new_texts()] == ["Standing order 102"]
 
@@ -390,7 +390,7 @@ async def test_a_business_that_validates_slowly_delays_no_other_order(customer: 
     await customer.create(kind=2, payee=shop.till.number, every_days=7)
     await customer.create()
     shop.leader.pipeline.payee_check = payee = SlowPayee(shop.till)
-    with mock.patch.object(run, "SLICES_IN_FLIGHT_MAX", 1):
+    with mock.patch.object(jobs, "SLICES_IN_FLIGHT_MAX", 1):
         running = asyncio.create_task(customer.next_day())
         await payee.until_asked(1)
         gained_minor = shop.gained(shop.friend)
@@ -432,7 +432,7 @@ async def test_an_instalment_neither_borrows_nor_spends_what_is_owed(customer: C
 
 
 async def test_no_sms_about_an_order_shows_the_end_of_the_payees_number(customer: Customer, shop: Shop) -> None:
-    with mock.patch.object(instalments, "payee_name", return_value=""):
+    with mock.patch.object(orders, "payee_name", return_value=""):
         await customer.create()
         (text,) = customer.new_texts()
     assert f"to 0{shop.friend.phone[3:-3]}*** is due" in text
@@ -454,7 +454,7 @@ async def test_a_business_is_paid_only_after_the_customer_approves(customer: Cus
     assert [await customer.change(ACTIVE, 101), await customer.change(CANCELLED, 102)] == ["ok", "ok"]
     ignored = await shop.run(asking(customer, "c"))
     assert await customer.change(PAUSED, 103) == "request_not_found"
-    ends = [ending(await shop.later(one, api_orders.ANSWER_S)) for one in (approved, declined, ignored)]
+    ends = [ending(await shop.later(one, api.ANSWER_S)) for one in (approved, declined, ignored)]
     assert (ends, await customer.change(ACTIVE, 103)) == (["completed", "declined", "expired"], "request_expired")
     await customer.next_day()
     assert [await customer.results(index) for index in range(3)] == [["ok"], [], []]
@@ -480,7 +480,7 @@ async def test_an_order_does_not_avoid_a_proof_that_was_left_unanswered(
     await customer.create(every_days=0, first_day=customer.today + 20)
     asked_ns, states = shop.town.now_ns + days_later * 86_400 * 10**9, fraud_stops.ChallengeState
     overdue = SimpleNamespace(standing=lambda *_: states.OVERDUE, changed_ns=lambda _: asked_ns, ChallengeState=states)
-    monkeypatch.setattr(instalments, "fraud_stops", overdue)
+    monkeypatch.setattr(orders, "fraud_stops", overdue)
     await customer.next_day(20)
     assert await customer.results() == [status]
 

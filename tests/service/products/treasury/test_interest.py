@@ -10,7 +10,7 @@ import pytest
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import BATCH_TRANSFERS_MAX
-from node.products.treasury import interest
+from node.products.treasury import terms
 from node.service.limits import INTEREST_ATTEMPTS_MAX
 from tests.service.staff.desk import DAY_S, FINANCE, Desk
 from tests.service.street import AbortedError
@@ -21,11 +21,11 @@ Page = list[tuple[int, int]]
 
 
 def packed(page: Page) -> bytes:
-    return np.array(page, interest.SHARE).tobytes()
+    return np.array(page, terms.SHARE).tobytes()
 
 
 def body_of(*pages: Page, last_day: str = "2026-07-31") -> str:
-    sums = [[interest.digest_of(packed(page)), sum(minor for _, minor in page)] for page in pages]
+    sums = [[terms.digest_of(packed(page)), sum(minor for _, minor in page)] for page in pages]
     earned_minor, holders = sum(minor for _, minor in sums), sum(map(len, pages))
     return f"last_day = {last_day}\nearned_minor = {earned_minor}\nholders_percent = 100\n{holders=}\npages = {sums}"
 
@@ -148,9 +148,9 @@ async def test_only_one_of_two_overlapping_periods_is_approved_or_paid(desk: Des
 )  # fmt: skip
 def test_a_document_that_does_not_add_up_is_refused(key: str, old: str, new: str, said: str) -> None:
     with pytest.raises(ValueError, match=said):
-        interest.check_document(key, body_of([(1, 700)]).replace(old, new).encode())
+        terms.check_document(key, body_of([(1, 700)]).replace(old, new).encode())
 
 
 def test_ghana_s_nine_tenths_are_rounded_up() -> None:
     body = body_of([(1, 91)]).replace("= 100", "= 90").replace("= 91", "= 101")
-    assert interest.check_document("GHS/2026-07-01", body.encode()) == "GHS/2026-07-01"
+    assert terms.check_document("GHS/2026-07-01", body.encode()) == "GHS/2026-07-01"

@@ -9,7 +9,7 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from kibubu_client.bank_references import narrative_of, normalise
 from node.ledger.columns import AccountFlag
-from node.products.treasury import references
+from node.products.treasury import records
 from node.products.treasury.public import PENDING, USED, BankReferences
 from tests.service.staff.desk import DAY_S, SECOND, WAITS, Desk
 from tests.service.street import AbortedError
@@ -99,7 +99,7 @@ async def test_a_transfer_that_arrives_after_losing_its_claim_is_refused(desk: D
 
 
 async def test_references_of_earlier_releases_count_as_used(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(references, "_SCAN_ENTRIES", 2)
+    monkeypatch.setattr(records, "_SCAN_ENTRIES", 2)
     for round_number in range(2):  # The second round is what an older leader does during a rolling upgrade.
         for number in range(5):
             transfers = [raw_float(desk, "Interest", 1_004), raw_float(desk, f"dep-{round_number}-{number}")]

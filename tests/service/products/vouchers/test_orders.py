@@ -15,7 +15,7 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import PaymentStatus
-from node.outputs.feed.notices import notices_in
+from node.outputs.feed.single_events import notices_in
 from node.products.vouchers.orders import SECRET_TRIES_MAX, VOUCHER_S, secret_of, waiting
 from node.service.payments.stored import StoredPayments
 from node.service.rpc.errors import QueueFullError

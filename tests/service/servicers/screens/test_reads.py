@@ -15,7 +15,7 @@ from node.service.limits import DIAL_WALK_MAX, PAYMENTS_IN_CALL_MAX, PIN_ENTRY_S
 from node.service.rpc.edge_limits import EdgeLimiter, EdgeLimits
 from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import NodeMetrics
-from node.servicers.screens.servicer import ScreenReadsServicer
+from node.servicers.screens import ScreenReadsServicer
 from tests.service.leader import SENT, Leader
 from tests.service.one_node import PIN
 from tests.ussd_edge.town import Town

@@ -8,7 +8,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountKind
 from node.ledger.ruleset import ATOMIC_GROUPS
-from node.products.rails.incoming_states import incoming_id
+from node.products.rails.records.incoming import incoming_id
 from tests.simulation.platform.journal import POSTED, RESERVED, VOIDED
 from tests.simulation.platform.town import DATED, MAKER, Flow, Party, Workload
 

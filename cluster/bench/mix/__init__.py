@@ -1,1 +1,0 @@
-"""The benchmark of an operator's mix of payments, with every process that follows a payment."""

@@ -1,0 +1,198 @@
+"""Writes the certificates and configuration of a local cluster's API edge, connector and simulated partners."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
+
+from cluster.setup import sandbox
+from cluster.setup.config_files import configure, tls_table
+from cluster.setup.demo import DEMO_PIN, local_phone
+from kibubu_shared.admin.access.certificates import TlsPaths, ensure_certificates, tls_paths, write_secret
+from kibubu_shared.admin.layout import API, CONNECTORS, OPERATOR, PROMETHEUS, SIMULATOR, Layout
+from kibubu_shared.admin.progress import Say
+
+_OWN, _OF_SANDBOX = ("api", API), (OPERATOR, "sandbox")
+
+
+def has_sandbox(layout: Layout) -> bool:
+    return "\n[sandbox]\n" in _written(layout)
+
+
+def api_edge_identities(layout: Layout) -> list[tuple[str, str]]:
+    """Return the role and name of each API edge certificate that exists."""
+    return [one for one in (_OWN, _OF_SANDBOX) if tls_paths(layout.certificates, *one).cert.exists()]
+
+
+def prepare_api_edge(layout: Layout, say: Say = lambda _: None, *, with_sandbox: bool) -> bool:
+    """Write the API edge's certificates and configuration.
+
+    Return whether the latter changed. Raises CertificateError.
+    """
+    ensure_certificates(layout.certificates, [_OWN, _OF_SANDBOX] if with_sandbox else [_OWN])
+    return configure(layout, API, _api_edge_config(layout) + (_sandbox_tables(layout) if with_sandbox else ""), say)
+
+
+def _written(layout: Layout) -> str:
+    file = layout.config_file(API)
+    return file.read_text(encoding="utf-8") if file.exists() else ""
+
+
+def _api_edge_config(layout: Layout) -> str:
+    return f"""nodes = {json.dumps(layout.api_addresses)}
+
+[listen]
+http = "{layout.api_edge_address}"
+metrics = "{layout.metrics_address(API)}"
+
+{tls_table(layout, *_OWN)}
+[callbacks]
+only_hosts = {json.dumps(layout.callback_hosts)}
+"""
+
+
+def _sandbox_tables(layout: Layout) -> str:
+    phones = "".join(f'{local_phone(msisdn)} = "{behaviour}"\n' for msisdn, behaviour in sandbox.PHONES.items())
+    return f"""
+[development]
+sandbox = true
+loopback_callbacks = true
+
+[sandbox]
+pin = "{DEMO_PIN}"
+
+{tls_table(layout, *_OF_SANDBOX, table="sandbox.tls")}
+[sandbox.phones]
+{phones}"""
+
+
+CONNECTOR_ROLE = "connector"
+_SECRET = "simulator"  # The simulator guards nothing, and listens only on loopback.
+# The simulated bank has a CA of its own, so that no node accepts these two certificates.
+_BANK_SERVER, _BANK_CLIENT = ("node", "inbound"), (CONNECTOR_ROLE, "bank")
+_SIGNERS, _RSA_BITS = ("kibubu", "switch"), 2_048
+
+
+def simulator_identities(layout: Layout) -> list[tuple[str, str]]:
+    return [(CONNECTOR_ROLE, CONNECTORS)] if layout.has_simulator else []
+
+
+def switch_on_simulator(layout: Layout) -> None:
+    """Make this cluster pay outside partners through the simulator, from now on."""
+    layout.home.mkdir(parents=True, exist_ok=True, mode=0o700)
+    layout.simulator_secret_file.parent.mkdir(exist_ok=True, mode=0o700)
+    layout.simulator_secret_file.touch(mode=0o600)
+
+
+def prepare_simulator(layout: Layout, say: Say = lambda _: None) -> None:
+    """Write the keys and the configuration of the connector and the simulator."""
+    ensure_certificates(layout.certificates, simulator_identities(layout))
+    ensure_certificates(_keys(layout), [_BANK_SERVER, _BANK_CLIENT])
+    for signer in _SIGNERS:
+        _ensure_signing_key(_keys(layout) / f"{signer}.key", _keys(layout) / f"{signer}.pub")
+    layout.simulator_secret_file.write_text(_SECRET, encoding="utf-8")
+    for name, text in ((CONNECTORS, _connector_config(layout)), (SIMULATOR, _simulator_config(layout))):
+        configure(layout, name, text, say)
+    targets = [{"targets": [layout.metrics_address(CONNECTORS)]}]
+    layout.config_file(PROMETHEUS).with_name("connectors.json").write_text(json.dumps(targets), encoding="utf-8")
+
+
+def _keys(layout: Layout) -> Path:
+    return layout.simulator_secret_file.with_suffix("")
+
+
+def _ensure_signing_key(private: Path, public: Path) -> None:
+    if not (private.exists() and public.exists()):
+        key, pem = rsa.generate_private_key(65_537, _RSA_BITS), serialization.Encoding.PEM
+        write_secret(public, key.public_key().public_bytes(pem, serialization.PublicFormat.SubjectPublicKeyInfo))
+        write_secret(private, key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
+
+
+def _connector_config(layout: Layout) -> str:
+    url, secret_file = f"http://{layout.simulator_address}", _quoted(layout.simulator_secret_file)
+    server, switch_key = tls_paths(_keys(layout), *_BANK_SERVER), _quoted(_keys(layout) / "switch.pub")
+    return f"""nodes = {json.dumps(layout.api_addresses)}
+
+[listen]
+callbacks = "{layout.connector_address}"
+metrics = "{layout.metrics_address(CONNECTORS)}"
+
+{tls_table(layout, CONNECTOR_ROLE, CONNECTORS)}
+[partners.africastalking]
+kind = "africastalking"
+url = "{url}/africastalking"
+username = "demo"
+api_key_file = {secret_file}
+
+[partners.reloadly]
+kind = "reloadly"
+url = "{url}/reloadly"
+auth_url = "{url}/reloadly-auth"
+client_id = "demo"
+client_secret_file = {secret_file}
+
+[partners.vtpass]
+kind = "vtpass"
+url = "{url}/vtpass"
+api_key_file = {secret_file}
+secret_key_file = {secret_file}
+public_key_file = {secret_file}
+phone = "0700000000"
+currency = "{layout.currency}"
+
+[partners.bank]
+kind = "iso20022"
+url = "{url}/bank/iso20022"
+own_id = "KIBUBU"
+partner_id = "SIMBANK"
+trust_accounts = ["0100200300"]
+
+[partners.bank.inbound]
+listen = "{layout.bank_inbound_address}"
+{_pair(server)}
+client_ca = {_quoted(server.ca)}
+client_names = ["{"/".join(_BANK_CLIENT)}"]
+
+[partners.switch]
+kind = "fspiop"
+url = "{url}/wallets"
+fsp_id = "kibubu"
+partner_fsp_id = "switch"
+signing_key_file = {_quoted(_keys(layout) / "kibubu.key")}
+public_key_files = {{switch = {switch_key}, otherwallet = {switch_key}, ugandawallet = {switch_key}}}
+inbound.listen = "{layout.switch_inbound_address}"
+"""
+
+
+def _simulator_config(layout: Layout) -> str:
+    client = tls_paths(_keys(layout), *_BANK_CLIENT)
+    return f"""connector = "{layout.connector_address}"
+secret_file = {_quoted(layout.simulator_secret_file)}
+
+[listen]
+http = "{layout.simulator_address}"
+metrics = "{layout.metrics_address(SIMULATOR)}"
+
+[bank]
+connector = "{layout.bank_inbound_address}"
+
+[bank.tls]
+ca = {_quoted(client.ca)}
+{_pair(client)}
+
+[wallets]
+connector = "{layout.switch_inbound_address}"
+signing_key_file = {_quoted(_keys(layout) / "switch.key")}
+connector_key_file = {_quoted(_keys(layout) / "kibubu.pub")}
+"""
+
+
+def _pair(paths: TlsPaths) -> str:
+    return f"cert = {_quoted(paths.cert)}\nkey = {_quoted(paths.key)}"
+
+
+def _quoted(path: Path) -> str:
+    return json.dumps(str(path), ensure_ascii=False)

@@ -1,1 +1,0 @@
-"""This package contains the maker-checker pages."""

@@ -1,1 +1,0 @@
-"""The pages that read the console's audit log."""

@@ -1,1 +1,0 @@
-"""This package collects figures in the background: rates, queue lengths and model calibration."""

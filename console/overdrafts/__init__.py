@@ -1,1 +1,0 @@
-"""The pages about overdrafts, for customer care, finance and the lender."""

@@ -1,1 +1,0 @@
-"""The list of all payments, which every role of the operator shares."""

@@ -1,1 +1,0 @@
-"""Serves the pages about payments through outside partners."""

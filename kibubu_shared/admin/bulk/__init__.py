@@ -1,1 +1,0 @@
-"""Submits, previews and pays batches of bulk payments."""

@@ -1,0 +1,399 @@
+"""Carries out the API orders that register a customer or change an account, and describes accounts to businesses.
+
+The decision is logged under the operation's ID before the operation itself, so a retry finds the original result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from functools import partial
+
+from kibubu.business.v1 import accounts_pb2 as pb
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.accounts_pb2 import ACCOUNT_STATUS_CLOSED, ACCOUNT_STATUS_OPEN, Account, ChangeAccount
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_INVALID, REASON_NOT_FOUND, REASON_WRONG_STATE, Party
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key
+from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
+from kibubu.customers.v1.customers_pb2 import RegisterRequest
+from kibubu.feed.v1.feed_pb2 import ACCOUNT_CHANGE_BLOCKED
+from kibubu.raft.v1.raft_pb2 import ChangeFlags, Command, SetTier
+from msgspec import Struct
+from msgspec.structs import replace
+
+from kibubu_client.phones import country_of, normalised, region_of
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.statuses import PaymentStatus
+from node.ledger.usage import TIER_MASK
+from node.products.customers.records import CustomerDecision, CustomerStates, DecisionLog
+from node.products.customers.rules.registration import RegistrationRequest
+from node.service.accounts.customer_records import (
+    REGISTRATION,
+    SUSPENSION,
+    Answer,
+    Customer,
+    Notice,
+    Registration,
+    Suspension,
+)
+from node.service.accounts.status import SHUT
+from node.service.limits import ACCOUNT_NOTE_CHARACTERS_MAX
+from node.service.operations import parties
+from node.service.operations.kinds import OrderKind
+from node.service.operations.personal_data import refused_registration_id
+from node.service.operations.refusals import RefusedError
+from node.service.operations.stored import Draft
+from node.service.payments.order import OK
+from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
+from node.service.rpc.codec import CustomerStatus, customer_status_name
+from node.storage.books.personal_data import Fields
+
+_REGISTRATION_KEY_CHARACTERS = 32
+
+
+class Notes(JsonRecord, frozen=True):
+    """What the business that manages an account has recorded about it, keyed by `Subject.notes_key`."""
+
+    operation_id: bytes = b""  # the operation that registered the customer
+    status_note: str = ""
+    id_check: int = 0
+    checked_by: str = ""
+    holder_note: str = ""
+    tier: int = 0  # the KYC tier that the business last chose
+
+
+def _personal(fields: Fields, key: str, notes: Notes) -> Notes:
+    is_registration = len(key) == _REGISTRATION_KEY_CHARACTERS
+    convert = (
+        partial(fields.of_registration, bytes.fromhex(key)) if is_registration else partial(fields.of_account, int(key))
+    )
+    return replace(notes, status_note=convert(notes.status_note), holder_note=convert(notes.holder_note))
+
+
+NOTES = RecordType("account_notes", TEXT_KEY, versioned_json(Notes), personal=_personal)
+
+
+class Subject(Struct, frozen=True):
+    """The account, or the pending registration, that an API request is about."""
+
+    party: Party
+    currency: str
+    customer: Customer | None
+    waiting: Registration | None = None  # set if the account has not been opened yet
+
+    @property
+    def account(self) -> int:
+        return self.party.account_number
+
+    @property
+    def notes_key(self) -> str:
+        return self.customer.registration_id.hex() if self.customer is not None else str(self.account)
+
+    def is_looked_after_by(self, key: Key) -> bool:
+        """Return whether the account is one of the key's own, or was registered by the key's agent."""
+        agent = self.customer.agent_account if self.customer is not None else 0
+        return any(own.account_number in (self.account, agent) for own in key.accounts)
+
+
+class Holders:
+    def __init__(self, states: CustomerStates) -> None:
+        self._states, self._view = states, states.view
+
+    async def get_account(self, key: Key, request: pb.GetAccountRequest) -> pb.GetAccountResponse:
+        subject = self.find(key, request.account, request.currency)
+        if request.needs_balance:
+            parties.require_reading(self._view, key, subject.account)
+        account = self.described(subject)
+        if RIGHT_READ in key.rights and subject.is_looked_after_by(key):
+            self.add_notes(account, subject)
+        if parties.may_read(self._view, key, subject.account):
+            account.balance.CopyFrom(self._balance(subject.account))
+        return pb.GetAccountResponse(account=account)
+
+    def find(self, key: Key, party: Party, currency: str = "") -> Subject:
+        if (found := parties.find_account(self._view, key, party, currency)) is not None:
+            account = found.account_number
+            return Subject(found, parties.currency_of(self._view, account), self._states.customer(account))
+        for own in key.accounts if party.kind == "msisdn" and not party.also else ():
+            waiting = self._states.registration(self._states.phone(own.currency, party.number))
+            if waiting is not None and waiting.customer.agent_account == own.account_number:
+                named = Party(kind="msisdn", number=waiting.customer.msisdn, name=waiting.customer.name)
+                return Subject(named, own.currency, waiting.customer, waiting)
+        raise RefusedError(REASON_NOT_FOUND, "account", "there is no such account")
+
+    def described(self, subject: Subject) -> pb.Account:
+        """Return the details of the account that any business may see."""
+        flags, status = self._states.column(subject.account, Column.FLAGS), pb.ACCOUNT_STATUS_OPEN
+        if subject.waiting is not None:
+            status = pb.ACCOUNT_STATUS_REGISTERED
+        elif flags & AccountFlag.CLOSED:
+            status = pb.ACCOUNT_STATUS_CLOSED
+        elif flags & AccountFlag.FROZEN:
+            status = pb.ACCOUNT_STATUS_FROZEN
+        return pb.Account(party=subject.party, name=subject.party.name, currency=subject.currency, status=status)
+
+    def notes(self, subject: Subject) -> Notes:
+        return NOTES.read_or_empty(self._view.store, subject.notes_key)
+
+    def add_notes(self, account: pb.Account, subject: Subject) -> None:
+        notes, customer, holder = self.notes(subject), subject.customer, account.holder
+        account.status_note, account.operation_id = notes.status_note, notes.operation_id
+        account.create_time_ns = self._states.column(subject.account, Column.CREATED_NS)
+        holder.tier, holder.checked_by, holder.note = self.tier(subject), notes.checked_by, notes.holder_note
+        if customer is not None:
+            holder.id_kind, account.create_time_ns = customer.identity.id_kind, customer.register_time_ns
+            holder.id_check = pb.IdCheck.ValueType(notes.id_check) or pb.ID_CHECK_VERIFIED  # The agent saw the ID.
+
+    def tier(self, subject: Subject) -> int:
+        if subject.waiting is not None:
+            return subject.waiting.customer.tier
+        return self._states.column(subject.account, Column.TIER) & TIER_MASK
+
+    def _balance(self, account: int) -> pb.Balance:
+        row = self._view.store.applied_row(account).tolist()
+        current_minor, reserved_minor = (
+            row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED],
+            row[Column.DEBITS_PENDING],
+        )
+        return pb.Balance(
+            current_minor=current_minor, reserved_minor=reserved_minor, available_minor=current_minor - reserved_minor
+        )
+
+
+# Decides the changes that a business requests to an account that it manages.
+#
+# A business can never override the operator. It can unfreeze only what it froze itself, and can move a customer only
+# between the two KYC tiers that registration offers.
+
+_NOTHING = CustomerDecision(Answer(OK))
+
+
+class AccountChangeRequest:
+    """Decides one ChangeAccount order against the current ledger. `decided` raises RefusedError if it is refused."""
+
+    def __init__(self, states: CustomerStates, key: Key, subject: Subject, order: pb.ChangeAccount) -> None:
+        self._states, self._key, self._subject, self._order = states, key, subject, order
+        self._holders = Holders(states)
+        self._flags = states.column(subject.account, Column.FLAGS)
+
+    def decided(self) -> CustomerDecision:
+        self._check()
+        subject, notes = self._subject, self._notes()
+        tier = self._tier(subject.customer, notes) if subject.customer is not None else 0
+        decision = self._of_account(notes) if subject.waiting is None else self._of_registration(subject.waiting, tier)
+        if tier and subject.account:
+            moved = Command(set_tier=SetTier(account_number=subject.account, tier=tier))
+            decision = replace(decision, commands=[*decision.commands, moved])
+        noted = NOTES.command(subject.notes_key, replace(notes, tier=tier or notes.tier))
+        return replace(decision, records=[*decision.records, noted])
+
+    def _check(self) -> None:
+        order, customer = self._order, self._subject.customer
+        if not self._subject.is_looked_after_by(self._key):
+            raise RefusedError(
+                REASON_FORBIDDEN,
+                "account",
+                "must be one of this API key's accounts, or have been registered by the key's agent",
+            )
+        if customer is not None and not self._holders.notes(self._subject).operation_id:
+            raise RefusedError(
+                REASON_FORBIDDEN, "account", "was not registered through the API, so only the operator can change it"
+            )
+        if customer is not None and self._states.column(customer.agent_account, Column.FLAGS) & SHUT:
+            raise RefusedError(
+                REASON_FORBIDDEN, "account", "the agent that registered this account is frozen or closed"
+            )
+        if self._flags & AccountFlag.CLOSED:
+            raise RefusedError(REASON_WRONG_STATE, "account", "the account is closed")
+        if not 0 <= order.status <= pb.ACCOUNT_STATUS_CLOSED:
+            raise RefusedError(REASON_INVALID, "status", "must be open, frozen or closed")
+        if order.id_check not in pb.IdCheck.values():
+            raise RefusedError(REASON_INVALID, "id_check", "must be verified, unverified or rejected")
+        if customer is None and (order.id_check or order.HasField("tier")):
+            raise RefusedError(
+                REASON_FORBIDDEN,
+                "id_check",
+                "only the operator can change the ID check or tier of an account that is not a registered customer's",
+            )
+
+    def _notes(self) -> Notes:
+        order, notes = self._order, self._holders.notes(self._subject)
+        texts = {field.name: value for field, value in order.ListFields() if isinstance(value, str)}
+        for field, text in texts.items():
+            if len(text) > ACCOUNT_NOTE_CHARACTERS_MAX:
+                raise RefusedError(REASON_INVALID, field, f"must have at most {ACCOUNT_NOTE_CHARACTERS_MAX} characters")
+        return replace(notes, id_check=order.id_check or notes.id_check, **texts)
+
+    def _tier(self, customer: Customer, notes: Notes) -> int:
+        """Return the account's new KYC tier, or 0 to leave it unchanged."""
+        order, settings = self._order, self._states.settings(self._subject.currency)
+        if not order.HasField("tier") and order.id_check in (pb.ID_CHECK_UNSPECIFIED, pb.ID_CHECK_REJECTED):
+            return 0
+        offered = [settings.self_registration_tier]
+        if notes.id_check in (pb.ID_CHECK_UNSPECIFIED, pb.ID_CHECK_VERIFIED):
+            offered.append(settings.tier_by_id.get(customer.identity.id_kind, 0))
+        tier = order.tier if order.HasField("tier") else offered[-1]
+        if not tier or tier not in offered:
+            raise RefusedError(
+                REASON_FORBIDDEN,
+                "tier",
+                "the operator does not offer this tier for this kind of ID and verification status",
+            )
+        if self._holders.tier(self._subject) not in (tier, notes.tier or customer.tier):
+            raise RefusedError(
+                REASON_FORBIDDEN, "tier", "the operator has set this account's tier, so only the operator can change it"
+            )
+        return tier
+
+    def _of_registration(self, waiting: Registration, tier: int) -> CustomerDecision:
+        order, customer = self._order, waiting.customer
+        if order.status == pb.ACCOUNT_STATUS_CLOSED or order.id_check == pb.ID_CHECK_REJECTED:
+            waiting = replace(waiting, expire_time_ns=0)
+        elif order.status:
+            raise RefusedError(
+                REASON_WRONG_STATE,
+                "status",
+                "the registration is pending; the account opens when the customer sets a PIN on the phone",
+            )
+        phone = self._states.phone(self._subject.currency, customer.msisdn)
+        waiting = replace(waiting, customer=replace(customer, tier=tier or customer.tier))
+        return CustomerDecision(Answer(OK), [REGISTRATION.command(phone.key, waiting)])
+
+    def _of_account(self, notes: Notes) -> CustomerDecision:
+        order, is_frozen = self._order, self._flags & AccountFlag.FROZEN
+        if order.status == pb.ACCOUNT_STATUS_CLOSED:
+            raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can close an account")
+        if order.status == pb.ACCOUNT_STATUS_OPEN and notes.id_check == pb.ID_CHECK_REJECTED:
+            raise RefusedError(
+                REASON_WRONG_STATE, "status", "the account cannot be opened while its holder's ID is rejected"
+            )
+        if order.status == pb.ACCOUNT_STATUS_FROZEN or order.id_check == pb.ID_CHECK_REJECTED:
+            return self._freeze_again() if is_frozen else self._freeze()
+        return self._thaw() if order.status and is_frozen else _NOTHING
+
+    def _freeze(self) -> CustomerDecision:
+        account = self._subject.account
+        notice = Notice(ACCOUNT_CHANGE_BLOCKED, self._subject.currency, "", account)
+        frozen = Command(change_flags=ChangeFlags(account_number=account, add=AccountFlag.FROZEN))
+        suspension = SUSPENSION.command(account, Suspension(self._key.business, (self._key.key_id,)))
+        return CustomerDecision(Answer(OK, notice=notice), [suspension], [frozen])
+
+    def _suspension(self) -> Suspension:
+        return SUSPENSION.read_or_empty(self._states.store, self._subject.account)
+
+    def _freeze_again(self) -> CustomerDecision:
+        """Record a second key that freezes the account.
+
+        Otherwise a leaked key could freeze the account first, and so keep the power to unfreeze it.
+        """
+        suspension = self._suspension()
+        if suspension.business != self._key.business:
+            return _NOTHING
+        key_ids = tuple(dict.fromkeys((*suspension.key_ids, self._key.key_id)))[:2]
+        return CustomerDecision(
+            Answer(OK), [SUSPENSION.command(self._subject.account, replace(suspension, key_ids=key_ids))]
+        )
+
+    def _thaw(self) -> CustomerDecision:
+        account, suspension = self._subject.account, self._suspension()
+        if suspension.business != self._key.business:
+            raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can unfreeze this account")
+        if set(suspension.key_ids) - {self._key.key_id} and RIGHT_APPROVE not in self._key.rights:
+            sentence = "another key froze this account, so unfreezing it needs the right to approve"
+            raise RefusedError(REASON_FORBIDDEN, "status", sentence)
+        thawed = Command(change_flags=ChangeFlags(account_number=account, remove=AccountFlag.FROZEN))
+        return CustomerDecision(Answer(OK), [SUSPENSION.command(account, Suspension())], [thawed])
+
+
+_REASONS: dict[int, tuple[common.Reason.ValueType, str]] = {
+    CustomerStatus.NUMBER_MALFORMED: (common.REASON_INVALID, "msisdn"),
+    CustomerStatus.NUMBER_HAS_ACCOUNT: (common.REASON_WRONG_STATE, "msisdn"),
+    CustomerStatus.NUMBER_HAD_ANOTHER_HOLDER: (common.REASON_WRONG_STATE, "msisdn"),
+    CustomerStatus.NAME_MALFORMED: (common.REASON_INVALID, "name"),
+    CustomerStatus.NAME_NOT_ALLOWED: (common.REASON_INVALID, "name"),
+    CustomerStatus.ID_KIND_NOT_TAKEN: (common.REASON_INVALID, "id_kind"),
+    CustomerStatus.ID_NUMBER_MALFORMED: (common.REASON_INVALID, "id_number"),
+    CustomerStatus.BIRTH_DATE_MALFORMED: (common.REASON_INVALID, "birth_date"),
+    CustomerStatus.TOO_YOUNG: (common.REASON_NOT_ALLOWED, "birth_date"),
+    CustomerStatus.ID_USED_BEFORE: (common.REASON_WRONG_STATE, "id_number"),
+    PaymentStatus.LANGUAGE_MALFORMED: (common.REASON_INVALID, "language"),
+    PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT: (common.REASON_DUPLICATE, "idempotency_key"),
+}
+
+
+class _AccountKind(OrderKind):
+    def __init__(self, states: CustomerStates, log: DecisionLog) -> None:
+        self._states, self._log, self._holders = states, log, Holders(states)
+        self._turn = asyncio.Lock()  # `DecisionLog` rejects concurrent updates of one agent's daily count.
+        self.prepare = self._log_decision
+
+    @abstractmethod
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision: ...
+
+    async def _log_decision(self, key: Key, operation: Operation) -> None:
+        fingerprint = self._log.fingerprint("Operation", operation.operation_id, operation.content_hash.hex())
+        if operation.order.HasField("register_customer"):  # This applies if the registration is refused.
+            phones = (normalised(operation.order.register_customer.msisdn, own.currency) for own in key.accounts)
+            operation.registration_id = refused_registration_id(next(filter(None, phones), ""))
+        async with self._turn:
+            answer = self._log.first_answer(fingerprint)
+            answer = answer or await self._log.answer(fingerprint, self._decide(key, operation, fingerprint.key))
+        if answer.status:
+            reason, field = _REASONS.get(answer.status, (common.REASON_NOT_ALLOWED, "agent"))
+            raise RefusedError(reason, field, customer_status_name(answer.status).replace("_", " "))
+        if operation.registration_id:
+            operation.registration_id = fingerprint.key
+
+    def _complete(self, key: Key, operation: Operation, party: common.Party) -> None:
+        operation.state = STATE_COMPLETED
+        try:
+            subject = self._holders.find(key, party)
+        except RefusedError:  # The order cancelled a pending registration.
+            operation.account.CopyFrom(Account(party=party, status=ACCOUNT_STATUS_CLOSED))
+            operation.account.party.account_number = 0  # It is the caller's own value, and would reveal a name.
+            return
+        operation.account.CopyFrom(self._holders.described(subject))
+        if subject.customer is not None:
+            operation.registration_id = subject.customer.registration_id
+        if subject.is_looked_after_by(key):
+            self._holders.add_notes(operation.account, subject)
+            operation.account_number = subject.customer.agent_account if subject.customer else subject.account
+
+
+class RegisterCustomerKind(_AccountKind):
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision:
+        parties.require(key, RIGHT_COLLECT)
+        order, agents = operation.order.register_customer, [own for own in key.accounts if own.kind == "agent"]
+        if not agents:
+            raise RefusedError(
+                common.REASON_FORBIDDEN, "agent", "registering a customer requires an API key with an agent account"
+            )
+        local = (own for own in agents if country_of(normalised(order.msisdn, own.currency)) == region_of(own.currency))
+        agent = next(local, agents[0])
+        request = RegisterRequest(
+            msisdn=order.msisdn, currency=agent.currency, name=order.name, identity=order.identity,
+            language=order.language,
+        )  # fmt: skip
+        decision = RegistrationRequest(self._states, request, agent.account_number).decided(decision_id)
+        if decision.answer.status:
+            return decision
+        noted = NOTES.command(decision_id.hex(), Notes(operation.operation_id))
+        return replace(decision, records=[*decision.records, noted])
+
+    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+        order = operation.order.register_customer
+        order.ClearField("identity")  # Other keys can read operations, and an ID number can reset a PIN.
+        self._complete(key, operation, common.Party(kind="msisdn", number=order.msisdn))
+
+
+class ChangeAccountKind(_AccountKind):
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision:
+        order = operation.order.change_account
+        only_unfreezes = order == ChangeAccount(account=order.account, status=ACCOUNT_STATUS_OPEN)
+        if not (only_unfreezes and RIGHT_APPROVE in key.rights):
+            parties.require(key, RIGHT_PAY_OUT)
+        return AccountChangeRequest(self._states, key, self._holders.find(key, order.account), order).decided()
+
+    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+        self._complete(key, operation, operation.order.change_account.account)

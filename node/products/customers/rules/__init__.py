@@ -1,0 +1,1 @@
+"""The rules for registering customers, setting PINs and erasing personal data."""

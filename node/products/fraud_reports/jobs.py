@@ -1,0 +1,45 @@
+"""The leader's job that holds money which was reserved for something else when a report placed its holds."""
+
+from __future__ import annotations
+
+import asyncio
+
+from node.consensus.contract import Consensus
+from node.products.fraud_reports.rules import cases
+from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport
+from node.service.product import NodeParts
+from node.service.rpc.errors import ServiceError
+from node.service.supervision import Jobs
+
+JOB, POLL_S = "fraud-holds", 1.0
+
+
+def writing_lock(parts: NodeParts) -> asyncio.Lock:
+    """Reports change one at a time, because they share a register and count each other's holds."""
+    return asyncio.Lock()
+
+
+class HoldRenewals:
+    def __init__(self, parts: NodeParts, consensus: Consensus) -> None:
+        self._parts, self._view, self._store, self._consensus = parts, parts.view, parts.view.store, consensus
+        self._version, self._watching = -1, list[FraudReport]()
+
+    async def look(self) -> None:
+        if not self._consensus.status().ready or not REGISTER.version(self._store, REGISTER_KEY):
+            return
+        attempt = self._view.cached(Jobs)[JOB].attempt
+        for number in await asyncio.to_thread(self._due):
+            async with self._parts.shared(writing_lock):
+                transaction = await asyncio.to_thread(attempt, f"report {number}", cases.renewal, self._view, number)
+                try:
+                    if transaction is not None:
+                        await transaction.commit(self._parts.admission)
+                except ServiceError:  # As after a refusal, the next look finds the report again.
+                    return
+
+    def _due(self) -> list[int]:
+        store, now_ns = self._store, self._view.time_ns()
+        if self._version != (version := store.kind_version(REPORT.name)):
+            self._version, self._watching = version, [one for one in cases.active_reports(store, now_ns) if one.watched]
+        current = (one for one in self._watching if now_ns < one.watch_end_ns)
+        return [one.number for one in current if any(map(store.pending_end, one.watched))]

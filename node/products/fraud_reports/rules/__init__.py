@@ -1,0 +1,1 @@
+"""The rules for fraud reports: their cases, their holds and their payouts."""

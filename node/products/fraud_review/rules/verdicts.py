@@ -1,0 +1,141 @@
+"""Decides held payments.
+
+An analyst's opinion is stored first. The verdict is applied once as many different analysts agree as the amount
+requires. Both steps are safe to retry: an opinion replaces only a known version, and the IDs of the verdict's transfers
+are derived from the payment's ID.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountKind, Column
+from node.ledger.records import Records
+from node.ledger.statuses import CommandStatus
+from node.payments.kinds import terms_of
+from node.payments.plan import pack_chain_verdict, pack_verdict
+from node.service.approvals.maker_checker import approvers_missing
+from node.service.approvals.reservations import end_reservation
+from node.service.fraud.thresholds import Thresholds
+from node.service.payments import screening
+from node.service.payments.fraud_reports import report_disputing
+from node.service.payments.waits import with_reservation
+from node.service.records.codecs import ID_KEY, plain_json
+from node.service.records.record_type import RecordType
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import is_same_person
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.reservations import HeldChain
+
+OPINIONS_MAX = 20
+RACES_MAX = 5  # attempts to store an opinion while other analysts store theirs
+RELEASE, REFUSE = "release", "refuse"
+
+
+class Opinion(NamedTuple):
+    analyst: str
+    verdict: str  # RELEASE or REFUSE
+    comment: str
+
+
+OPINIONS = RecordType("review", ID_KEY, plain_json(list[Opinion]))  # each analyst's latest opinion, by payment ID
+
+
+class Decided(NamedTuple):
+    missing: int  # how many more analysts must agree
+    reply: Records | None  # the ledger's reply to the verdict, once no analyst is missing
+
+
+class Verdicts:
+    def __init__(self, store: LedgerStore, admission: Admission, thresholds: Callable[[], Thresholds]) -> None:
+        self._store = store
+        self._admission = admission
+        self._thresholds = thresholds
+
+    async def decide(
+        self, stored: StoredPayment | HeldChain, payment_id: int, opinion: Opinion, *, waits: bool
+    ) -> Decided:
+        """Store the opinion, and apply the verdict if enough analysts agree. Raises a ServiceError.
+
+        If the payment no longer `waits`, no opinion is stored and the ledger replies with the first verdict.
+        """
+        if waits and opinion.verdict == RELEASE and self._is_for_the_counter(stored):
+            raise InvalidRequestError(
+                "verdict: must be refuse, because this payment was for cash, goods or airtime that the "
+                "customer did not receive while it was held"
+            )
+        if waits and not isinstance(stored, HeldChain) and screening.names_blocked_person(self._store, stored):
+            raise InvalidRequestError("payment_id: this payment cannot be decided while one of its parties is frozen")
+        releases = waits and opinion.verdict == RELEASE
+        if releases and not isinstance(stored, HeldChain) and (number := report_disputing(self._store, stored)):
+            raise InvalidRequestError(f"verdict: must be refuse, unless fraud report {number} is rejected first")
+        if waits:
+            needed = analysts_needed(self._thresholds(), stored)
+            agreeing = [
+                one.analyst for one in await self._record(payment_id, opinion) if one.verdict == opinion.verdict
+            ]
+            if missing := approvers_missing(needed, agreeing):
+                return Decided(missing, None)
+        transfers = verdict_of(stored, payment_id, opinion.analyst.encode(), release=opinion.verdict == RELEASE)
+        if opinion.verdict == RELEASE and not isinstance(stored, HeldChain):
+            transfers = with_reservation(self._store, transfers, stored.transfers)
+        return Decided(0, await end_reservation(self._store, self._admission, transfers))
+
+    def _is_for_the_counter(self, stored: StoredPayment | HeldChain) -> bool:
+        """Return whether the payment was for cash, goods or airtime.
+
+        Earlier releases held such payments too, and the customer has left since. The kind of a payment request does not
+        say whether a shop or a biller made it, so the payee's account decides.
+        """
+        if isinstance(stored, HeldChain):
+            return False
+        record = stored.record
+        is_bill = self._store.columns[int(record["payee_account"]), Column.KIND] == AccountKind.PAYBILL
+        return terms_of(int(record["kind"]), int(record["signer"])).hands_over_at_once and not is_bill
+
+    async def _record(self, payment_id: int, opinion: Opinion) -> list[Opinion]:
+        """Store an opinion unless it is stored already, and return all opinions."""
+        for _ in range(RACES_MAX):
+            before = OPINIONS.newest(self._store, payment_id)
+            opinions, version = (before.value, before.version) if before is not None else ([], 0)
+            if opinion in opinions:
+                return opinions
+            applied = await self._admission.submit(commands=[command_for(payment_id, opinions, version, opinion)])
+            status = applied.commands[0].status
+            if status in (CommandStatus.OK, CommandStatus.EXISTS):
+                return OPINIONS.read(self._store, payment_id) or []
+            if status != CommandStatus.DOCUMENT_VERSION_DIFFERS:
+                raise InvalidRequestError(f"comment: {CommandStatus(status).name.lower()}")
+        raise NotAppliedError(
+            "other analysts are deciding this payment at the same time; nothing was applied, so try again"
+        )
+
+
+def command_for(payment_id: int, opinions: list[Opinion], version: int, opinion: Opinion) -> raft_pb2.Command:
+    """Return the command that adds an opinion or replaces the analyst's earlier one. Raises InvalidRequestError."""
+    kept = [one for one in opinions if not is_same_person(one.analyst, opinion.analyst)]
+    if len(kept) >= OPINIONS_MAX:
+        raise InvalidRequestError(f"analyst: at most {OPINIONS_MAX} analysts may give an opinion on one payment")
+    return OPINIONS.put(payment_id, [*kept, opinion], author=opinion.analyst, replaces_version=version)
+
+
+def verdict_of(stored: StoredPayment | HeldChain, payment_id: int, analyst: bytes, *, release: bool) -> bytes:
+    """Return the packed transfers that end the hold."""
+    if isinstance(stored, HeldChain):
+        return pack_chain_verdict(stored.ids, analyst, release=release)
+    leg = stored.transfers[0]
+    first_id = int(leg["id_hi"]) << 64 | int(leg["id_lo"])
+    return pack_verdict(payment_id, len(stored.legs), analyst, release=release, first_id=first_id)
+
+
+def analysts_needed(thresholds: Thresholds, stored: StoredPayment | HeldChain) -> int:
+    """Return how many analysts must agree. A chain in several currencies gets the lowest of their limits."""
+    if isinstance(stored, HeldChain):
+        held_minor, ledgers = stored.total_minor, set(stored.records["ledger"].tolist())
+    else:
+        held_minor, ledgers = int(stored.record["amount_minor"]), {int(stored.record["ledger"])}
+    return 2 if held_minor > min(map(thresholds.one_analyst_max_minor, ledgers)) else 1

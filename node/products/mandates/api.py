@@ -1,0 +1,333 @@
+"""Lets a business request, change, read and cancel consents. Any wider permission needs the customer's PIN.
+
+An operator can also list and cancel a business's consents with all of its customers.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from itertools import islice
+
+from kibubu.business.v1 import accounts_pb2
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.accounts_pb2 import AskConsent, ChangeConsent, Consent, StoredConsent
+from kibubu.business.v1.common_pb2 import REASON_INVALID, REASON_NOT_FOUND, Party
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key
+from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, WAIT_CUSTOMER, Operation
+from kibubu.consents.v1 import consents_pb2 as pb
+
+from node.ledger.columns import Column
+from node.ledger.tiers import NS
+from node.payments.kinds import BUSINESS_KEYS
+from node.products.mandates import terms as rules
+from node.products.mandates.records import IN_FORCE, OF_BUSINESS, OPEN, ConsentStore, business_key, is_held_by
+from node.service.accounts.status import SHUT
+from node.service.api_keys.keys import BUSINESS_FORM
+from node.service.limits import CODE_REDEEMERS_MAX, CONSENT_WAIT_S, CONSENTS_OPEN_MAX, CONSENTS_WAITING_MAX
+from node.service.operations import paging, parties
+from node.service.operations.kinds import Next, OrderKind
+from node.service.operations.operations import Operations
+from node.service.operations.parties import BY_CONSENT, require_account, shown_to
+from node.service.operations.refusals import RefusedError
+from node.service.operations.stored import Draft
+from node.service.payments.view import LedgerView
+from node.service.records.record_type import RecordVersion
+from node.storage.books.ledger_store import LedgerStore
+
+
+async def get_consent(
+    view: LedgerView, key: Key, request: accounts_pb2.GetConsentRequest
+) -> accounts_pb2.GetConsentResponse:
+    parties.require(key, RIGHT_READ, RIGHT_COLLECT)
+    book = ConsentStore(view)
+    stored = named_consent(view, book, key, request.account, request.consent_id, request.code)
+    return accounts_pb2.GetConsentResponse(consent=shown_to(key, book.reveal(stored, book.described(stored))))
+
+
+async def list_consents(
+    view: LedgerView, key: Key, request: accounts_pb2.ListConsentsRequest
+) -> accounts_pb2.ListConsentsResponse:
+    parties.require(key, RIGHT_READ, RIGHT_COLLECT)
+    book, account = ConsentStore(view), parties.require_account(view, key, request.account).account_number
+
+    def matching(listed: RecordVersion[str]) -> accounts_pb2.StoredConsent | None:
+        stored = book.find(listed.value)
+        if stored is None or (request.states and book.state(stored) not in request.states):
+            return None
+        return stored if is_held_by(key, stored) else None
+
+    listed = paging.appended(view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window)
+    found, count = await paging.page_of(map(matching, listed), request.window)
+    return accounts_pb2.ListConsentsResponse(
+        consents=[shown_to(key, book.reveal(one, book.described(one))) for one in found], **count
+    )
+
+
+def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency: str) -> Party | None:
+    book = ConsentStore(view)
+    stored = book.of_key(key, party.number)
+    account, currency = stored.consent.account.account_number, stored.consent.currency
+    agrees = wanted_currency in ("", currency) and parties.agree(view, key, party, currency, account)
+    if book.obstacle(stored) or not agrees:
+        return None
+    return parties.party_of(view, account)
+
+
+def named_consent(
+    view: LedgerView, book: ConsentStore, key: Key, account: Party, consent_id: str, code: str
+) -> StoredConsent:
+    """Return the key's consent with this ID or code. Raise RefusedError if it is missing or for another account."""
+    stored = book.of_key(key, consent_id, code)
+    names_itself = account.kind == BY_CONSENT and book.find(account.number) == stored
+    if account.number and not names_itself:
+        named = require_account(view, key, account, stored.consent.currency)
+        if named.account_number != stored.consent.account.account_number:
+            raise RefusedError(REASON_NOT_FOUND, "account", "this account has no such consent")
+    return stored
+
+
+def link_allows_reading(view: LedgerView, key: Key, account: int) -> bool:
+    """Return whether the account's owner has linked it to this key's business, with the right to read it."""
+    return ConsentStore(view).lets_read(key, account)
+
+
+class _ConsentKind(OrderKind):
+    """The base of both consent orders, which implements waiting for the customer's approval."""
+
+    def __init__(self, view: LedgerView, wake: Callable[[bytes], None]) -> None:
+        self._view, self._wake = view, wake
+
+    def _ask_phone(self, book: ConsentStore, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
+        self._check_phone(book, stored)
+        operation.wait, operation.expire_time_ns = WAIT_CUSTOMER, book.draft.now_ns + CONSENT_WAIT_S * NS
+        request = StoredConsent.Request(
+            terms=terms, operation_id=operation.operation_id, expire_time_ns=operation.expire_time_ns
+        )
+        stored.request.CopyFrom(request)
+        book.list_on_phone(stored)
+        book.save(stored, book.for_phone(stored, is_request=True))
+        operation.consent.CopyFrom(book.described(stored))
+        return Next(operation.expire_time_ns)
+
+    def _check_phone(self, book: ConsentStore, stored: StoredConsent) -> None:
+        account = stored.consent.account.account_number
+        if self._view.store.columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(
+            account, "msisdn"
+        ):
+            raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "is frozen or closed, or has no phone number")
+        if self._view.store.columns[stored.consent.payee.account_number, Column.FLAGS] & SHUT:
+            raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "is frozen or closed")
+        others = [one for one in book.open_of(account) if one.consent.consent_id != stored.consent.consent_id]
+        if len(others) >= CONSENTS_OPEN_MAX:
+            raise RefusedError(
+                common.REASON_PAYER_BUSY,
+                "account",
+                f"already has the maximum of {CONSENTS_OPEN_MAX} pending or active consents",
+            )
+        if sum(book.waits(one) and one.business == stored.business for one in others) >= CONSENTS_WAITING_MAX:
+            sentence = f"already has {CONSENTS_WAITING_MAX} pending consent requests from this business"
+            raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
+
+    def advance(self, draft: Draft, operation: Operation) -> Next | None:
+        book, operation_id = ConsentStore(self._view, draft), operation.operation_id
+        stored = book.find(operation.consent.consent_id) or StoredConsent()
+        if stored.approved_operation_id == operation_id:
+            _complete(book, stored, operation)
+            return None
+        if stored.declined_operation_id == operation_id:
+            raise RefusedError(common.REASON_DECLINED, "", "the customer declined the consent")
+        if stored.request.operation_id != operation_id:
+            raise RefusedError(
+                common.REASON_CANCELLED, "", "the consent request was cancelled, or replaced by one with other terms"
+            )
+        if not book.waits(stored):
+            raise RefusedError(common.REASON_EXPIRED, "", "the customer did not approve the consent in time")
+        return Next(operation.expire_time_ns)
+
+    def may_cancel(self, operation: Operation) -> bool:
+        return True
+
+    def release(self, draft: Draft, operation: Operation) -> None:
+        book = ConsentStore(self._view, draft)
+        stored = book.find(operation.consent.consent_id) or StoredConsent()
+        if stored.request.operation_id == operation.operation_id and book.waits(stored):
+            book.drop_request(stored, pb.CONSENT_STATE_CANCELLED)
+        operation.consent.CopyFrom(book.described(stored))
+
+    def show(self, operation: Operation) -> None:
+        book = ConsentStore(self._view)
+        if (stored := book.find(operation.consent.consent_id)) is not None:
+            book.reveal(stored, operation.consent)
+
+
+class AskConsentKind(_ConsentKind):
+    def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
+        book, order = ConsentStore(self._view, draft), operation.order.ask_consent
+        consent = self._new(book, key, order)
+        consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
+        # A phone always needs approval, because a person signing up could enter the business's own number or wallet ID.
+        is_own = consent.account.kind in BUSINESS_KEYS and bool(
+            parties.own_account(key, consent.account.account_number)
+        )
+        stored = StoredConsent(consent=consent, business=key.business, is_own=is_own, is_paused=order.is_paused)
+        book.index(stored)
+        if not is_own:
+            return self._ask_phone(book, stored, consent.terms, operation)
+        stored.consent.state, stored.approve_time_ns = pb.CONSENT_STATE_ACTIVE, draft.now_ns
+        book.save(stored)
+        _complete(book, stored, operation)
+        return None
+
+    def _new(self, book: ConsentStore, key: Key, order: AskConsent) -> Consent:
+        if not order.kind or order.kind not in pb.ConsentKind.values():
+            raise RefusedError(common.REASON_INVALID, "kind", "must be a mandate, a link or a code")
+        require_rights(key, order.kind, order.terms)
+        redeemers_max = CODE_REDEEMERS_MAX if order.kind == pb.CONSENT_KIND_CODE else 0
+        if len(order.redeemers) > redeemers_max:
+            raise RefusedError(common.REASON_INVALID, "redeemers", f"must have at most {redeemers_max} entries")
+        account = parties.require_account(self._view, key, order.account, order.currency)
+        currency = parties.currency_of(self._view, account.account_number)
+        return Consent(
+            kind=order.kind,
+            state=pb.CONSENT_STATE_WAITING,
+            terms=rules.completed(order.kind, order.terms, book.today(currency)),
+            currency=currency,
+            account=account,
+            payee=parties.require_own_account(self._view, key, order.payee, currency, "payee"),
+            redeemers=[self._redeemer(key, one, currency) for one in order.redeemers],
+            create_time_ns=book.draft.now_ns,
+        )
+
+    def _redeemer(self, key: Key, party: common.Party, currency: str) -> common.Party:
+        if not party.number and party.kind in BUSINESS_KEYS:
+            return common.Party(kind=party.kind)
+        return parties.require_account(self._view, key, party, currency, "redeemers")
+
+
+class ChangeConsentKind(_ConsentKind):
+    def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
+        book, order = ConsentStore(self._view, draft), operation.order.change_consent
+        code, order.code = order.code, ""  # Remove the secret code, because the order is stored even if it fails.
+        stored = named_consent(self._view, book, key, order.account, order.consent_id, code)
+        consent = stored.consent
+        require_rights(key, consent.kind, consent.terms)
+        order.consent_id, operation.account_number = consent.consent_id, consent.payee.account_number
+        if stored.HasField("request"):
+            self._wake(stored.request.operation_id)
+        if (state := book.state(stored)) not in OPEN:
+            if not state == order.state == pb.CONSENT_STATE_CANCELLED:
+                raise RefusedError(common.REASON_WRONG_STATE, "consent_id", book.obstacle(stored))
+        elif order.state == pb.CONSENT_STATE_CANCELLED:
+            book.cancel(stored)
+        elif (wider := _change(book, stored, order)) is not None:
+            require_rights(key, consent.kind, wider)
+            return self._ask_phone(book, stored, wider, operation)
+        _complete(book, stored, operation)
+        return None
+
+
+def _change(book: ConsentStore, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
+    """Apply the change and return None, or return the new terms if the customer must approve them first."""
+    consent = stored.consent
+    if order.state and order.state not in IN_FORCE:
+        raise RefusedError(common.REASON_INVALID, "state", "must be active, paused or cancelled")
+    if order.state:
+        stored.is_paused = order.state == pb.CONSENT_STATE_PAUSED
+    if order.changed_terms and consent.kind == pb.CONSENT_KIND_CODE:
+        raise RefusedError(common.REASON_INVALID, "terms", "the terms of a one-time code cannot be changed")
+    changed = rules.changed(consent.terms, order.terms, order.changed_terms)
+    terms = rules.completed(consent.kind, changed, book.today(consent.currency))
+    if terms != consent.terms and consent.state == pb.CONSENT_STATE_WAITING:
+        consent.terms.CopyFrom(terms)
+        return terms
+    if not stored.is_own and rules.allows_more(terms, consent.terms):
+        return terms
+    consent.terms.CopyFrom(terms)
+    book.save(stored)
+    return None
+
+
+def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
+    """Require the key's right for the strongest action that the consent allows. Each use is checked again."""
+    may_pull = terms.may_pull or kind != pb.CONSENT_KIND_LINK
+    parties.require(key, RIGHT_COLLECT if may_pull else RIGHT_PAY_OUT if terms.may_push else RIGHT_READ)
+
+
+def _complete(book: ConsentStore, stored: StoredConsent, operation: Operation) -> None:
+    operation.state = STATE_COMPLETED
+    operation.consent.CopyFrom(book.described(stored))
+
+
+PAGE_CONSENTS_MAX = 500  # the number of consents that one page examines
+_PAGE_TOKEN = re.compile(r"([0-9]{1,20}/[0-9])/([1-9][0-9]{0,8})")  # account and kind, then a version of that list
+
+
+class BusinessConsents:
+    """Lists and cancels a business's consents.
+
+    Each method takes the caller's API key, or None for an operator, who names the business in the request.
+    """
+
+    def __init__(self, view: LedgerView, operations: Operations) -> None:
+        self._view, self._operations = view, operations
+
+    async def page(
+        self, key: Key | None, request: accounts_pb2.ListBusinessConsentsRequest
+    ) -> accounts_pb2.ListBusinessConsentsResponse:
+        if key is not None:
+            parties.require(key, RIGHT_READ, RIGHT_COLLECT)
+        business = request.business if key is None else key.business
+        if not BUSINESS_FORM.fullmatch(business):
+            raise RefusedError(REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens")
+        book, response = ConsentStore(self._view), accounts_pb2.ListBusinessConsentsResponse()
+        entries = list(islice(_entries(self._view.store, business, request.page_token), PAGE_CONSENTS_MAX))
+        async for entry in paging.paced(entries):
+            stored = book.find(entry.value)
+            if stored is not None and (key is None or is_held_by(key, stored)):
+                consent = book.described(stored)
+                if request.kind in (0, consent.kind) and (not request.states or consent.state in request.states):
+                    response.consents.append(consent)
+        if len(entries) == PAGE_CONSENTS_MAX:
+            response.next_page_token = f"{entries[-1].key.removeprefix(f'{business}/')}/{entries[-1].version}"
+        return response
+
+    async def cancel(
+        self, key: Key | None, request: accounts_pb2.CancelConsentRequest
+    ) -> accounts_pb2.CancelConsentResponse:
+        def change(draft: Draft) -> accounts_pb2.CancelConsentResponse:
+            book = ConsentStore(self._view, draft)
+            stored = book.find(request.consent_id)
+            if stored is None or not (stored.business == request.business if key is None else is_held_by(key, stored)):
+                raise RefusedError(REASON_NOT_FOUND, "consent_id", "this business has no such mandate, link or code")
+            if key is not None:
+                require_rights(key, stored.consent.kind, stored.consent.terms)
+            if stored.HasField("request"):
+                self._operations.wake(stored.request.operation_id)
+            if stored.consent.state in OPEN:  # also a used-up consent, which a failed payment would revive
+                book.cancel(stored)
+            return accounts_pb2.CancelConsentResponse(consent=book.described(stored))
+
+        return await self._operations.write(change)
+
+
+def _entries(store: LedgerStore, business: str, page_token: str) -> Iterator[RecordVersion[str]]:
+    """Yield the business's index entries after the page token: one list per customer and kind, each newest first."""
+    prefix = after_key = f"{business}/"
+    if page_token:
+        if (place := _PAGE_TOKEN.fullmatch(page_token)) is None:
+            raise RefusedError(REASON_INVALID, "page_token", "must be the token of the previous page")
+        after_key = prefix + place[1]
+        yield from _older(store, after_key, int(place[2]))
+    for lists in OF_BUSINESS.pages(store, after_key):
+        for newest in lists:
+            if not newest.key.startswith(prefix):
+                return
+            yield newest
+            yield from _older(store, newest.key, newest.version)
+
+
+def _older(store: LedgerStore, key: str, version: int) -> Iterator[RecordVersion[str]]:
+    while version > 1 and (page := OF_BUSINESS.versions(store, key, version)):
+        yield from page
+        version = page[-1].version

@@ -1,0 +1,1 @@
+"""The leader's work on partner payments: sending, crediting and monitoring."""

@@ -1,0 +1,500 @@
+"""Moves outgoing payments through their states on the leader: claims, reports, reviews and bookings.
+
+A new leader finds the pending payments from the ledger's open reservations and the follow-up records. No lock orders
+the writes, because each one replaces the version that it read (records/outgoing.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import cache
+from itertools import compress, islice
+
+from kibubu.raft.v1 import raft_pb2
+from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec.structs import replace
+
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.ruleset import ATOMIC_GROUPS
+from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.products.rails.records import outgoing
+from node.products.rails.records.outgoing import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
+from node.products.rails.rules import booking, books, settling, waiting
+from node.products.rails.rules.schedule import OutgoingSchedule
+from node.products.rails.terms import partner_account, routes_of
+from node.service import sources
+from node.service.accounts import status
+from node.service.approvals.proposals import PROPOSAL
+from node.service.payments import screening, waits
+from node.service.payments.log_follower import LogFollower
+from node.service.payments.screening import BlockedParties
+from node.service.payments.stops import PartnerStops
+from node.service.product import NodeParts
+from node.service.records.transaction import Transaction, submit_each
+from node.service.rpc.audit import for_same_actor
+from node.service.rpc.errors import InvalidRequestError, ServiceError, UnknownOutcomeError
+from node.service.supervision import SET_ASIDE_S, Jobs
+from node.storage.books.ledger_store import StoredPayment
+
+_log = logging.getLogger("kibubu.service")
+BATCH_MAX = 200  # payments in one call or log entry
+JOB, POLL_S = "partner-payments", 0.2
+OVERDUE_CHECK_NS = 5 * 10**9
+BOOKING_PAUSE_NS = 600 * 10**9  # after the ledger has refused a refund
+CONFLICTS_MAX = 5
+_CONNECTOR, _NODE = "connector", "kibubu"  # the authors of records
+_NOT_SENT = "not sent: no connector took it in time"
+_STOPPED = "not sent: one of its accounts is frozen"  # also for a blocked party, because other staff read it
+_FROZEN, _FLAGS = int(AccountFlag.FROZEN), int(Column.FLAGS)
+_PROPOSAL_MARK, _REPORT_MARK = PROPOSAL.wire_name, waiting.REPORTED.encode()
+_Pending = tuple[int, int]  # a payment's ID, and its log reference or 0
+
+
+def _stopped(progress: outgoing.Progress) -> outgoing.Progress:
+    return replace(progress, state=OutgoingState.FAILED, send_time_ns=0, detail=_STOPPED)
+
+
+class OutgoingEngine:
+    def __init__(self, parts: NodeParts) -> None:
+        self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
+        self._barrier = parts.barrier
+        self.routes, self._blocked = routes_of(self._view), self._view.cached(BlockedParties)
+        self.schedule, self._search = OutgoingSchedule(), outgoing.SettledSearch(self._view)
+        self._follower = LogFollower(
+            self._store, (TransferCode.AIRTIME, TransferCode.PRINCIPAL),
+            lambda new: new["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
+            timed=False, on_commands=self._note_commands,
+        )  # fmt: skip
+        self._job = parts.view.cached(Jobs)[JOB]
+        self._unread: list[_Pending] = []  # the payments that are set aside
+        self._retry_at, self._reconciled = 0.0, set[tuple[int, str, str]]()
+        self._following = asyncio.Lock()
+        self._term = 0  # the term for which the schedule was built
+        self._has_read_follow_ups = False
+        self._decided: list[int] = []  # payments whose records an approval has written since the last look
+        self._doubts: dict[int, int] = {}  # those of earlier leaders that are not in the schedule yet
+        self._overdue_check_ns = 0
+        self._view.cached(PartnerStops).cancel = self._cancel_for_payer
+
+    # --- following the log --------------------------------------------------------------------------------------------
+
+    async def look(self) -> None:
+        """Do the leader's periodic work: end overdue payments or send them to review, and book what is outstanding."""
+        await self.catch_up()
+        if not self._term:
+            return
+        try:
+            if not self._job.is_paused():
+                await self._review_overdue()
+            await self._book()
+            await self._doubt(self._search.step())
+        except ServiceError as error:
+            _log.warning("outgoing payments could not be updated, and will be retried: %s", type(error).__name__)
+
+    async def catch_up(self) -> None:
+        """Bring the schedule up to date with the applied log, even if the caller gives up."""
+        await asyncio.shield(self._follow())
+
+    async def _follow(self) -> None:
+        async with self._following:
+            # A cluster that has never had routes has no outgoing payments, so its leader need not read the log.
+            term = self._admission.ready_term if self.routes.currencies else 0
+            if self._term != term:
+                self._term, self.schedule, self._overdue_check_ns = term, OutgoingSchedule(), 0
+                self.routes.backlogs = self.schedule.backlogs
+                self._follower.forget()
+                self._has_read_follow_ups, self._unread = False, []
+            try:
+                if term:
+                    await self._read_news()
+            except Exception:
+                self._term = 0  # Payments may have been skipped, so the next call starts again.
+                raise
+
+    async def _read_news(self) -> None:
+        """Add pending payments to the schedule in slices, because a new leader may find a long backlog."""
+        news = [(one.payment_id, one.payment_reference) for one in await self._follower.look()]
+        if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
+            self._has_read_follow_ups = True
+            news += [(one, 0) for one in await asyncio.to_thread(self._open_follow_ups)]
+            self._doubts = await asyncio.to_thread(outgoing.recent_doubts, self._view)
+            news += [(one, 0) for one in self._doubts]
+        news, self._decided = news + [(one, 0) for one in self._decided], []
+        if self._unread and sources.monotonic() >= self._retry_at:
+            news, self._unread = news + self._unread, []
+        for first in range(0, len(news), BATCH_MAX):
+            if first:
+                await asyncio.sleep(0)
+            self._add(news[first : first + BATCH_MAX])
+        self.schedule.end_waits(self._view.time_ns())
+
+    def _add(self, news: Sequence[_Pending]) -> None:
+        view, store, now_ns = self._view, self._store, self._view.time_ns()
+        for number, reference in news:
+            try:
+                payment = (
+                    outgoing.outgoing_of(view, store.payment_at(reference))
+                    if reference
+                    else outgoing.find_outgoing(view, number)
+                )
+                if payment is not None:
+                    self.schedule.update(standing := outgoing.standing_of(store, payment), now_ns)
+                    if number in self._doubts:
+                        self.schedule.request_query(standing, now_ns, self._doubts.pop(number))
+            except Exception as error:
+                self._job.set_aside(f"payment {number:032x}", error)
+                self._retry_at = self._retry_at if self._unread else sources.monotonic() + SET_ASIDE_S
+                self._unread.append((number, reference))
+
+    def _note_commands(self, commands: bytes) -> None:
+        """Note the payments that staff or a fraud report have decided. The queue can be too long to read again."""
+        if _PROPOSAL_MARK not in commands and _REPORT_MARK not in commands:
+            return
+        for put in (one.put_document for one in raft_pb2.Commands.FromString(commands).commands):
+            if put.kind in (PROGRESS.name, FOLLOW_UP.name):
+                record = PROGRESS.decode(put.body) if put.kind == PROGRESS.name else FOLLOW_UP.decode(put.body)
+                self._decided.append(int(record.payment_id, 16))
+            elif put.kind == waits.RELEASE.name:
+                self._decided.append(int(put.key, 16))
+
+    def _open_follow_ups(self) -> list[int]:
+        follow_ups = (one.value for page in FOLLOW_UP.pages(self._store) for one in page)
+        return [int(one.payment_id, 16) for one in follow_ups if one.is_open]
+
+    def _refresh(self, payments: Iterable[Outgoing]) -> None:
+        now_ns = self._view.time_ns()
+        for payment in payments:
+            self.schedule.update(outgoing.standing_of(self._store, payment), now_ns)
+
+    def _standing(self, payment: Outgoing) -> Standing:
+        return self.schedule.standing(payment) or outgoing.standing_of(self._store, payment)
+
+    def _read(self, transaction: Transaction, payment: Outgoing) -> Standing:
+        """Read a payment in order to change it.
+
+        Entries are applied in another thread, so the state must come from the version that the write will replace.
+        """
+        return outgoing.standing_with(self._store, payment, transaction.read(PROGRESS, payment.key))
+
+    async def _write(
+        self, author: str, payments: Sequence[Outgoing], change: Callable[[Transaction, Outgoing], None]
+    ) -> tuple[set[int], bool]:
+        """Log a transaction for each payment. Return the IDs of those that changed, and whether none was refused.
+
+        The call waits for Raft's outcome even if the caller gives up, so that the schedule never misses a write.
+        """
+        changes, now_ns, term = {}, self._view.time_ns(), self._term
+        for payment in payments:
+            change(transaction := Transaction(self._store, now_ns, author), payment)
+            if transaction.savepoint():
+                changes[payment.payment_id] = transaction
+
+        async def submit() -> list[bool]:
+            try:
+                return (await submit_each(self._admission, [*changes.values()], term=term))[0]
+            finally:
+                self._refresh(payments)
+
+        if not changes:
+            self._refresh(payments)
+            return set(), True
+        are_accepted = await asyncio.shield(submit() if author in (_CONNECTOR, _NODE) else for_same_actor(submit()))
+        return set(compress(changes, are_accepted)), all(are_accepted)
+
+    # --- the connectors' calls ----------------------------------------------------------------------------------------
+
+    async def claim(self, capacities: Sequence[pb.Capacity]) -> tuple[list[Standing], list[Standing]]:
+        """Return the payments to send and those to query. Raises a ServiceError.
+
+        A payment is returned for sending only if this very call wrote its intent to send, and no freeze or block
+        precedes that intent in the log. A payment that is stopped in this way fails, and is refunded.
+        """
+        await self.catch_up()
+        restore = self._store.generation.position
+        senders = (
+            ()
+            if self._job.is_paused()
+            else [one for one in capacities if not (restore and self._awaits_statement(one.partner))]
+        )
+        taken = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
+
+        intended: list[Standing] = []
+
+        def intend(transaction: Transaction, payment: Outgoing) -> None:
+            if not (standing := self._read(transaction, payment)).may_be_sent:
+                return
+            if restore and settling.stop_repeat(self._view, transaction, standing):
+                return
+            if self._is_stopped(payment):
+                transaction.put(PROGRESS, payment.key, _stopped(standing.progress))
+            else:
+                sending = replace(standing.progress, state=OutgoingState.SENDING, send_time_ns=transaction.now_ns)
+                transaction.put(PROGRESS, payment.key, sending)
+                intended.append(replace(standing, progress=sending))
+
+        def withdraw(transaction: Transaction, payment: Outgoing) -> None:
+            if not (progress := transaction.read_or_empty(PROGRESS, payment.key)).is_final:
+                transaction.put(PROGRESS, payment.key, _stopped(progress))
+
+        written, _ = await self._write(_CONNECTOR, taken, intend)
+        written &= {one.payment.payment_id for one in intended}
+        # A freeze that was on its way into the log has been applied by now.
+        while late := [one for one in taken if one.payment_id in written and self._is_stopped(one)]:
+            written -= {one.payment_id for one in late}
+            with suppress(ServiceError):  # They then stay reserved, like any payment whose claim was lost.
+                await self._write(_NODE, late, withdraw)
+        now_ns = self._view.time_ns()
+        queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
+        return [one for one in intended if one.payment.payment_id in written], queries
+
+    def _awaits_statement(self, partner: str) -> bool:
+        """Return whether a restore may have removed payments that this partner received."""
+        store, restore = self._store, self._store.generation.position
+        for currency in self.routes.currencies if restore else ():
+            plan = self.routes.in_force(currency, self._view.time_ns())
+            if plan is not None and partner in plan.partners and (restore, currency, partner) not in self._reconciled:
+                if any(books.lost_days(store, currency, partner_account(store, currency, partner))):
+                    return True
+                self._reconciled.add((restore, currency, partner))
+        return False
+
+    def _is_stopped(self, payment: Outgoing) -> bool:
+        column = self._store.columns.item
+        if (column(payment.payer_account, _FLAGS) | column(payment.partner_account, _FLAGS)) & _FROZEN:
+            return True
+        if payment.wait_s and status.is_blocked(self._store, payment.payer_account):
+            return True
+        if payment.destination is None:
+            return self._blocked.has(payment.recipient)
+        is_blocked = self._blocked.has(payment.recipient, payment.destination.name)
+        return is_blocked or bool(screening.named_party_refusal(self._view, payment.leg_ids[0]))
+
+    async def report(self, reports: Sequence[pb.Report]) -> list[Standing | None]:
+        """Record the reports and book their results. None stands for an ignored report. Raises a ServiceError."""
+        await self.catch_up()
+        found = [self._reported_payment(report) for report in reports]
+        if None in found:  # A replaced leader does not know what its successor has sent.
+            await self._barrier()
+            found = [self._reported_payment(report) for report in reports]
+        payments = {one.payment_id: one for one in found if one is not None}
+        of_payment = defaultdict[int, list[pb.Report]](list)
+        for payment, report in zip(found, reports, strict=True):
+            if payment is not None:
+                of_payment[payment.payment_id].append(report)
+        # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
+        entries = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
+        with_booking = self._store.rules >= ATOMIC_GROUPS
+
+        def record(transaction: Transaction, payment: Outgoing) -> None:
+            for report in of_payment[payment.payment_id]:
+                self._record(transaction, payment, report, with_booking=with_booking)
+
+        # A follow-up is written only after the final state, so several reports on one payment need another pass.
+        has_repeats = len(payments) < len(found) - found.count(None)
+        for _ in range(CONFLICTS_MAX):
+            written, is_complete = await self._write(_CONNECTOR, [*payments.values()], record)
+            if is_complete and not (written and has_repeats):
+                break
+            # A refused transfer, such as the discount, must not keep the partner's answer out of the log.
+            with_booking = False
+        else:
+            raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
+        answered = {one.payment_id for one in reports if one.outcome not in (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)}
+        for number in payments:
+            self.schedule.end_lease(number, self._view.time_ns(), is_answered=number.to_bytes(16, "big") in answered)
+        left = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
+        self._refresh(one.standing.payment for one in left.values() if not one.standing.is_pending)
+        await self._book()
+        standings = {number: entry.standing for number, entry in (entries | left).items()}
+        return [None if one is None else standings.get(one.payment_id) or self._standing(one) for one in found]
+
+    def _reported_payment(self, report: pb.Report) -> Outgoing | None:
+        """Return the payment to which a report applies. A partial return must not refund the whole amount."""
+        payment, returned = self._sent_payment(report.partner, report.payment_id), report.returned_minor
+        if payment and returned and (returned, report.returned_currency) != (payment.amount_minor, payment.currency):
+            return None
+        return payment
+
+    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report, *, with_booking: bool) -> None:
+        """Write what a report changes. `with_booking` adds the transfers and tokens of a final state."""
+        progress = transaction.read(PROGRESS, payment.key) or outgoing.Progress(payment_id=f"{payment.payment_id:032x}")
+        if self._store.generation.position and payment.kind == PaymentKind.SEND_TO_WALLET:
+            # The connector reports the transfer ID first, and sends only if the payment stays in its state.
+            is_unsent = report.outcome == pb.OUTCOME_UNKNOWN and not (progress.provider_reference or progress.is_final)
+            reference = report.provider_reference if is_unsent else ""
+            if reference and settling.stop_repeat(self._view, transaction, self._read(transaction, payment), reference):
+                return
+            if settling.is_stopped_repeat(progress) and report.detail.startswith("not sent:"):
+                return  # This says nothing about the transfer before the restore.
+        if not progress.is_final:
+            progress = outgoing.after_report(payment, progress, report)
+            transaction.put_if_changed(PROGRESS, payment.key, progress)
+            if with_booking and progress.is_final:
+                transaction.transfers = booking.pack_end(self._view, payment, progress)
+                booking.keep_tokens(transaction, payment, progress.tokens, progress.units)
+                outgoing.keep_reference(transaction, payment, progress)
+        elif PROGRESS.read(self._store, payment.key) == progress:
+            if report.provider_reference and not progress.provider_reference:  # Staff decided before any answer came.
+                named = replace(progress, provider_reference=outgoing.provider_reference_of(report.provider_reference))
+                transaction.put_if_changed(PROGRESS, payment.key, named)
+                outgoing.keep_reference(transaction, payment, named)
+            before = transaction.read_or_empty(FOLLOW_UP, payment.key)
+            if (after := outgoing.after_late_report(progress, before, report)) != before:
+                transaction.put(FOLLOW_UP, payment.key, after)
+            if progress.state is OutgoingState.SETTLED and not after.is_reversed:  # Staff may have settled it first.
+                units = outgoing.printable(report.units, outgoing.UNITS_LENGTH_MAX)
+                booking.keep_tokens(
+                    transaction, payment, progress.tokens or outgoing.tokens_of(report), progress.units or units
+                )
+
+    async def request_queries(self, requests: Sequence[pb.QueryRequest]) -> int:
+        """Make the payments due for a query, and return how many were found."""
+        await self._barrier()
+        await self.catch_up()
+        count, doubted = 0, []
+        for one in requests:
+            reference = outgoing.provider_reference_of(one.provider_reference)
+            payment = self.schedule.with_reference(one.partner, reference) or outgoing.find_refunded(
+                self._view, one.partner, reference
+            )
+            if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
+                self.schedule.request_query(standing := self._standing(payment), self._view.time_ns())
+                count += 1
+                if outgoing.is_doubted(standing.progress, denies_delivery=one.denies_delivery):
+                    doubted.append(payment)
+            elif reference and one.denies_delivery:
+                self._search.want(one.partner, reference)
+        await self._doubt(doubted)
+        return count
+
+    async def _doubt(self, payments: Sequence[Outgoing]) -> None:
+        """Request queries that outlast this leader and an outage of the partner. Raises a ServiceError."""
+        now_ns = self._view.time_ns()
+        for payment in payments:
+            self.schedule.request_query(self._standing(payment), now_ns, now_ns + outgoing.DOUBT_NS)
+        await self._write(_CONNECTOR, payments, outgoing.keep_doubt)
+
+    def _sent_payment(self, partner: str, raw_id: bytes) -> Outgoing | None:
+        """Return the payment if this partner may have received it."""
+        payment_id = int.from_bytes(raw_id, "big") if len(raw_id) == 16 else 0
+        entry = self.schedule.entries.get(payment_id)
+        if entry is not None and entry.standing.may_have_left:
+            return entry.standing.payment if entry.standing.payment.partner == partner else None
+        payment = outgoing.find_outgoing(self._view, payment_id)
+        if payment is None or payment.partner != partner:
+            return None
+        return payment if outgoing.standing_of(self._store, payment).may_have_left else None
+
+    # --- the leader's own work ----------------------------------------------------------------------------------------
+
+    async def cancel(self, payment: Outgoing, person: str, reason: str) -> None:
+        """Refund an unsent payment for staff. Raises a ServiceError."""
+        if self._awaits_statement(payment.partner):  # It may repeat a lost payment that was delivered.
+            raise InvalidRequestError("payment_id: cannot be cancelled until the restore's lost period is reconciled")
+        if not await self._refund(payment, person, reason):
+            raise InvalidRequestError("payment_id: cannot be cancelled, because the partner may have received it")
+
+    async def _cancel_for_payer(self, stored: StoredPayment) -> bool:
+        payment = outgoing.outgoing_of(self._view, stored)
+        return payment is not None and await self._refund(payment, "payer", "not sent: stopped by its payer")
+
+    async def _refund(self, payment: Outgoing, author: str, reason: str) -> bool:
+        """Refund a payment, or return False if a connector's claim comes first in the log. Raises a ServiceError."""
+
+        def end(transaction: Transaction, payment: Outgoing) -> None:
+            standing = self._read(transaction, payment)
+            if standing.may_be_sent and not settling.stop_repeat(self._view, transaction, standing):
+                transaction.put(
+                    PROGRESS, payment.key, replace(standing.progress, state=OutgoingState.FAILED, detail=reason)
+                )
+
+        await self.catch_up()
+        await self._write(author, [payment], end)
+        after = outgoing.standing_of(self._store, payment)
+        if after.needs_booking:  # In its own task, so that the audit log does not name this person for other payments.
+            await asyncio.shield(self._book())
+        return after.progress.state is OutgoingState.FAILED
+
+    async def _review_overdue(self) -> None:
+        now_ns = self._view.time_ns()
+        if now_ns < self._overdue_check_ns:
+            return
+
+        @cache  # After a partner's outage, many thousands of payments can be pending.
+        def sent_by_ns(currency: str, partner: str) -> int:
+            return now_ns - self.routes.partner(currency, partner, now_ns).review_after_s * 10**9
+
+        awaits_statement = cache(self._awaits_statement)
+
+        def is_overdue(standing: Standing) -> bool:
+            payment, progress = standing.payment, standing.progress
+            if progress.state is OutgoingState.NEEDS_REVIEW or progress.is_final:
+                return False
+            if not standing.may_have_left and awaits_statement(payment.partner):  # It may repeat a lost payment.
+                return False
+            return (progress.send_time_ns or standing.due_ns) <= sent_by_ns(payment.currency, payment.partner)
+
+        standings = (entry.standing for entry in self.schedule.entries.values())
+        overdue = [*islice((one.payment for one in standings if is_overdue(one)), BATCH_MAX)]
+        self._overdue_check_ns = now_ns + OVERDUE_CHECK_NS if len(overdue) < BATCH_MAX else 0
+
+        def flag(transaction: Transaction, payment: Outgoing) -> None:
+            if is_overdue(standing := self._read(transaction, payment)):
+                flagged = replace(standing.progress, state=OutgoingState.NEEDS_REVIEW)
+                if standing.may_be_sent:  # No partner has seen it, so staff would have nothing to find out.
+                    if settling.stop_repeat(self._view, transaction, standing):
+                        return
+                    flagged = replace(flagged, state=OutgoingState.FAILED, detail=_NOT_SENT)
+                transaction.put(PROGRESS, payment.key, flagged)
+
+        await self._write(_NODE, overdue, flag)
+
+    async def _book(self) -> None:
+        """End the reservations of payments in a final state, and refund those that a partner has reversed."""
+        now_ns = self._view.time_ns()
+        due = [*islice((one for one in self.schedule.to_book.values() if one.book_time_ns <= now_ns), BATCH_MAX)]
+        if not due:
+            return
+        standings = [outgoing.standing_of(self._store, entry.standing.payment) for entry in due]
+        refunds = {one.payment for one in standings if one.needs_booking and not one.is_reserved}
+        finals = {
+            one.payment: one.progress for one in standings if one.progress.tokens or outgoing.needs_index(one.progress)
+        }
+        packed = {
+            one.payment: self._job.attempt(
+                f"payment {one.payment.payment_id:032x}", booking.pack_booking, self._view, one
+            )
+            for one in standings
+            if one.needs_booking
+        }
+        transfers = b"".join(filter(None, packed.values()))
+        for entry in due:  # Concurrent calls skip these.
+            entry.book_time_ns = now_ns + BOOKING_PAUSE_NS
+        refused = {payment for payment, legs in packed.items() if legs is None}
+
+        def keep(transaction: Transaction, payment: Outgoing) -> None:
+            booking.keep_tokens(transaction, payment, finals[payment].tokens, finals[payment].units)
+            outgoing.keep_reference(transaction, payment, finals[payment])
+
+        def close(transaction: Transaction, payment: Outgoing) -> None:
+            if payment in refunds and payment not in refused:
+                follow_up = transaction.read_or_empty(FOLLOW_UP, payment.key)
+                if booking.find_refund(self._view, payment)[1] is None:
+                    refused.add(payment)
+                elif follow_up.is_open:
+                    transaction.put(FOLLOW_UP, payment.key, replace(follow_up, is_open=False, is_refunded=True))
+
+        try:
+            # Tokens and references come first, because a new leader finds only unbooked payments.
+            await self._write(_NODE, [*finals], keep)
+            if transfers:
+                await self._admission.submit(transfers=transfers)
+            await self._write(_NODE, [one.payment for one in standings], close)
+        finally:
+            for entry in due:
+                if entry.standing.payment not in refused:
+                    entry.book_time_ns = 0

@@ -1,0 +1,1 @@
+"""The stored records of outgoing payments, their destinations, and incoming payments."""

@@ -1,0 +1,176 @@
+"""The leader's in-memory schedule of pending outgoing payments, and the claims that describe them to a connector.
+
+The schedule says which payments to send, to query and to book, and when.
+
+Each partner has its own queues, so a partner that hangs delays no other. The index decides only when work is offered.
+The records decide what may happen, so losing the index at a leader change is harmless.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter, OrderedDict, defaultdict
+from dataclasses import dataclass
+
+from kibubu.rails.v1 import rails_pb2 as pb
+
+from node.ledger.statuses import PaymentKind
+from node.payments.kinds import BUSINESS_KEYS
+from node.products.rails.records.destinations import Destination
+from node.products.rails.records.outgoing import Outgoing, OutgoingState, Standing
+from node.service.payments.view import LedgerView
+
+LEASE_NS = 60 * 10**9
+QUERY_PAUSE_NS_MIN, QUERY_PAUSE_NS_MAX = 2 * 10**9, 600 * 10**9
+
+
+@dataclass(slots=True)
+class Entry:
+    standing: Standing
+    query_time_ns: int = 0  # when the next query is due, or the lease ends; 0 if no query is planned
+    query_pause_ns: int = QUERY_PAUSE_NS_MIN
+    is_leased: bool = False
+    is_in_backlog: bool = False
+    is_query_requested: bool = False  # keeps a payment that has ended in the index until a connector has asked
+    query_until_ns: int = 0  # A requested query without an answer is repeated at least until then.
+    book_time_ns: int = 0  # the earliest time for the next attempt to book
+
+    @property
+    def needs_query(self) -> bool:
+        return self.is_query_requested or (self.standing.may_have_left and not self.standing.progress.is_final)
+
+
+class OutgoingSchedule:
+    def __init__(self) -> None:
+        self.backlogs = Counter[int]()  # the number of reserved payments that are due, by partner account
+        self.entries: dict[int, Entry] = {}  # by payment ID, like the following tables
+        self.in_review: dict[int, Entry] = {}
+        self.to_book: dict[int, Entry] = {}
+        self._sends: defaultdict[str, OrderedDict[int, Entry]] = defaultdict(OrderedDict)
+        self._queries: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)  # heaps of time and payment ID
+        self._waits: list[tuple[int, int]] = []  # a heap of the same
+        self._by_reference: dict[tuple[str, str], Entry] = {}
+
+    def update(self, standing: Standing, now_ns: int) -> None:
+        """File a payment under its current state, or remove it if nothing is left to do."""
+        payment, progress = standing.payment, standing.progress
+        number = payment.payment_id
+        entry = self.entries.get(number) or Entry(standing)
+        if is_waiting := standing.is_waiting(now_ns):
+            heapq.heappush(self._waits, (standing.due_ns, number))
+        is_in_backlog = standing.is_reserved and not is_waiting
+        if entry.is_in_backlog != is_in_backlog:
+            self.backlogs[payment.partner_account] += 1 if is_in_backlog else -1
+        entry.standing, entry.is_in_backlog = standing, is_in_backlog
+        is_kept = standing.is_pending or entry.is_query_requested
+        for table, belongs in (
+            (self.entries, is_kept),
+            (self.in_review, standing.needs_review),
+            (self.to_book, standing.needs_booking),
+            (self._sends[payment.partner], standing.may_be_sent and not is_waiting),
+        ):
+            if belongs:
+                table[number] = entry
+            else:
+                table.pop(number, None)
+        if is_kept and progress.provider_reference:
+            self._by_reference[payment.partner, progress.provider_reference] = entry
+        else:
+            self._by_reference.pop((payment.partner, progress.provider_reference), None)
+        if entry.needs_query and not entry.query_time_ns:  # An unanswered send keeps its lease across a leader change.
+            lease_end_ns = 0 if progress.state is OutgoingState.ACCEPTED else progress.send_time_ns + LEASE_NS
+            self._plan_query(entry, max(now_ns, lease_end_ns), is_leased=now_ns < lease_end_ns)
+
+    def end_waits(self, now_ns: int) -> None:
+        while self._waits and self._waits[0][0] <= now_ns:
+            entry = self.entries.get(heapq.heappop(self._waits)[1])
+            if entry is not None and not entry.is_in_backlog:
+                self.update(entry.standing, now_ns)
+
+    def take_sends(self, partner: str, count: int) -> list[Outgoing]:
+        """Remove the oldest unsent payments from the queue. `update` returns those that stay unsent."""
+        queue = self._sends.get(partner, OrderedDict())
+        return [queue.popitem(last=False)[1].standing.payment for _ in range(min(count, len(queue)))]
+
+    def lease_queries(self, partner: str, count: int, now_ns: int) -> list[Standing]:
+        heap, leased = self._queries.get(partner, []), list[Standing]()
+        while heap and heap[0][0] <= now_ns and len(leased) < count:
+            time_ns, number = heapq.heappop(heap)
+            entry = self.entries.get(number)
+            if entry is not None and entry.query_time_ns == time_ns:  # Otherwise the item is outdated.
+                entry.query_time_ns = 0
+                if entry.needs_query:
+                    self._plan_query(entry, now_ns + LEASE_NS, is_leased=True)
+                    leased.append(entry.standing)
+        return leased
+
+    def end_lease(self, payment_id: int, now_ns: int, *, is_answered: bool) -> None:
+        """Plan the next query after a report, with exponential backoff.
+
+        A requested query without an answer is repeated until the pause reaches its maximum. Otherwise one failed call
+        would hide the reversal of a payment that has ended.
+        """
+        if (entry := self.entries.get(payment_id)) is None:
+            return
+        has_new_callback = not entry.query_pause_ns  # It arrived during the lease.
+        may_repeat = entry.query_pause_ns < QUERY_PAUSE_NS_MAX or now_ns < entry.query_until_ns
+        entry.is_query_requested &= has_new_callback or (not is_answered and may_repeat)
+        self._plan_query(entry, now_ns + entry.query_pause_ns, is_leased=False)
+        entry.query_pause_ns = min(max(2 * entry.query_pause_ns, QUERY_PAUSE_NS_MIN), QUERY_PAUSE_NS_MAX)
+
+    def request_query(self, standing: Standing, now_ns: int, until_ns: int = 0) -> None:
+        """Make a payment due now, or at the end of its current lease."""
+        entry = self.entries.setdefault(standing.payment.payment_id, Entry(standing))
+        entry.is_query_requested, entry.query_until_ns = True, max(entry.query_until_ns, until_ns)
+        if entry.is_leased:
+            entry.query_pause_ns = 0
+        elif not 0 < entry.query_time_ns <= now_ns:
+            self._plan_query(entry, now_ns, is_leased=False)
+
+    def standing(self, payment: Outgoing) -> Standing | None:
+        """Return a pending payment's state as it was last read."""
+        entry = self.entries.get(payment.payment_id)
+        return entry.standing if entry is not None else None
+
+    def with_reference(self, partner: str, provider_reference: str) -> Outgoing | None:
+        entry = self._by_reference.get((partner, provider_reference))
+        return entry.standing.payment if entry is not None else None
+
+    def _plan_query(self, entry: Entry, time_ns: int, *, is_leased: bool) -> None:
+        payment = entry.standing.payment
+        entry.query_time_ns, entry.is_leased = time_ns, is_leased
+        heapq.heappush(self._queries[payment.partner], (time_ns, payment.payment_id))
+
+
+def claim_of(view: LedgerView, standing: Standing, action: pb.Action.ValueType) -> pb.Claim:
+    payment, progress = standing.payment, standing.progress
+    claim = pb.Claim(
+        payment_id=payment.payment_id.to_bytes(16, "big"),
+        partner=payment.partner,
+        action=action,
+        lease_ms=LEASE_NS // 10**6,
+        amount_minor=payment.amount_minor,
+        currency=payment.currency,
+        provider_reference=progress.provider_reference,
+        send_time_ns=progress.send_time_ns,
+        memo=progress.memo,
+        payer_account=payment.payer_account,
+        create_time_ns=standing.due_ns,  # Some partners refuse a request whose ID has an earlier day.
+    )
+    if payment.destination is None:
+        claim.airtime.msisdn = payment.recipient
+    else:
+        claim.receipt = payment.receipt
+        add_parties(claim, view, payment.kind, payment.payer_account, payment.destination)
+    return claim
+
+
+def add_parties(claim: pb.Claim, view: LedgerView, kind: int, payer_account: int, destination: Destination) -> None:
+    fields = {int(PaymentKind.PAY_UTILITY): claim.bill, int(PaymentKind.SEND_TO_WALLET): claim.wallet}
+    fields.get(kind, claim.bank).CopyFrom(pb.Destination(
+        code=destination.code, account=destination.account, name=destination.name, note=destination.note,
+        receive_minor=destination.receive_minor, receive_currency=destination.receive_currency,
+    ))  # fmt: skip
+    business = view.parties.handle_of(payer_account, *BUSINESS_KEYS)
+    claim.sender.name, claim.sender.is_business = view.parties.name_of(payer_account), bool(business)
+    claim.sender.number = business or view.parties.handle_of(payer_account, "msisdn")

@@ -1,1 +1,0 @@
-"""Payout batches that a business submits with its API key."""

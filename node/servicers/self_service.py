@@ -1,0 +1,272 @@
+"""Implements the PaymentsService calls that move no money.
+
+They cover profiles, recent payees, disputes and repeat rules, and the calls of customer protection, which need a PIN.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from kibubu.payments.v1 import payments_pb2 as p
+from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
+
+from node.ledger import layout
+from node.ledger.columns import AccountKind, Column
+from node.ledger.statuses import CommandStatus, PaymentStatus
+from node.payments.kinds import AGENTS, BUSINESS_KEYS, PIN_ALONE
+from node.payments.plan import content_hash, derived_id
+from node.payments.receipts import parse_receipt
+from node.products.customers.records import CustomerStates, profile_of
+from node.products.reversals import records
+from node.products.reversals.rules import PaymentReturns
+from node.service import sources
+from node.service.accounts.identity import read_id_number
+from node.service.accounts.status import is_locked
+from node.service.limits import (
+    HABITS_IN_CALL_MAX,
+    ID_CHARACTERS_MAX,
+    ID_CHARACTERS_MIN,
+    PAYMENTS_IN_CALL_MAX,
+    REPEAT_WINDOW_S_MAX,
+)
+from node.service.payments import own_limits, protection, recent_payees
+from node.service.payments.order import OK, Order, Signing
+from node.service.payments.pin_orders import pin_of_retry
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.quotes import identify_number
+from node.service.payments.recent_payees import CpuBudget, HistoryCache, RecentPayees
+from node.service.payments.repeats import REPEAT_RULE
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView, moment_ns
+from node.service.records.transaction import Transaction
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import person_of, role_of
+from node.service.rpc.codec import check_count, id_from_bytes
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError
+from node.service.rpc.guard import Guard
+from node.service.rpc.raft_waits import ReadBarrier
+from node.service.settings.key_ring import keyed_hash
+from node.storage.books.ledger_store import StoredPayment
+
+_BUSY = p.Habits(is_busy=True)
+_APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
+
+
+class HabitsServicer:
+    def __init__(
+        self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
+    ) -> None:
+        self._states = CustomerStates(view)
+        self._view = view
+        self._pipeline = pipeline
+        self._barrier = barrier
+        self._guard = guard
+        self._admission = admission
+        self._budget = CpuBudget(lambda: pipeline.queue_length)
+        self._trails = HistoryCache()
+        self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
+
+    async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:
+        # Every session calls this, so it skips the read barrier. It still needs the leader, because a lagging follower
+        # could report that a customer has no account.
+        async with self._guard.call("GetProfiles", context, leader_only=True):
+            check_count("phones", len(request.phones), PAYMENTS_IN_CALL_MAX)
+            as_of_ns = moment_ns(self._view)
+            phones = [self._states.phone(one.currency, one.msisdn) for one in request.phones]
+            profiles = [profile_of(self._states, one, as_of_ns) for one in phones]
+            return p.GetProfilesResponse(profiles=profiles)
+
+    async def IdentifyNumbers(self, request: p.IdentifyNumbersRequest, context: Any) -> p.IdentifyNumbersResponse:
+        # The quote that follows has the read barrier.
+        async with self._guard.call("IdentifyNumbers", context, leader_only=True):
+            check_count("numbers", len(request.numbers), PAYMENTS_IN_CALL_MAX)
+            return p.IdentifyNumbersResponse(identities=[identify_number(self._view, one) for one in request.numbers])
+
+    async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:
+        async with self._guard.call("GetHabits", context, leader_only=True):
+            check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
+            if self._budget.is_spent():
+                return p.GetHabitsResponse(habits=[_BUSY] * len(request.queries))
+            # A list of the current state guarantees nothing, so it needs no read barrier.
+            if any(query.as_of_ns for query in request.queries):
+                await self._barrier()
+            habits = await asyncio.to_thread(lambda: [self._habits(query) for query in request.queries])
+            return p.GetHabitsResponse(habits=habits)
+
+    def _habits(self, query: p.HabitsQuery) -> p.Habits:
+        if self._budget.is_spent():
+            return _BUSY
+        view, began_s = self._view, sources.thread_time()
+        account = view.parties.customer(query.currency, query.msisdn)
+        habits = RecentPayees(view, account, query.as_of_ns, self._trails).habits(query.only)
+        self._budget.spend(sources.thread_time() - began_s)
+        return habits
+
+    async def ForgetBiller(self, request: p.ForgetBillerRequest, context: Any) -> p.OwnAccountResponse:
+        async with self._guard.call("ForgetBiller", context, leader_only=True):
+            await self._barrier()
+            view = self._view
+            account = view.parties.customer(request.currency, request.msisdn)
+            if not account:
+                return _response(PaymentStatus.PAYER_NOT_FOUND)
+            biller = view.parties.account(view.tariffs.ledger_of(request.currency), "paybill", request.paybill)
+            command = recent_payees.forget_biller_command(view, account, biller, request.reference)
+            return _response(OK, await self._write(command) if command is not None else 0)
+
+    async def DisputeReversal(self, request: p.DisputeReversalRequest, context: Any) -> p.DisputeReversalResponse:
+        async with self._guard.call("DisputeReversal", context, leader_only=True):
+            if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
+                raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
+            await self._barrier()
+            reversal = await self._own_reversal(request)
+            if reversal is None:
+                return _disputed(PaymentStatus.ORIGINAL_NOT_FOUND)
+            if self._view.past.end(reversal) != layout.ACTIVE:
+                return _disputed(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
+            if not records.dispute_time_ns(self._view.store, reversal):
+                await self._write(records.dispute_command(reversal, self._view.pin_key))
+            return _disputed(OK, self._returns.described(reversal, int(reversal.record["amount_minor"])))
+
+    async def _own_reversal(self, request: p.DisputeReversalRequest) -> StoredPayment | None:
+        """Return the reversal that the request names, or None unless it reserved this phone's money."""
+        currency, msisdn = request.currency, request.msisdn
+        if request.number:
+            payment_id = await asyncio.to_thread(self._returns.numbered, currency, msisdn, request.number)
+        else:
+            payment_id = request.payment_id or await self._id_of_receipt(request.receipt)
+        stored = self._view.past.named(payment_id)
+        if stored is None or int(stored.record["status"]) != PaymentStatus.REVERSAL_IS_RESERVED:
+            return None
+        return stored if int(stored.record["payer_account"]) == self._view.parties.customer(currency, msisdn) else None
+
+    async def _id_of_receipt(self, receipt: str) -> bytes:
+        receipt = receipt.strip().upper()
+        place = parse_receipt(receipt)
+        if place is None:
+            return b""
+        return (await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)).payment.payment_id
+
+    async def _write(self, command: raft_pb2.Command) -> int:
+        (outcome,) = (await self._admission.submit(commands=[command])).commands
+        if outcome.status not in _APPLIED:
+            raise NotAppliedError("a concurrent change prevented this one; nothing was applied, so try again")
+        return outcome.position
+
+    async def SetRepeatRule(self, request: p.SetRepeatRuleRequest, context: Any) -> p.OwnAccountResponse:
+        async with self._guard.call("SetRepeatRule", context, leader_only=True):
+            request_id = id_from_bytes(request.request_id, "request_id")
+            if not request_id:
+                raise InvalidRequestError("request_id: must not be zero")
+            if request.window_s > REPEAT_WINDOW_S_MAX:
+                raise InvalidRequestError(f"window_s: must be at most {REPEAT_WINDOW_S_MAX}, not {request.window_s}")
+            await self._barrier()
+            ledger, shown = self._view.tariffs.ledger_of(request.currency), context.auth_context()
+            account = self._business(ledger, request)
+            if not account:
+                return _response(PaymentStatus.PAYER_NOT_FOUND)
+            author = person_of(shown)
+            if request.pin or role_of(shown) != "operator":
+                author = "its owner"
+                content = content_hash(PIN_ALONE.kind, str(account), "", request.window_s, "", REPEAT_RULE.name)
+                order = Order(request_id, PIN_ALONE, ledger, content, account, account)
+                signed = await self._pipeline.decide(order, request.pin)
+                if signed.status:
+                    return _response(PaymentStatus(signed.status), pin_tries_left=signed.pin_tries_left)
+            command = REPEAT_RULE.put(account, request.window_s, request_id=request.request_id, author=author)
+            (outcome,) = (await self._admission.submit(commands=[command])).commands
+            if outcome.status not in _APPLIED:
+                return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+            return _response(OK, outcome.position)
+
+    def _business(self, ledger: int, request: p.SetRepeatRuleRequest) -> int:
+        keys = [key for key in BUSINESS_KEYS if request.handle_key in ("", key)]
+        accounts = {self._view.parties.account(ledger, key, request.business) for key in keys} - {0}
+        if not keys or len(accounts) > 1:
+            raise InvalidRequestError(f"handle_key: must say which of {', '.join(BUSINESS_KEYS)} is meant")
+        return max(accounts, default=0)
+
+
+def _response(status: PaymentStatus, position: int = 0, *, pin_tries_left: int = 0) -> p.OwnAccountResponse:
+    name = status.name.lower()
+    return p.OwnAccountResponse(status=status, status_name=name, position=position, pin_tries_left=pin_tries_left)
+
+
+def _disputed(status: PaymentStatus, reversal: p.Returnable | None = None) -> p.DisputeReversalResponse:
+    return p.DisputeReversalResponse(status=status, status_name=status.name.lower(), reversal=reversal)
+
+
+class ChecksServicer(HabitsServicer):
+    async def CheckIdentity(self, request: p.CheckIdentityRequest, context: Any) -> p.CheckIdentityResponse:
+        async with self._guard.call("CheckIdentity", context, leader_only=True):
+            id_from_bytes(request.request_id, "request_id")
+            if bool(request.agent) == bool(request.agent_msisdn):
+                raise InvalidRequestError("agent: give either agent or agent_msisdn, but not both")
+            if not (id_number := read_id_number(request.id_number)):
+                raise InvalidRequestError(
+                    f"id_number: must be {ID_CHARACTERS_MIN} to {ID_CHARACTERS_MAX} digits, or digits and letters"
+                )
+            await self._barrier()
+            status, tries_left = await self._check_identity(request, id_number)
+            return p.CheckIdentityResponse(status=status, status_name=status.name.lower(), pin_tries_left=tries_left)
+
+    async def _check_identity(self, request: p.CheckIdentityRequest, id_number: str) -> tuple[PaymentStatus, int]:
+        view, currency = self._view, request.currency
+        caller = p.Payment(payer=request.agent, payer_msisdn=request.agent_msisdn, currency=currency)
+        _, agent = view.parties.caller(view.tariffs.ledger_of(currency), ("agent",), caller, 0)
+        if view.parties.kind_of(agent) not in AGENTS:
+            return PaymentStatus.PAYER_IS_NO_AGENT, 0
+        account = view.parties.customer(currency, request.msisdn)
+        attempt = keyed_hash(view.pin_key, b"id check %d" % account, request.request_id, id_number.encode())
+        status, tries_left = await self._check_pin(agent, int.from_bytes(attempt), request.pin, Signing())
+        if not status:
+            transaction = Transaction(view.store, view.time_ns(), "payments")
+            status = protection.compare_id_number(transaction, account, agent, id_number, attempt.hex())
+            if not await transaction.commit(self._admission):
+                raise NotAppliedError("the customer's identity check changed meanwhile; try again")
+        return status, tries_left
+
+    async def ManageOwnLimit(self, request: p.ManageOwnLimitRequest, context: Any) -> p.ManageOwnLimitResponse:
+        async with self._guard.call("ManageOwnLimit", context, leader_only=True):
+            request_id, view = id_from_bytes(request.request_id, "request_id"), self._view
+            if request.limit_minor < 0:
+                raise InvalidRequestError("limit_minor: must not be negative")
+            await self._barrier()
+            account = view.parties.customer(request.currency, request.msisdn)
+            status, tries_left = await self._manage_limit(request, request_id, account)
+            return p.ManageOwnLimitResponse(
+                status=status, status_name=status.name.lower(), pin_tries_left=tries_left,
+                limit=None if status else own_limits.described(view.store, account, view.time_ns()),
+            )  # fmt: skip
+
+    async def _manage_limit(
+        self, request: p.ManageOwnLimitRequest, request_id: int, account: int
+    ) -> tuple[PaymentStatus, int]:
+        view, limit_minor = self._view, request.limit_minor
+        if not account:
+            return PaymentStatus.PAYER_NOT_FOUND, 0
+        raise_h = self._limit_raise_h(request.currency)
+        if not raise_h or view.parties.kind_of(account) != AccountKind.CUSTOMER:
+            return PaymentStatus.TARIFF_MISSING, 0
+        if not request.HasField("limit_minor"):
+            return await self._check_pin(account, request_id, request.pin, Signing())
+        # Without a refusal, these commands are logged if the PIN is accepted, under the account's lock and only once.
+        signing = Signing(
+            with_refusal=lambda: own_limits.changing(view.store, account, limit_minor, view.time_ns(), raise_h)
+        )
+        return await self._check_pin(account, derived_id(request_id, f"own limit {limit_minor}"), request.pin, signing)
+
+    def _limit_raise_h(self, currency: str) -> int:
+        """Return the wait for a higher limit, or 0 if own limits are not offered."""
+        settings = self._view.protection(self._view.tariffs.ledger_of(currency), self._view.time_ns())
+        return settings.own_limit_raise_h if settings is not None else 0
+
+    async def _check_pin(self, account: int, request_id: int, pin: str, signing: Signing) -> tuple[PaymentStatus, int]:
+        """Return the status and the tries left. The same ID with the same PIN is one attempt."""
+        store = self._view.store
+        order = Order(request_id, PIN_ALONE, store.columns.item(account, Column.LEDGER), 0, account, account)
+        outcome = await self._pipeline.decide(replace(pin_of_retry(self._view, order, pin), signing=signing), pin)
+        if not outcome.status and is_locked(store, account):  # A retry must not confirm a guess that was not counted.
+            return PaymentStatus.PIN_LOCKED, 0
+        return PaymentStatus(outcome.status), outcome.pin_tries_left

@@ -1,1 +1,0 @@
-"""This package moves old entries from the ledger store into the archive, and scrubs the archive's files."""

@@ -1,0 +1,182 @@
+"""This module stores what a screen showed until it is answered, and each phone's last session for its next dial.
+
+A screen can show a rate, a fee and payee, the keys of a list, or a field to correct. These are stored in the session
+store under that screen's position, so a repeated request shows the same screen.
+
+A PIN pays at the rate that the last screen showed, or not at all. If the store has lost the rate, the customer sees a
+new one.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+from dataclasses import dataclass
+
+from kibubu_client.taxes import Taxes
+from ussd_edge.limits import DAY_S, RESUME_S_MAX, SESSION_S_MAX, SHOWN_SCREEN_S_MAX
+from ussd_edge.menu.answers import NOT_APPLIED, PROCESSING, SESSION_LOST, UNKNOWN, Answer, Offer
+from ussd_edge.menu.asks import AskDigest, AskInputResult, AskOffer, AskOfMemory
+from ussd_edge.menu.marks import InputResult, stoppable_s
+from ussd_edge.menu.paging import Screen
+from ussd_edge.sessions import EVER_MS, DroppedSession, Origin, StoredSession
+from ussd_edge.step_ids import what_of
+from ussd_edge.store import Context, Records, StoreDownError
+
+
+@dataclass(frozen=True, slots=True)
+class ShownQuote:
+    """The signed quote of a remittance or an outgoing payment, as a screen showed it.
+
+    `what` identifies its order.
+    """
+
+    what: str
+    quote: str  # the node's opaque quote, in base64
+    name: str
+    fee_minor: int
+    gets_minor: int
+    currency: str
+    rate: str
+    until_ns: int
+    hides_name: bool = False
+    number: str = ""  # the recipient of an outgoing payment
+    institution_name: str = ""
+    taxes: Taxes = ()
+
+    @property
+    def sealed_quote(self) -> bytes:
+        return base64.b64decode(self.quote)
+
+
+class ShownScreens:
+    """Stores and loads what the screens of one session showed."""
+
+    __slots__ = ("_begun_ms", "_context", "_number", "_records")
+
+    def __init__(self, records: Records, origin: Origin, msisdn: str) -> None:
+        self._records, self._begun_ms = records, origin.begun_ms
+        self._number = ("promise", origin.gateway, origin.session_id, msisdn)
+        self._context: tuple[str, ...] = self._number
+        if origin.follows_ms:  # what an earlier session with this ID was shown does not bind this one
+            self._context = (*self._number, f"after {origin.follows_ms}")
+
+    async def is_number_reused(self) -> bool:
+        """Return whether an earlier session of this phone made this check under the same session ID, within a day."""
+        if self._begun_ms != EVER_MS:
+            records, context = self._records, (*self._number, "first")
+            with contextlib.suppress(StoreDownError):
+                if not await records.add(context, str(self._begun_ms or records.clock_ms()), DAY_S):
+                    return int(await records.get(context, str, DAY_S) or self._begun_ms) < self._begun_ms
+        return False
+
+    async def offer(self, ask: AskOffer) -> Answer:
+        """Store or load a screen's offer. If the store is down, the answer has no offer."""
+        context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else what_of(ask.about))
+        try:
+            if ask.keep is not None and await self._records.add(context, ask.keep, SHOWN_SCREEN_S_MAX):
+                return Answer("ok", offer=ask.keep)
+            return Answer("ok", offer=await self._records.get(context, Offer, SHOWN_SCREEN_S_MAX))
+        except StoreDownError:
+            return Answer("ok")
+
+    async def answer(self, ask: AskOfMemory) -> Answer:
+        if isinstance(ask, AskOffer):
+            return await self.offer(ask)
+        if isinstance(ask, AskDigest):
+            return Answer("ok", digest=self._records.sealer.digest(*self._context, ask.pin))
+        with contextlib.suppress(StoreDownError):
+            return Answer("ok", turn=await self._turn(ask))
+        return Answer("ok")
+
+    async def quote(self, screen: int, what: str) -> ShownQuote | None:
+        """Return the quote that this screen showed for the order, or None if it showed none or the store is down."""
+        with contextlib.suppress(StoreDownError):
+            for context in self._places(screen, what):
+                shown_quote = await self._records.get(context, ShownQuote, SHOWN_SCREEN_S_MAX)
+                if shown_quote is not None and shown_quote.what == what:
+                    return shown_quote
+        return None
+
+    async def keep(self, screen: int, shown_quote: ShownQuote) -> ShownQuote:
+        """Store the quote, and return the one to show, which a concurrent call may have stored first.
+
+        Raises StoreDownError, because a quote that is not stored must not be shown.
+        """
+        for context in self._places(screen, shown_quote.what):
+            if await self._records.add(context, shown_quote, SHOWN_SCREEN_S_MAX):
+                return shown_quote
+            if (first := await self.quote(screen, shown_quote.what)) is not None:
+                return first
+        raise StoreDownError("the stored quote cannot be read")
+
+    def _places(self, screen: int, what: str) -> tuple[Context, Context]:
+        """Return the two store keys of a quote.
+
+        Edges of earlier releases use only the first. The second is used if a session ID recurs with another order.
+        """
+        return (*self._context, str(screen)), (*self._context, str(screen), "rate", what)
+
+    async def _turn(self, ask: AskInputResult) -> InputResult | None:
+        # The input may be a PIN, so the store key must not reveal it to somebody without the edge's key.
+        context = (*self._context, "turn", self._records.sealer.digest(*self._context, str(ask.step), *ask.typed))
+        if ask.keep is None:
+            return await self._records.get(context, InputResult, SHOWN_SCREEN_S_MAX)
+        await self._records.put(context, ask.keep, SESSION_S_MAX)
+        return ask.keep
+
+
+# This part stores each phone's last session for its next dial.
+#
+# An edge cannot know whether a screen arrived, so every session counts as dropped. An unfinished session is stored to
+# be resumed, and one that ended with a payment is stored to repeat its result.
+
+# After these outcomes the stored session stays, so that the next dial can report the real result. That includes a
+# customer who reads "we still do not know" and leaves by Exit.
+_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
+
+
+class DroppedSessions:
+    """Stores and finds dropped sessions. If the store is down, a phone starts a new session."""
+
+    def __init__(self, records: Records) -> None:
+        self._records, self._clock_ms = records, records.clock_ms
+
+    async def remember(self, msisdn: str, origin: Origin, screen: Screen) -> None:
+        try:
+            if (kept := self._kept(origin, screen)) is not None:
+                await self._records.put(("dropped", msisdn), kept, RESUME_S_MAX)
+            elif screen.outcome not in _OPEN_ENDS:
+                await self._records.drop(("dropped", msisdn))
+        except StoreDownError:
+            pass
+
+    async def before(self, msisdn: str, origin: Origin) -> DroppedSession | None:
+        """Return the phone's session before the one with this origin, or None."""
+        try:
+            kept = await self._records.get(("dropped", msisdn), StoredSession, RESUME_S_MAX)
+        except StoreDownError:
+            return None
+        if kept is None or (kept.origin.has_id_of(origin) and not origin.follows_ms):
+            return None
+        return DroppedSession(
+            kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.recap), kept.recap, kept.at_ms
+        )
+
+    async def has_other_layout(self, msisdn: str) -> bool:
+        """Return whether an edge with another menu layout or session key showed the phone's last screen."""
+        try:
+            return await self._records.is_foreign(("dropped", msisdn))
+        except StoreDownError:
+            return False
+
+    def _kept(self, origin: Origin, screen: Screen) -> StoredSession | None:
+        if screen.outcome == PROCESSING and screen.ends:  # the next dial asks the ledger whether it was delivered
+            return StoredSession(origin, screen.path[:-1], self._clock_ms(), tried=True)
+        if screen.recap:  # an edge of an earlier release ignores `recap` and uses the path
+            return StoredSession(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), recap=screen.recap)
+        if screen.depth:
+            return StoredSession(origin, screen.path, self._clock_ms())
+        if screen.outcome == UNKNOWN and not stoppable_s(screen.path[:-1]):
+            return StoredSession(origin, screen.path[:-1], self._clock_ms(), tried=True)
+        return None
