@@ -32,7 +32,7 @@ from node.service.rpc.audit import INDEX_KEY, INDEX_KIND
 from node.service.rpc.auth import is_same_person
 from node.service.rpc.codec import page_size, reply_status, status_name
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.report_threads import IsOver, ReportThreads
 from node.service.settings import documents
@@ -177,24 +177,21 @@ def _money(record: Records, debit: str, credit: str) -> pb.Change:
 _TOKEN = re.compile(r"([1-9][0-9]{0,17})?", re.ASCII)
 
 
-class AuditServicer(audit_pb2_grpc.AuditServiceServicer):
+class AuditServicer(Servicer, audit_pb2_grpc.AuditServiceServicer):
     def __init__(self, store: LedgerStore, barrier: ReadBarrier, guard: Guard, reports: ReportThreads) -> None:
         self._store, self._barrier, self._guard, self._reports = store, barrier, guard, reports
 
     async def ListAuditRecords(self, request: pb.ListAuditRecordsRequest, context: Any) -> pb.ListAuditRecordsResponse:
-        async with self._guard.call("ListAuditRecords", context):
-            size = page_size(request.page_size, AUDIT_PAGE_DEFAULT, AUDIT_PAGE_MAX)
-            if not _TOKEN.fullmatch(request.page_token):
-                raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
-            if request.from_time_ns < 0:
-                raise InvalidRequestError("from_time_ns: must not be negative")
-            if request.to_time_ns and request.to_time_ns < request.from_time_ns:
-                raise InvalidRequestError("to_time_ns: must not be before from_time_ns")
-            await self._barrier()
-            before = int(request.page_token or 0)
-            return await self._reports.run(
-                partial(audit_page, self._store, request, before, size), goes_on=bool(before)
-            )
+        size = page_size(request.page_size, AUDIT_PAGE_DEFAULT, AUDIT_PAGE_MAX)
+        if not _TOKEN.fullmatch(request.page_token):
+            raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
+        if request.from_time_ns < 0:
+            raise InvalidRequestError("from_time_ns: must not be negative")
+        if request.to_time_ns and request.to_time_ns < request.from_time_ns:
+            raise InvalidRequestError("to_time_ns: must not be before from_time_ns")
+        await self._barrier()
+        before = int(request.page_token or 0)
+        return await self._reports.run(partial(audit_page, self._store, request, before, size), goes_on=bool(before))
 
 
 ANCHOR = RecordType("console_audit_anchor", TEXT_KEY, BYTES)  # the entry's number, big-endian, and then its hash

@@ -20,7 +20,7 @@ from node.service import sources
 from node.service.config import NodeConfig
 from node.service.limits import EXPORT_PAGE_BYTES_MAX
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.metrics import RateMeter
 from node.service.rpc.raft_waits import transfer_leadership
 from node.service.rpc.report_threads import IsOver, OneAtATime, ReportThreads
@@ -37,7 +37,7 @@ _POLL_S = 0.01
 _TICKET_BYTES = 16
 
 
-class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
+class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
     def __init__(
         self,
         config: NodeConfig,
@@ -75,80 +75,76 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._proof.close()
         self._archiver.close()
 
+    @leader_only
     async def ListJobs(self, request: admin_pb2.ListJobsRequest, context: Any) -> admin_pb2.ListJobsResponse:
-        async with self._guard.call("ListJobs", context, leader_only=True):
-            return admin_pb2.ListJobsResponse(jobs=self._jobs.described())
+        return admin_pb2.ListJobsResponse(jobs=self._jobs.described())
 
     async def GetStatus(self, request: admin_pb2.GetStatusRequest, context: Any) -> admin_pb2.GetStatusResponse:
-        async with self._guard.call("GetStatus", context):
-            status = self._consensus.status()
-            # Read the position once, so that the reported hash belongs to it.
-            position = self._store.applied_position
-            return admin_pb2.GetStatusResponse(
-                node_id=self._config.node_id,
-                cluster_id=self._config.cluster_id,
-                settings=self._settings,
-                role=status.role if status.role != "leader" or status.ready else "candidate",
-                term=status.term,
-                leader_id=status.leader_id,
-                leader_address=self._config.api_address_of(status.leader_id),
-                last_index=status.last_index,
-                commit_position=status.commit_position,
-                applied_position=position,
-                durable_position=status.durable_position,
-                chain_hash=self._store.chain_hash_at(position) or b"",
-                transfers_total=self._store.transfers_total,
-                accounts_total=self._store.accounts_total,
-                transfers_per_second=self._rate.per_second(),
-                queue_length=self._queue_length(),
-                peers_connected=status.peers_connected,
-                uptime_ms=int((sources.monotonic() - self._started_at) * 1_000),
-                voter=status.voter,
-                storage=status.room,
-                log_first_index=status.log_first_index,
-                log_bytes=status.log_bytes,
-                snapshot_bytes_received=status.snapshot_progress[0],
-                snapshot_bytes_total=status.snapshot_progress[1],
-                scrub_passes=self._scrubber.passes if self._scrubber is not None else 0,
-                payments=self._payments(),
-                storage_free_bytes=self._free_bytes(),
-            )
+        status = self._consensus.status()
+        # Read the position once, so that the reported hash belongs to it.
+        position = self._store.applied_position
+        return admin_pb2.GetStatusResponse(
+            node_id=self._config.node_id,
+            cluster_id=self._config.cluster_id,
+            settings=self._settings,
+            role=status.role if status.role != "leader" or status.ready else "candidate",
+            term=status.term,
+            leader_id=status.leader_id,
+            leader_address=self._config.api_address_of(status.leader_id),
+            last_index=status.last_index,
+            commit_position=status.commit_position,
+            applied_position=position,
+            durable_position=status.durable_position,
+            chain_hash=self._store.chain_hash_at(position) or b"",
+            transfers_total=self._store.transfers_total,
+            accounts_total=self._store.accounts_total,
+            transfers_per_second=self._rate.per_second(),
+            queue_length=self._queue_length(),
+            peers_connected=status.peers_connected,
+            uptime_ms=int((sources.monotonic() - self._started_at) * 1_000),
+            voter=status.voter,
+            storage=status.room,
+            log_first_index=status.log_first_index,
+            log_bytes=status.log_bytes,
+            snapshot_bytes_received=status.snapshot_progress[0],
+            snapshot_bytes_total=status.snapshot_progress[1],
+            scrub_passes=self._scrubber.passes if self._scrubber is not None else 0,
+            payments=self._payments(),
+            storage_free_bytes=self._free_bytes(),
+        )
 
     async def Begin(self, request: admin_pb2.BeginRequest, context: Any) -> admin_pb2.BeginResponse:
-        async with self._guard.call("Begin", context):
-            if not request.ticket:
-                return admin_pb2.BeginResponse(ticket=self._beginning.ticket(request.node_ids))
-            await self._beginning.take_vote(request.ticket)
-            return admin_pb2.BeginResponse()
+        if not request.ticket:
+            return admin_pb2.BeginResponse(ticket=self._beginning.ticket(request.node_ids))
+        await self._beginning.take_vote(request.ticket)
+        return admin_pb2.BeginResponse()
 
     async def GetStateHash(
         self, request: admin_pb2.GetStateHashRequest, context: Any
     ) -> admin_pb2.GetStateHashResponse:
-        async with self._guard.call("GetStateHash", context):
-            position = request.position or self._store.applied_position
-            found = self._store.chain_hash_at(position)
-            hashed_at, state_hash = await self._reports.run(lambda _: self._store.state_hash_at(position))
-            return admin_pb2.GetStateHashResponse(
-                position=position,
-                chain_hash=found or b"",
-                found=found is not None,
-                state_hash=state_hash,
-                state_hash_position=hashed_at,
-            )
+        position = request.position or self._store.applied_position
+        found = self._store.chain_hash_at(position)
+        hashed_at, state_hash = await self._reports.run(lambda _: self._store.state_hash_at(position))
+        return admin_pb2.GetStateHashResponse(
+            position=position,
+            chain_hash=found or b"",
+            found=found is not None,
+            state_hash=state_hash,
+            state_hash_position=hashed_at,
+        )
 
     async def Verify(self, request: admin_pb2.VerifyRequest, context: Any) -> admin_pb2.VerifyResponse:
-        async with self._guard.call("Verify", context):
-            report = await self._proof.answer()
-            return admin_pb2.VerifyResponse(
-                ok=report.ok,
-                position=report.position,
-                batches=report.batches,
-                transfers=report.transfers,
-                accounts=report.accounts,
-                problems=report.problems,
-                chain_hash=report.chain_hash,
-                state_hash=report.state_hash,
-            )
+        report = await self._proof.answer()
+        return admin_pb2.VerifyResponse(
+            ok=report.ok,
+            position=report.position,
+            batches=report.batches,
+            transfers=report.transfers,
+            accounts=report.accounts,
+            problems=report.problems,
+            chain_hash=report.chain_hash,
+            state_hash=report.state_hash,
+        )
 
     def _verify(self, is_unwanted: Callable[[], bool]) -> VerifyReport:
         """Verify the ledger against its history up to the last applied entry, then verify all stored checksums."""
@@ -197,35 +193,32 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         return self._store.export(first, last, EXPORT_PAGE_BYTES_MAX, is_over)
 
     async def GetArchive(self, request: admin_pb2.GetArchiveRequest, context: Any) -> admin_pb2.GetArchiveResponse:
-        async with self._guard.call("GetArchive", context):
-            if request.check:
-                await self._archiver.check()
-            return admin_pb2.GetArchiveResponse(archive=self._archiver.state())
+        if request.check:
+            await self._archiver.check()
+        return admin_pb2.GetArchiveResponse(archive=self._archiver.state())
 
     async def MoveToArchive(
         self, request: admin_pb2.MoveToArchiveRequest, context: Any
     ) -> admin_pb2.MoveToArchiveResponse:
-        async with self._guard.call("MoveToArchive", context):
-            if request.before_time_ns <= 0:
-                raise InvalidRequestError("before_time_ns: must be a time after 1970")
-            applied = self._store.applied_position
-            if not 0 < request.before_position <= applied:
-                raise InvalidRequestError(
-                    f"before_position: must be from 1 to {applied}, the last position that this node has applied"
-                )
-            return await self._archiver.move(Cutoff(request.before_time_ns, request.before_position))
+        if request.before_time_ns <= 0:
+            raise InvalidRequestError("before_time_ns: must be a time after 1970")
+        applied = self._store.applied_position
+        if not 0 < request.before_position <= applied:
+            raise InvalidRequestError(
+                f"before_position: must be from 1 to {applied}, the last position that this node has applied"
+            )
+        return await self._archiver.move(Cutoff(request.before_time_ns, request.before_position))
 
     async def TransferLeadership(
         self, request: admin_pb2.TransferLeadershipRequest, context: Any
     ) -> admin_pb2.TransferLeadershipResponse:
-        async with self._guard.call("TransferLeadership", context):
-            target = request.target_node_id
-            if target and target not in {peer.node_id for peer in self._config.peers}:
-                raise InvalidRequestError(f"target_node_id: {target!r} is not another node of this cluster")
-            transferred = await transfer_leadership(self._consensus, target)
-            return admin_pb2.TransferLeadershipResponse(
-                transferred=transferred, leader_id=self._consensus.status().leader_id
-            )
+        target = request.target_node_id
+        if target and target not in {peer.node_id for peer in self._config.peers}:
+            raise InvalidRequestError(f"target_node_id: {target!r} is not another node of this cluster")
+        transferred = await transfer_leadership(self._consensus, target)
+        return admin_pb2.TransferLeadershipResponse(
+            transferred=transferred, leader_id=self._consensus.status().leader_id
+        )
 
 
 def _exported(batch: AppliedBatch) -> admin_pb2.ExportedEntry:

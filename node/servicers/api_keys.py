@@ -29,7 +29,7 @@ from node.service.approvals.proposals import Proposals
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import BUSINESS, OPERATIONS
 from node.storage.books.ledger_store import LedgerStore
@@ -37,25 +37,24 @@ from node.storage.books.ledger_store import LedgerStore
 _CHANGED_MEANWHILE = "version: somebody else has changed this record since you read it; read it again and retry"
 
 
-class CredentialsServicer(keys_pb2_grpc.CredentialsServiceServicer):
+class CredentialsServicer(Servicer, keys_pb2_grpc.CredentialsServiceServicer):
     def __init__(self, keys: Keys, barrier: ReadBarrier, guard: Guard) -> None:
         self._keys, self._barrier, self._guard = keys, barrier, guard
 
     async def CheckCredential(
         self, request: keys_pb2.CheckCredentialRequest, context: Any
     ) -> keys_pb2.CheckCredentialResponse:
-        async with self._guard.call("CheckCredential", context):
-            await self._barrier()
-            key = self._keys.check(request.credential)
-            if key is None or not request.issue_token:
-                return keys_pb2.CheckCredentialResponse(key=key)
-            if request.credential.token:
-                return keys_pb2.CheckCredentialResponse()
-            token = self._keys.new_token(key.key_id, request.credential.secret)
-            return keys_pb2.CheckCredentialResponse(key=key, token=token, token_lifetime_s=TOKEN_LIFETIME_S)
+        await self._barrier()
+        key = self._keys.check(request.credential)
+        if key is None or not request.issue_token:
+            return keys_pb2.CheckCredentialResponse(key=key)
+        if request.credential.token:
+            return keys_pb2.CheckCredentialResponse()
+        token = self._keys.new_token(key.key_id, request.credential.secret)
+        return keys_pb2.CheckCredentialResponse(key=key, token=token, token_lifetime_s=TOKEN_LIFETIME_S)
 
 
-class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
+class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
     def __init__(
         self, keys: Keys, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard,
         time_ns: Callable[[], int],
@@ -65,33 +64,33 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
 
+    @leader_only
     async def PutKey(self, request: keys_pb2.PutKeyRequest, context: Any) -> keys_pb2.PutKeyResponse:
-        async with self._guard.call("PutKey", context, leader_only=True):
-            await self._barrier()
-            key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
-            own, record = self._own_key(request, context), self._keys.record(key_id)
-            before, version = (record.value, record.version) if record else (None, 0)
-            after = self._key_after(request, before, author, own)
-            if after != before:
-                if request.key.version != version:
-                    raise InvalidRequestError(
-                        _CHANGED_MEANWHILE if request.key.version else "key_id: a key with this ID already exists"
-                    )
-                command = API_KEY.put(key_id, after, author=author, replaces_version=version)
-                needs_two = self._approval_rules.of_api_key() or role_of(context.auth_context()) in (
-                    OPERATIONS,
-                    BUSINESS,
+        await self._barrier()
+        key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
+        own, record = self._own_key(request, context), self._keys.record(key_id)
+        before, version = (record.value, record.version) if record else (None, 0)
+        after = self._key_after(request, before, author, own)
+        if after != before:
+            if request.key.version != version:
+                raise InvalidRequestError(
+                    _CHANGED_MEANWHILE if request.key.version else "key_id: a key with this ID already exists"
                 )
-                is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
-                widens = changes.widens_key(before, after) or (own is not None and is_faster)
-                waits = needs_two and widens
-                if not after.withdrawn:
-                    salts = [] if before else await first_salts(self._store, self._keys.key_ring, after.business)
-                    claims = [*claims_for(self._store, key_id, after, author)]
-                    # The approval makes a proposal's claims, except during an upgrade: an older leader would not.
-                    await self._write(salts if waits and self._store.rules >= SAFEGUARDS else [*salts, *claims])
-                proposal_id = await self._write_or_propose(command, waits=waits)
-            return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
+            command = API_KEY.put(key_id, after, author=author, replaces_version=version)
+            needs_two = self._approval_rules.of_api_key() or role_of(context.auth_context()) in (
+                OPERATIONS,
+                BUSINESS,
+            )
+            is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
+            widens = changes.widens_key(before, after) or (own is not None and is_faster)
+            waits = needs_two and widens
+            if not after.withdrawn:
+                salts = [] if before else await first_salts(self._store, self._keys.key_ring, after.business)
+                claims = [*claims_for(self._store, key_id, after, author)]
+                # The approval makes a proposal's claims, except during an upgrade: an older leader would not.
+                await self._write(salts if waits and self._store.rules >= SAFEGUARDS else [*salts, *claims])
+            proposal_id = await self._write_or_propose(command, waits=waits)
+        return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
 
     def _key_after(
         self, request: keys_pb2.PutKeyRequest, before: StoredKey | None, author: str, own: keys_pb2.Key | None
@@ -108,68 +107,65 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         return replace(after, secret_makers=tuple(dict.fromkeys(makers)))
 
     async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:
-        async with self._guard.call("GetKey", context):
-            await self._barrier()
-            return keys_pb2.GetKeyResponse(key=self._described(request.key_id))
+        await self._barrier()
+        return keys_pb2.GetKeyResponse(key=self._described(request.key_id))
 
     async def ListKeys(self, request: keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.ListKeysResponse:
-        async with self._guard.call("ListKeys", context):
-            if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
-                raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
-            await self._barrier()
-            page = API_KEY.page(self._store, request.page_token, KEYS_PAGE)
-            own = self._own_key(request, context)
-            wanted = (
-                one for one in page
-                if request.business in ("", (key := one.value).business)
-                and (own is None or changes.is_within(key, own))
-            )  # fmt: skip
-            return keys_pb2.ListKeysResponse(
-                keys=map(self._keys.described, wanted), next_page_token=page[-1].key if len(page) == KEYS_PAGE else ""
-            )
+        if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
+            raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
+        await self._barrier()
+        page = API_KEY.page(self._store, request.page_token, KEYS_PAGE)
+        own = self._own_key(request, context)
+        wanted = (
+            one for one in page
+            if request.business in ("", (key := one.value).business)
+            and (own is None or changes.is_within(key, own))
+        )  # fmt: skip
+        return keys_pb2.ListKeysResponse(
+            keys=map(self._keys.described, wanted), next_page_token=page[-1].key if len(page) == KEYS_PAGE else ""
+        )
 
+    @leader_only
     async def PutBusinessAccount(
         self, request: keys_pb2.PutBusinessAccountRequest, context: Any
     ) -> keys_pb2.PutBusinessAccountResponse:
-        async with self._guard.call("PutBusinessAccount", context, leader_only=True):
-            await self._barrier()
-            account = changes.bound_account(self._store, request.account)
-            record = BUSINESS_ACCOUNT.newest(self._store, account.account_number)
-            before, version = (record.value, record.version) if record else (None, 0)
-            after, proposal_id = changes.account_after(account, request, before), ""
-            if after != before:
-                if before is None or before.business != after.business:
-                    await self._write(await first_salts(self._store, self._keys.key_ring, after.business))
-                author = person_of(context.auth_context())
-                command = BUSINESS_ACCOUNT.put(account.account_number, after, author=author, replaces_version=version)
-                waits = self._approval_rules.of_api_key() and changes.widens_account(before, after)
-                proposal_id = await self._write_or_propose(command, waits=waits)
-            return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
+        await self._barrier()
+        account = changes.bound_account(self._store, request.account)
+        record = BUSINESS_ACCOUNT.newest(self._store, account.account_number)
+        before, version = (record.value, record.version) if record else (None, 0)
+        after, proposal_id = changes.account_after(account, request, before), ""
+        if after != before:
+            if before is None or before.business != after.business:
+                await self._write(await first_salts(self._store, self._keys.key_ring, after.business))
+            author = person_of(context.auth_context())
+            command = BUSINESS_ACCOUNT.put(account.account_number, after, author=author, replaces_version=version)
+            waits = self._approval_rules.of_api_key() and changes.widens_account(before, after)
+            proposal_id = await self._write_or_propose(command, waits=waits)
+        return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
 
     async def GetBusinessAccount(
         self, request: keys_pb2.GetBusinessAccountRequest, context: Any
     ) -> keys_pb2.GetBusinessAccountResponse:
-        async with self._guard.call("GetBusinessAccount", context):
-            await self._barrier()
-            return keys_pb2.GetBusinessAccountResponse(business=self._keys.business_of(request.account_number))
+        await self._barrier()
+        return keys_pb2.GetBusinessAccountResponse(business=self._keys.business_of(request.account_number))
 
+    @leader_only
     async def SetValidation(
         self, request: keys_pb2.SetValidationRequest, context: Any
     ) -> keys_pb2.SetValidationResponse:
-        async with self._guard.call("SetValidation", context, leader_only=True):
-            await self._barrier()
-            account = changes.bound_account(self._store, request.account)
-            number = account.account_number
-            record = BUSINESS_ACCOUNT.newest(self._store, number)
-            if record is None or account.kind not in MERCHANT_KEYS:
-                raise InvalidRequestError("account: must be a till or paybill that belongs to a business with a key")
-            before, registration = record.value, REGISTRATION.read_or_empty(self._store, number)
-            if request.is_on and registration.business == before.business and has_one_url(registration):
-                raise InvalidRequestError(f"validation_url: {ONE_URL_FOR_BOTH}; the business must register another")
-            if before.has_validation != request.is_on:
-                after, author = replace(before, has_validation=request.is_on), person_of(context.auth_context())
-                await self._write([BUSINESS_ACCOUNT.put(number, after, author=author, replaces_version=record.version)])
-            return keys_pb2.SetValidationResponse(business=before.business)
+        await self._barrier()
+        account = changes.bound_account(self._store, request.account)
+        number = account.account_number
+        record = BUSINESS_ACCOUNT.newest(self._store, number)
+        if record is None or account.kind not in MERCHANT_KEYS:
+            raise InvalidRequestError("account: must be a till or paybill that belongs to a business with a key")
+        before, registration = record.value, REGISTRATION.read_or_empty(self._store, number)
+        if request.is_on and registration.business == before.business and has_one_url(registration):
+            raise InvalidRequestError(f"validation_url: {ONE_URL_FOR_BOTH}; the business must register another")
+        if before.has_validation != request.is_on:
+            after, author = replace(before, has_validation=request.is_on), person_of(context.auth_context())
+            await self._write([BUSINESS_ACCOUNT.put(number, after, author=author, replaces_version=record.version)])
+        return keys_pb2.SetValidationResponse(business=before.business)
 
     def _own_key(self, request: keys_pb2.PutKeyRequest | keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.Key | None:
         """Return the caller's own API key if the caller is a business user, or None if it is the operator's staff."""

@@ -26,13 +26,13 @@ from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.operations.statement_entries import get_entry, list_entries, list_lines
 from node.service.rpc.auth import role_of
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 
 R = TypeVar("R", bound=Message)
 
 
-class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
+class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
     def __init__(
         self, states: CustomerStates, keys: Keys, consents: BusinessConsents, outside: OutsidePayees,
         barrier: ReadBarrier, guard: Guard,
@@ -43,59 +43,46 @@ class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def GetAccount(self, request: pb.GetAccountRequest, context: Any) -> pb.GetAccountResponse:
-        async with self._guard.call("GetAccount", context):
-            holders = self._outside if is_outside(request.account) else self._holders
-            return await self._read(holders.get_account, request, pb.GetAccountResponse)
+        holders = self._outside if is_outside(request.account) else self._holders
+        return await self._read(holders.get_account, request, pb.GetAccountResponse)
 
     async def ListEntries(self, request: pb.ListEntriesRequest, context: Any) -> pb.ListEntriesResponse:
-        async with self._guard.call("ListEntries", context):
-            return await self._read(partial(list_entries, self._view), request, pb.ListEntriesResponse)
+        return await self._read(partial(list_entries, self._view), request, pb.ListEntriesResponse)
 
     async def ListStatementLines(
         self, request: pb.ListStatementLinesRequest, context: Any
     ) -> pb.ListStatementLinesResponse:
-        async with self._guard.call("ListStatementLines", context):
-            return await self._read(partial(list_lines, self._view), request, pb.ListStatementLinesResponse)
+        return await self._read(partial(list_lines, self._view), request, pb.ListStatementLinesResponse)
 
     async def GetEntry(self, request: pb.GetEntryRequest, context: Any) -> pb.GetEntryResponse:
-        async with self._guard.call("GetEntry", context):
-            return await self._read(partial(get_entry, self._view), request, pb.GetEntryResponse)
+        return await self._read(partial(get_entry, self._view), request, pb.GetEntryResponse)
 
     async def GetConsent(self, request: pb.GetConsentRequest, context: Any) -> pb.GetConsentResponse:
-        async with self._guard.call("GetConsent", context):
-            return await self._read(partial(get_consent, self._view), request, pb.GetConsentResponse)
+        return await self._read(partial(get_consent, self._view), request, pb.GetConsentResponse)
 
     async def ListConsents(self, request: pb.ListConsentsRequest, context: Any) -> pb.ListConsentsResponse:
-        async with self._guard.call("ListConsents", context):
-            return await self._read(partial(list_consents, self._view), request, pb.ListConsentsResponse)
+        return await self._read(partial(list_consents, self._view), request, pb.ListConsentsResponse)
 
     async def ListBusinessConsents(
         self, request: pb.ListBusinessConsentsRequest, context: Any
     ) -> pb.ListBusinessConsentsResponse:
-        async with self._guard.call("ListBusinessConsents", context):
-            return await self._for_key_or_operator(
-                self._consents.page, request, context, pb.ListBusinessConsentsResponse
-            )
+        return await self._for_key_or_operator(self._consents.page, request, context, pb.ListBusinessConsentsResponse)
 
+    @leader_only
     async def CancelConsent(self, request: pb.CancelConsentRequest, context: Any) -> pb.CancelConsentResponse:
-        async with self._guard.call("CancelConsent", context, leader_only=True):
-            return await self._for_key_or_operator(self._consents.cancel, request, context, pb.CancelConsentResponse)
+        return await self._for_key_or_operator(self._consents.cancel, request, context, pb.CancelConsentResponse)
 
     async def ListBillers(self, request: pb.ListBillersRequest, context: Any) -> pb.ListBillersResponse:
-        async with self._guard.call("ListBillers", context):
-            return await self._read(self._bills.list_billers, request, pb.ListBillersResponse)
+        return await self._read(self._bills.list_billers, request, pb.ListBillersResponse)
 
     async def ListBills(self, request: pb.ListBillsRequest, context: Any) -> pb.ListBillsResponse:
-        async with self._guard.call("ListBills", context):
-            return await self._read(self._bills.list_bills, request, pb.ListBillsResponse)
+        return await self._read(self._bills.list_bills, request, pb.ListBillsResponse)
 
     async def ListBillPayments(self, request: pb.ListBillsRequest, context: Any) -> pb.ListEntriesResponse:
-        async with self._guard.call("ListBillPayments", context):
-            return await self._read(self._bills.list_payments, request, pb.ListEntriesResponse)
+        return await self._read(self._bills.list_payments, request, pb.ListEntriesResponse)
 
     async def GetPayoutBatch(self, request: pb.GetPayoutBatchRequest, context: Any) -> pb.GetPayoutBatchResponse:
-        async with self._guard.call("GetPayoutBatch", context):
-            return await self._read(partial(get_batch, self._view), request, pb.GetPayoutBatchResponse)
+        return await self._read(partial(get_batch, self._view), request, pb.GetPayoutBatchResponse)
 
     async def _for_key_or_operator(
         self, handle: Callable[[Key | None, Any], Awaitable[R]], request: Any, context: Any, response: Callable[..., R]

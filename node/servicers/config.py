@@ -41,7 +41,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import STAFF
 from node.service.settings.documents import KINDS, DocumentChanges
@@ -51,7 +51,7 @@ from node.storage.books.ledger_store import LedgerStore
 _UNUSUAL_LISTED = 5
 
 
-class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
+class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
     def __init__(
         self,
         store: LedgerStore,
@@ -79,61 +79,60 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         if len({one.name for one in self._policies}) < len(self._policies):
             raise ValueError("policies: two approval policies have the same name")
 
+    @leader_only
     async def PutDocument(self, request: config_pb2.PutDocumentRequest, context: Any) -> config_pb2.PutDocumentResponse:
-        async with self._guard.call("PutDocument", context, leader_only=True):
-            staff_rules.check_document(role := role_of(context.auth_context()), request.kind)
-            put = _checked(request, self._store.tiers, person_of(context.auth_context()) or request.author)
-            command, proposal_id = self._as_first_requested(request, put), ""
-            is_new, version = self._store.remembered(request.request_id) is None, self._version(put)
-            differs = put.HasField("replaces_version") and put.replaces_version != version
-            is_staffs_setting = role in STAFF and put.kind != staff_rules.LABEL
-            if (is_staffs_setting or self._approval_rules.of_document(put)) and is_new:
-                if differs:
-                    # Refuse here. Another version may be in flight, after which the ledger would apply this one without
-                    # approval.
-                    status = CommandStatus.DOCUMENT_VERSION_DIFFERS
-                    return config_pb2.PutDocumentResponse(
-                        status=status,
-                        status_name=status.name.lower(),
-                        version=version,
-                        key=put.key,
-                        author=put.author,
-                    )
-                proposal_id, command = self._proposals.proposing(put.author, [command])
-            if is_new and not differs:  # Otherwise the ledger changes nothing.
-                # An approver sees both versions, so approval confirms any unusual change.
-                self._check_changes(put, accept_unusual=request.accept_unusual or bool(proposal_id))
-            (outcome,) = (await self._admission.submit(commands=[command])).commands
-            response = config_pb2.PutDocumentResponse(
-                status=outcome.status,
-                status_name=CommandStatus(outcome.status).name.lower(),
-                version=outcome.account_number,
-                position=outcome.position,
-                timestamp_ns=outcome.timestamp_ns,
-                key=put.key,
-                author=put.author,
-            )
-            response.in_force_from, response.superseded_by = self._changes.begins(put)
-            if proposal_id:
-                response.version = self._proposals.fill_result(proposal_id, response)
-            return response
+        staff_rules.check_document(role := role_of(context.auth_context()), request.kind)
+        put = _checked(request, self._store.tiers, person_of(context.auth_context()) or request.author)
+        command, proposal_id = self._as_first_requested(request, put), ""
+        is_new, version = self._store.remembered(request.request_id) is None, self._version(put)
+        differs = put.HasField("replaces_version") and put.replaces_version != version
+        is_staffs_setting = role in STAFF and put.kind != staff_rules.LABEL
+        if (is_staffs_setting or self._approval_rules.of_document(put)) and is_new:
+            if differs:
+                # Refuse here. Another version may be in flight, after which the ledger would apply this one without
+                # approval.
+                status = CommandStatus.DOCUMENT_VERSION_DIFFERS
+                return config_pb2.PutDocumentResponse(
+                    status=status,
+                    status_name=status.name.lower(),
+                    version=version,
+                    key=put.key,
+                    author=put.author,
+                )
+            proposal_id, command = self._proposals.proposing(put.author, [command])
+        if is_new and not differs:  # Otherwise the ledger changes nothing.
+            # An approver sees both versions, so approval confirms any unusual change.
+            self._check_changes(put, accept_unusual=request.accept_unusual or bool(proposal_id))
+        (outcome,) = (await self._admission.submit(commands=[command])).commands
+        response = config_pb2.PutDocumentResponse(
+            status=outcome.status,
+            status_name=CommandStatus(outcome.status).name.lower(),
+            version=outcome.account_number,
+            position=outcome.position,
+            timestamp_ns=outcome.timestamp_ns,
+            key=put.key,
+            author=put.author,
+        )
+        response.in_force_from, response.superseded_by = self._changes.begins(put)
+        if proposal_id:
+            response.version = self._proposals.fill_result(proposal_id, response)
+        return response
 
     async def PreviewDocument(
         self, request: config_pb2.PreviewDocumentRequest, context: Any
     ) -> config_pb2.PreviewDocumentResponse:
-        async with self._guard.call("PreviewDocument", context):
-            staff_rules.check_document(role_of(context.auth_context()), request.kind)
-            await self._barrier()
-            put = _checked_document(request, self._store.tiers)
-            changes, (in_force_from, superseded_by) = self._changes_of(put), self._changes.begins(put)
-            return config_pb2.PreviewDocumentResponse(
-                key=put.key,
-                version=self._version(put),
-                changes=changes.lines,
-                unusual=changes.unusual,
-                in_force_from=in_force_from,
-                superseded_by=superseded_by,
-            )
+        staff_rules.check_document(role_of(context.auth_context()), request.kind)
+        await self._barrier()
+        put = _checked_document(request, self._store.tiers)
+        changes, (in_force_from, superseded_by) = self._changes_of(put), self._changes.begins(put)
+        return config_pb2.PreviewDocumentResponse(
+            key=put.key,
+            version=self._version(put),
+            changes=changes.lines,
+            unusual=changes.unusual,
+            in_force_from=in_force_from,
+            superseded_by=superseded_by,
+        )
 
     def _version(self, put: raft_pb2.PutDocument) -> int:
         """Return the document's current version, or 0 if it does not exist."""
@@ -174,59 +173,56 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
     async def ListProposals(
         self, request: config_pb2.ListProposalsRequest, context: Any
     ) -> config_pb2.ListProposalsResponse:
-        async with self._guard.call("ListProposals", context):
-            await self._barrier()
-            return await asyncio.to_thread(self._proposals.listed, request)
+        await self._barrier()
+        return await asyncio.to_thread(self._proposals.listed, request)
 
     async def GetProposal(self, request: config_pb2.GetProposalRequest, context: Any) -> config_pb2.GetProposalResponse:
-        async with self._guard.call("GetProposal", context):
-            await self._barrier()
-            stored = self._proposals.find(request.proposal_id)
-            if stored is None:
-                return config_pb2.GetProposalResponse()
-            return config_pb2.GetProposalResponse(found=True, proposal=self._proposals.described(stored))
+        await self._barrier()
+        stored = self._proposals.find(request.proposal_id)
+        if stored is None:
+            return config_pb2.GetProposalResponse()
+        return config_pb2.GetProposalResponse(found=True, proposal=self._proposals.described(stored))
 
+    @leader_only
     async def DecideProposal(
         self, request: config_pb2.DecideProposalRequest, context: Any
     ) -> config_pb2.DecideProposalResponse:
-        async with self._guard.call("DecideProposal", context, leader_only=True):
-            await self._barrier()
-            stored = self._proposals.find(request.proposal_id)
-            if stored is None:
-                raise InvalidRequestError("proposal_id: there is no such proposal")
-            decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
-            decided = await self._proposals.decide(stored, decision, self._check_approval)
-            return config_pb2.DecideProposalResponse(proposal=decided)
+        await self._barrier()
+        stored = self._proposals.find(request.proposal_id)
+        if stored is None:
+            raise InvalidRequestError("proposal_id: there is no such proposal")
+        decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
+        decided = await self._proposals.decide(stored, decision, self._check_approval)
+        return config_pb2.DecideProposalResponse(proposal=decided)
 
     async def GetFraudLists(
         self, request: config_pb2.GetFraudListsRequest, context: Any
     ) -> config_pb2.GetFraudListsResponse:
-        async with self._guard.call("GetFraudLists", context):
-            await self._barrier()
-            current = (one for one in self._fraud_rules().lists if self._time_ns() < one.until_ns)
-            return config_pb2.GetFraudListsResponse(entries=map(lists.entry_of, current))
+        await self._barrier()
+        current = (one for one in self._fraud_rules().lists if self._time_ns() < one.until_ns)
+        return config_pb2.GetFraudListsResponse(entries=map(lists.entry_of, current))
 
+    @leader_only
     async def ChangeFraudList(
         self, request: config_pb2.ChangeFraudListRequest, context: Any
     ) -> config_pb2.ChangeFraudListResponse:
-        async with self._guard.call("ChangeFraudList", context, leader_only=True):
-            id_from_bytes(request.request_id, "request_id")
-            await self._barrier()
-            if (first := self._store.remembered(request.request_id)) is not None:
-                return _list_changed(first.outcome.status)
-            before, now_ns, person = self._fraud_rules(), self._time_ns(), person_of(context.auth_context())
-            body = lists.rules_with(self._store, before, request.entry, now_ns)
-            document = config_pb2.PutDocumentRequest(
-                request_id=request.request_id, kind=rules.KIND, key=rules.KEY, body=body
-            )
-            put = _checked(document, self._store.tiers, person)
-            put.replaces_version = self._version(put)
-            command = raft_pb2.Command(request_id=request.request_id, put_document=put)
-            is_weaker = lists.weakens(before, rules.rules_of(body), request.entry.msisdn, now_ns)
-            if is_weaker or self._approval_rules.of_document(put):
-                proposal = await self._proposals.propose(lists.FRAUD_LIST, person, [command])
-                return config_pb2.ChangeFraudListResponse(proposal_id=proposal.request_id)
-            return _list_changed((await self._admission.submit(commands=[command])).commands[0].status)
+        id_from_bytes(request.request_id, "request_id")
+        await self._barrier()
+        if (first := self._store.remembered(request.request_id)) is not None:
+            return _list_changed(first.outcome.status)
+        before, now_ns, person = self._fraud_rules(), self._time_ns(), person_of(context.auth_context())
+        body = lists.rules_with(self._store, before, request.entry, now_ns)
+        document = config_pb2.PutDocumentRequest(
+            request_id=request.request_id, kind=rules.KIND, key=rules.KEY, body=body
+        )
+        put = _checked(document, self._store.tiers, person)
+        put.replaces_version = self._version(put)
+        command = raft_pb2.Command(request_id=request.request_id, put_document=put)
+        is_weaker = lists.weakens(before, rules.rules_of(body), request.entry.msisdn, now_ns)
+        if is_weaker or self._approval_rules.of_document(put):
+            proposal = await self._proposals.propose(lists.FRAUD_LIST, person, [command])
+            return config_pb2.ChangeFraudListResponse(proposal_id=proposal.request_id)
+        return _list_changed((await self._admission.submit(commands=[command])).commands[0].status)
 
     async def _check_approval(self, proposed: raft_pb2.Proposed) -> None:
         """Refuse float or interest that another proposal has paid meanwhile, and what a legal freeze forbids."""
@@ -249,31 +245,28 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
     async def ListApprovals(
         self, request: config_pb2.ListApprovalsRequest, context: Any
     ) -> config_pb2.ListApprovalsResponse:
-        async with self._guard.call("ListApprovals", context):
-            await self._barrier()
-            answer = counted_approvals if request.count_only else pending_approvals
-            return await asyncio.to_thread(answer, self._store, self._policies_of(context), self._time_ns())
+        await self._barrier()
+        answer = counted_approvals if request.count_only else pending_approvals
+        return await asyncio.to_thread(answer, self._store, self._policies_of(context), self._time_ns())
 
     async def GetApproval(self, request: config_pb2.GetApprovalRequest, context: Any) -> config_pb2.GetApprovalResponse:
-        async with self._guard.call("GetApproval", context):
-            await self._barrier()
-            return await asyncio.to_thread(
-                find_approval, self._store, self._policies_of(context), request.request_id, self._time_ns()
-            )
+        await self._barrier()
+        return await asyncio.to_thread(
+            find_approval, self._store, self._policies_of(context), request.request_id, self._time_ns()
+        )
 
     def _policies_of(self, context: Any) -> list[Policy]:
         role = role_of(context.auth_context())
         return [one for one in self._policies if role not in STAFF or role in one.roles]
 
     async def GetDocument(self, request: config_pb2.GetDocumentRequest, context: Any) -> config_pb2.GetDocumentResponse:
-        async with self._guard.call("GetDocument", context):
-            staff_rules.check_document(role_of(context.auth_context()), request.kind)
-            if not request.stale_ok:
-                await self._barrier()
-            found = self._find(request.kind, request.key, request.version)
-            if found is None:
-                return config_pb2.GetDocumentResponse()
-            return config_pb2.GetDocumentResponse(found=True, document=_message(found, with_body=True))
+        staff_rules.check_document(role_of(context.auth_context()), request.kind)
+        if not request.stale_ok:
+            await self._barrier()
+        found = self._find(request.kind, request.key, request.version)
+        if found is None:
+            return config_pb2.GetDocumentResponse()
+        return config_pb2.GetDocumentResponse(found=True, document=_message(found, with_body=True))
 
     def _find(self, kind: str, key: str, version: int) -> Document | None:
         if not version:
@@ -284,73 +277,68 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
     async def ListDocuments(
         self, request: config_pb2.ListDocumentsRequest, context: Any
     ) -> config_pb2.ListDocumentsResponse:
-        async with self._guard.call("ListDocuments", context):
-            staff_rules.check_document(role_of(context.auth_context()), request.kind)
-            size = page_size(request.page_size, DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX)
-            token = _checked_token(request)
-            if not request.stale_ok:
-                await self._barrier()
-            if request.key:
-                read = partial(self._store.document_versions, request.kind, request.key, int(token or 0), size)
-            else:
-                read = partial(self._store.documents, request.kind, token, size)
-            page = await long_read(self._store, read)
-            last = page[-1] if len(page) == size else None
-            return config_pb2.ListDocumentsResponse(
-                documents=[_message(document, with_body=False) for document in page],
-                next_page_token=(str(last.version) if request.key else last.key) if last is not None else "",
-            )
+        staff_rules.check_document(role_of(context.auth_context()), request.kind)
+        size = page_size(request.page_size, DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX)
+        token = _checked_token(request)
+        if not request.stale_ok:
+            await self._barrier()
+        if request.key:
+            read = partial(self._store.document_versions, request.kind, request.key, int(token or 0), size)
+        else:
+            read = partial(self._store.documents, request.kind, token, size)
+        page = await long_read(self._store, read)
+        last = page[-1] if len(page) == size else None
+        return config_pb2.ListDocumentsResponse(
+            documents=[_message(document, with_body=False) for document in page],
+            next_page_token=(str(last.version) if request.key else last.key) if last is not None else "",
+        )
 
     async def GetTariff(self, request: config_pb2.GetTariffRequest, context: Any) -> config_pb2.GetTariffResponse:
-        async with self._guard.call("GetTariff", context):
-            await self._barrier()
-            tariff = self._tariff(request.currency, request.time_ns)
-            if tariff is None:
-                return config_pb2.GetTariffResponse()
-            tables = [_fee_table(tariff, kind) for kind in tariff.tables]
-            tables += [
-                _table(table, KIND_NAMES[kind], is_commission=True) for kind, table in tariff.commissions.items()
-            ]
-            return config_pb2.GetTariffResponse(
-                found=True,
-                name=tariff.name,
-                tariff_version=tariff.version,
-                excise_percent=tariff.excise_percent,
-                source=self._tariffs.source_of(tariff),
-                tables=tables,
-                taxes=[_tax(tax, tariff.currency) for tax in tariff.taxes],
-            )
+        await self._barrier()
+        tariff = self._tariff(request.currency, request.time_ns)
+        if tariff is None:
+            return config_pb2.GetTariffResponse()
+        tables = [_fee_table(tariff, kind) for kind in tariff.tables]
+        tables += [_table(table, KIND_NAMES[kind], is_commission=True) for kind, table in tariff.commissions.items()]
+        return config_pb2.GetTariffResponse(
+            found=True,
+            name=tariff.name,
+            tariff_version=tariff.version,
+            excise_percent=tariff.excise_percent,
+            source=self._tariffs.source_of(tariff),
+            tables=tables,
+            taxes=[_tax(tax, tariff.currency) for tax in tariff.taxes],
+        )
 
     async def QuoteTariff(self, request: config_pb2.QuoteTariffRequest, context: Any) -> config_pb2.QuoteTariffResponse:
-        async with self._guard.call("QuoteTariff", context):
-            kind = next((kind for kind, name in KIND_NAMES.items() if name == request.kind), None)
-            if kind is None:
-                known = ", ".join(KIND_NAMES.values())
-                raise InvalidRequestError(f"kind: must be one of {known}, not {request.kind[:40]!r}")
-            if len(request.amounts_minor) > QUOTED_AMOUNTS_MAX:
-                raise InvalidRequestError(f"amounts_minor: must be at most {QUOTED_AMOUNTS_MAX} amounts")
-            await self._barrier()
-            tariff = self._tariff(request.currency, request.time_ns)
-            fee, *others = (
-                tariff.fee(kind, one) if tariff else None for one in (request.amount_minor, *request.amounts_minor)
+        kind = next((kind for kind, name in KIND_NAMES.items() if name == request.kind), None)
+        if kind is None:
+            known = ", ".join(KIND_NAMES.values())
+            raise InvalidRequestError(f"kind: must be one of {known}, not {request.kind[:40]!r}")
+        if len(request.amounts_minor) > QUOTED_AMOUNTS_MAX:
+            raise InvalidRequestError(f"amounts_minor: must be at most {QUOTED_AMOUNTS_MAX} amounts")
+        await self._barrier()
+        tariff = self._tariff(request.currency, request.time_ns)
+        fee, *others = (
+            tariff.fee(kind, one) if tariff else None for one in (request.amount_minor, *request.amounts_minor)
+        )
+        fees_minor = [one.fee_minor if one else -1 for one in others]
+        if tariff is None or fee is None:
+            return config_pb2.QuoteTariffResponse(
+                tariff_version=tariff.version if tariff else 0, payer_fees_minor=fees_minor
             )
-            fees_minor = [one.fee_minor if one else -1 for one in others]
-            if tariff is None or fee is None:
-                return config_pb2.QuoteTariffResponse(
-                    tariff_version=tariff.version if tariff else 0, payer_fees_minor=fees_minor
-                )
-            response = config_pb2.QuoteTariffResponse(
-                found=True,
-                tariff_version=tariff.version,
-                payer_fee_minor=fee.fee_minor,
-                payer_excise_minor=fee.excise_minor,
-                payee_fee_minor=fee.payee_fee_minor,
-                payee_excise_minor=fee.payee_excise_minor,
-                commission_minor=fee.commission_minor,
-                payer_fees_minor=fees_minor,
-            )
-            add_taxes(response, fee)
-            return response
+        response = config_pb2.QuoteTariffResponse(
+            found=True,
+            tariff_version=tariff.version,
+            payer_fee_minor=fee.fee_minor,
+            payer_excise_minor=fee.excise_minor,
+            payee_fee_minor=fee.payee_fee_minor,
+            payee_excise_minor=fee.payee_excise_minor,
+            commission_minor=fee.commission_minor,
+            payer_fees_minor=fees_minor,
+        )
+        add_taxes(response, fee)
+        return response
 
     def _tariff(self, currency: str, time_ns: int) -> Tariff | None:
         if currency not in CURRENCIES:

@@ -51,7 +51,7 @@ from node.service.rpc.codec import (
     stored_message,
 )
 from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.report_threads import IsOver, ReportThreads
 from node.service.rpc.roles import STAFF
@@ -67,7 +67,7 @@ from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 _Page = TypeVar("_Page")
 
 
-class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
+class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
     def __init__(
         self,
         store: LedgerStore,
@@ -92,35 +92,35 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._statement_style = style_in_force(store)
         self._reports = reports or ReportThreads(guard.queue_full)
 
+    @leader_only
     async def CreateTransfersPacked(
         self, request: ledger_pb2.CreateTransfersPackedRequest, context: Any
     ) -> ledger_pb2.CreateTransfersPackedResponse:
-        async with self._guard.call("CreateTransfersPacked", context, leader_only=True):
-            packed = request.transfers
-            if len(packed) % TRANSFER.itemsize:
-                raise InvalidRequestError(
-                    f"transfers: {len(packed)} bytes is not a whole number of {TRANSFER.itemsize}-byte records"
-                )
-            check_count("transfers", len(packed) // TRANSFER.itemsize, TRANSFERS_IN_CALL_MAX)
-            if not packed:
-                return ledger_pb2.CreateTransfersPackedResponse()
-            replies, proposal_id = await self._create(packed, context)
-            return ledger_pb2.CreateTransfersPackedResponse(replies=replies.tobytes(), proposal_id=proposal_id)
+        packed = request.transfers
+        if len(packed) % TRANSFER.itemsize:
+            raise InvalidRequestError(
+                f"transfers: {len(packed)} bytes is not a whole number of {TRANSFER.itemsize}-byte records"
+            )
+        check_count("transfers", len(packed) // TRANSFER.itemsize, TRANSFERS_IN_CALL_MAX)
+        if not packed:
+            return ledger_pb2.CreateTransfersPackedResponse()
+        replies, proposal_id = await self._create(packed, context)
+        return ledger_pb2.CreateTransfersPackedResponse(replies=replies.tobytes(), proposal_id=proposal_id)
 
+    @leader_only
     async def CreateTransfers(
         self, request: ledger_pb2.CreateTransfersRequest, context: Any
     ) -> ledger_pb2.CreateTransfersResponse:
-        async with self._guard.call("CreateTransfers", context, leader_only=True):
-            check_count("transfers", len(request.transfers), TRANSFERS_IN_CALL_MAX)
-            if not request.transfers:
-                return ledger_pb2.CreateTransfersResponse()
-            replies, proposal_id = await self._create(pack_transfers(request.transfers), context)
-            response = ledger_pb2.CreateTransfersResponse(results=result_messages(replies), proposal_id=proposal_id)
-            if MANUAL_CODE in (codes := [transfer.code for transfer in request.transfers]):
-                receipts = ManualReceipts(self._store)
-                for code, result in zip(codes, response.results, strict=True):
-                    response.receipts.append("" if result.status else receipts.at(code, result.position, result.offset))
-            return response
+        check_count("transfers", len(request.transfers), TRANSFERS_IN_CALL_MAX)
+        if not request.transfers:
+            return ledger_pb2.CreateTransfersResponse()
+        replies, proposal_id = await self._create(pack_transfers(request.transfers), context)
+        response = ledger_pb2.CreateTransfersResponse(results=result_messages(replies), proposal_id=proposal_id)
+        if MANUAL_CODE in (codes := [transfer.code for transfer in request.transfers]):
+            receipts = ManualReceipts(self._store)
+            for code, result in zip(codes, response.results, strict=True):
+                response.receipts.append("" if result.status else receipts.at(code, result.position, result.offset))
+        return response
 
     async def _create(self, packed: bytes, context: Any) -> tuple[Records, str]:
         """Create the transfers. Return their replies, and the proposal's ID if some of them need a second approver."""
@@ -142,38 +142,38 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             replies[~waiting] = await self._pipeline.create(transfers[~waiting].tobytes())
         return replies, proposal_id
 
+    @leader_only
     async def CreateAccounts(
         self, request: ledger_pb2.CreateAccountsRequest, context: Any
     ) -> ledger_pb2.CreateAccountsResponse:
-        async with self._guard.call("CreateAccounts", context, leader_only=True):
-            check_count("accounts", len(request.accounts), COMMANDS_IN_CALL_MAX)
-            commands = [creating(account, f"accounts[{i}]") for i, account in enumerate(request.accounts)]
-            if not commands:
-                return ledger_pb2.CreateAccountsResponse()
-            if role_of(context.auth_context()) in STAFF:
-                return await self._propose_accounts(request, commands, person_of(context.auth_context()))
-            for i, account in enumerate(request.accounts):
-                if account.kind == AccountKind.CUSTOMER and not (account.tier or account.without_limits):
-                    commands[i].create_account.tier = default_tier(self._store, account.ledger, account.request_id)
-                if self._approval_rules.of_new_account(account) and self._store.remembered(account.request_id) is None:
-                    raise InvalidRequestError(
-                        f"accounts[{i}]: an overdraft needs a second approver; open the account without "
-                        "one, then change its flags or limit"
-                    )
-            applied = await self._admission.submit(commands=commands)
-            await self._set_pins(
-                (account.request_id, outcome.account_number, account.pin)
-                for account, outcome in zip(request.accounts, applied.commands, strict=True)
-                if account.pin
-                and (
-                    outcome.status == CommandStatus.OK
-                    or (
-                        outcome.status == CommandStatus.EXISTS
-                        and not self._approval_rules.of_later_pin(outcome.account_number)
-                    )
+        check_count("accounts", len(request.accounts), COMMANDS_IN_CALL_MAX)
+        commands = [creating(account, f"accounts[{i}]") for i, account in enumerate(request.accounts)]
+        if not commands:
+            return ledger_pb2.CreateAccountsResponse()
+        if role_of(context.auth_context()) in STAFF:
+            return await self._propose_accounts(request, commands, person_of(context.auth_context()))
+        for i, account in enumerate(request.accounts):
+            if account.kind == AccountKind.CUSTOMER and not (account.tier or account.without_limits):
+                commands[i].create_account.tier = default_tier(self._store, account.ledger, account.request_id)
+            if self._approval_rules.of_new_account(account) and self._store.remembered(account.request_id) is None:
+                raise InvalidRequestError(
+                    f"accounts[{i}]: an overdraft needs a second approver; open the account without "
+                    "one, then change its flags or limit"
+                )
+        applied = await self._admission.submit(commands=commands)
+        await self._set_pins(
+            (account.request_id, outcome.account_number, account.pin)
+            for account, outcome in zip(request.accounts, applied.commands, strict=True)
+            if account.pin
+            and (
+                outcome.status == CommandStatus.OK
+                or (
+                    outcome.status == CommandStatus.EXISTS
+                    and not self._approval_rules.of_later_pin(outcome.account_number)
                 )
             )
-            return ledger_pb2.CreateAccountsResponse(results=_command_results(applied))
+        )
+        return ledger_pb2.CreateAccountsResponse(results=_command_results(applied))
 
     async def _propose_accounts(
         self, request: ledger_pb2.CreateAccountsRequest, commands: list[raft_pb2.Command], maker: str
@@ -186,16 +186,16 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             result.account_number = self._proposals.fill_result(proposal_id, result)
         return ledger_pb2.CreateAccountsResponse(results=results)
 
+    @leader_only
     async def UpdateAccounts(
         self, request: ledger_pb2.UpdateAccountsRequest, context: Any
     ) -> ledger_pb2.UpdateAccountsResponse:
-        async with self._guard.call("UpdateAccounts", context, leader_only=True):
-            check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
-            if not any(map(freezes.depends_on_freeze, request.updates)):
-                return await self._update(request, context)
-            async with self._freezing:  # so that no freeze is in flight while another call's authority is checked
-                await self._barrier()
-                return await self._update(request, context)
+        check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
+        if not any(map(freezes.depends_on_freeze, request.updates)):
+            return await self._update(request, context)
+        async with self._freezing:  # so that no freeze is in flight while another call's authority is checked
+            await self._barrier()
+            return await self._update(request, context)
 
     async def _update(
         self, request: ledger_pb2.UpdateAccountsRequest, context: Any
@@ -259,103 +259,95 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
     async def LookupAccounts(
         self, request: ledger_pb2.LookupAccountsRequest, context: Any
     ) -> ledger_pb2.LookupAccountsResponse:
-        async with self._guard.call("LookupAccounts", context):
-            check_count("handles", len(request.handles) + len(request.account_numbers), LOOKUPS_IN_CALL_MAX)
-            position = await self._read_position(request.stale_ok)
-            numbers = list(request.account_numbers)
-            numbers += [self._by_handle(handle, f"handles[{i}]") for i, handle in enumerate(request.handles)]
-            rows = self._store.applied_rows(numbers)
-            return ledger_pb2.LookupAccountsResponse(
-                accounts=[self._account(number, rows.get(number)) for number in numbers],
-                as_of_position=position,
-                as_of_timestamp_ns=self._store.last_timestamp_ns,
-                term=self._barrier.term,
-            )
+        check_count("handles", len(request.handles) + len(request.account_numbers), LOOKUPS_IN_CALL_MAX)
+        position = await self._read_position(request.stale_ok)
+        numbers = list(request.account_numbers)
+        numbers += [self._by_handle(handle, f"handles[{i}]") for i, handle in enumerate(request.handles)]
+        rows = self._store.applied_rows(numbers)
+        return ledger_pb2.LookupAccountsResponse(
+            accounts=[self._account(number, rows.get(number)) for number in numbers],
+            as_of_position=position,
+            as_of_timestamp_ns=self._store.last_timestamp_ns,
+            term=self._barrier.term,
+        )
 
     async def LookupTransfers(
         self, request: ledger_pb2.LookupTransfersRequest, context: Any
     ) -> ledger_pb2.LookupTransfersResponse:
-        async with self._guard.call("LookupTransfers", context):
-            check_count("ids", len(request.ids), LOOKUPS_IN_CALL_MAX)
-            ids = [id_from_bytes(raw, f"ids[{i}]") for i, raw in enumerate(request.ids)]
-            position = await self._read_position(request.stale_ok)
-            found = (stored_message(self._store.lookup_transfer(number)) for number in ids)
-            may_be_slow = self._store.database.archived_position and len(ids) > ARCHIVED_ENTRIES_MAX
-            return ledger_pb2.LookupTransfersResponse(
-                transfers=await asyncio.to_thread(lambda: list(found)) if may_be_slow else list(found),
-                as_of_position=position,
-                as_of_timestamp_ns=self._store.last_timestamp_ns,
-                term=self._barrier.term,
-            )
+        check_count("ids", len(request.ids), LOOKUPS_IN_CALL_MAX)
+        ids = [id_from_bytes(raw, f"ids[{i}]") for i, raw in enumerate(request.ids)]
+        position = await self._read_position(request.stale_ok)
+        found = (stored_message(self._store.lookup_transfer(number)) for number in ids)
+        may_be_slow = self._store.database.archived_position and len(ids) > ARCHIVED_ENTRIES_MAX
+        return ledger_pb2.LookupTransfersResponse(
+            transfers=await asyncio.to_thread(lambda: list(found)) if may_be_slow else list(found),
+            as_of_position=position,
+            as_of_timestamp_ns=self._store.last_timestamp_ns,
+            term=self._barrier.term,
+        )
 
     async def GetStatement(
         self, request: ledger_pb2.GetStatementRequest, context: Any
     ) -> ledger_pb2.GetStatementResponse:
-        async with self._guard.call("GetStatement", context):
-            size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
-            _check_span(request.from_time_ns, request.to_time_ns)
-            before = _page_reference(request.page_token)
-            store, from_ns, to_ns = self._store, request.from_time_ns, request.to_time_ns
-            is_past = self._is_past(to_ns, request.account_number, before)
-            position = await self._read_position(request.stale_ok or is_past)
-            number = self._existing(request.account_number)
-            page = await self._walk(
-                lambda is_over: statement_page(store, number, before, size, from_ns, to_ns, is_over)
-            )
-            return ledger_pb2.GetStatementResponse(
-                transfers=[stored_message(stored) for stored in page.transfers],
-                next_page_token=str(page.next_reference or ""),
-                as_of_position=position,
-                as_of_timestamp_ns=self._store.last_timestamp_ns,
-                term=self._barrier.term,
-                receipts=page.receipts,
-                payment_kinds=page.payment_kinds,
-            )
+        size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
+        _check_span(request.from_time_ns, request.to_time_ns)
+        before = _page_reference(request.page_token)
+        store, from_ns, to_ns = self._store, request.from_time_ns, request.to_time_ns
+        is_past = self._is_past(to_ns, request.account_number, before)
+        position = await self._read_position(request.stale_ok or is_past)
+        number = self._existing(request.account_number)
+        page = await self._walk(lambda is_over: statement_page(store, number, before, size, from_ns, to_ns, is_over))
+        return ledger_pb2.GetStatementResponse(
+            transfers=[stored_message(stored) for stored in page.transfers],
+            next_page_token=str(page.next_reference or ""),
+            as_of_position=position,
+            as_of_timestamp_ns=self._store.last_timestamp_ns,
+            term=self._barrier.term,
+            receipts=page.receipts,
+            payment_kinds=page.payment_kinds,
+        )
 
     async def GetCustomerStatement(
         self, request: ledger_pb2.GetCustomerStatementRequest, context: Any
     ) -> ledger_pb2.GetCustomerStatementResponse:
-        async with self._guard.call("GetCustomerStatement", context):
-            size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
-            _check_span(request.from_time_ns, request.to_time_ns)
-            before = _page_reference(request.page_token)
-            if not self._is_past(request.to_time_ns, request.account_number, before):
-                await self._barrier()
-            self._existing(request.account_number)
-            style = self._statement_style()
-            return await self._walk(lambda is_over: customer_page(self._store, style, request, before, size, is_over))
+        size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
+        _check_span(request.from_time_ns, request.to_time_ns)
+        before = _page_reference(request.page_token)
+        if not self._is_past(request.to_time_ns, request.account_number, before):
+            await self._barrier()
+        self._existing(request.account_number)
+        style = self._statement_style()
+        return await self._walk(lambda is_over: customer_page(self._store, style, request, before, size, is_over))
 
     async def GetBalanceAt(
         self, request: ledger_pb2.GetBalanceAtRequest, context: Any
     ) -> ledger_pb2.GetBalanceAtResponse:
-        async with self._guard.call("GetBalanceAt", context):
-            before = _page_reference(request.page_token)
-            if request.time_ns <= 0:
-                raise InvalidRequestError("time_ns: must be a time after 1970")
-            if not self._is_past(request.time_ns, request.account_number, before):
-                await self._barrier()
-            number = self._existing(request.account_number)
-            return await self._walk(lambda is_over: balance_at(self._store, number, before, request.time_ns, is_over))
+        before = _page_reference(request.page_token)
+        if request.time_ns <= 0:
+            raise InvalidRequestError("time_ns: must be a time after 1970")
+        if not self._is_past(request.time_ns, request.account_number, before):
+            await self._barrier()
+        number = self._existing(request.account_number)
+        return await self._walk(lambda is_over: balance_at(self._store, number, before, request.time_ns, is_over))
 
     async def GetTrialBalance(
         self, request: ledger_pb2.GetTrialBalanceRequest, context: Any
     ) -> ledger_pb2.GetTrialBalanceResponse:
-        async with self._guard.call("GetTrialBalance", context):
-            _check_span(request.from_time_ns, request.to_time_ns)
-            store, from_ns, to_ns, ledgers = (
-                self._store, request.from_time_ns, request.to_time_ns, list(request.ledgers)
-            )  # fmt: skip
-            if not self._is_past(to_ns):
-                await self._barrier()
-            if not request.page_token:
-                return await self._reports.run(lambda _: first_page(store, from_ns, to_ns, ledgers))
-            parts = await self._reports.run(lambda _: parse_parts(store, request.page_token, to_ns))
-            last = max((part.last for part in parts or ()), default=0)
-            if last > store.applied_position:
-                await self._barrier()  # On a follower, this redirects the caller to the leader.
-            if parts is None or last > store.applied_position:
-                raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
-            return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), goes_on=True)
+        _check_span(request.from_time_ns, request.to_time_ns)
+        store, from_ns, to_ns, ledgers = (
+            self._store, request.from_time_ns, request.to_time_ns, list(request.ledgers)
+        )  # fmt: skip
+        if not self._is_past(to_ns):
+            await self._barrier()
+        if not request.page_token:
+            return await self._reports.run(lambda _: first_page(store, from_ns, to_ns, ledgers))
+        parts = await self._reports.run(lambda _: parse_parts(store, request.page_token, to_ns))
+        last = max((part.last for part in parts or ()), default=0)
+        if last > store.applied_position:
+            await self._barrier()  # On a follower, this redirects the caller to the leader.
+        if parts is None or last > store.applied_position:
+            raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
+        return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), goes_on=True)
 
     async def _walk(self, work: Callable[[IsOver], _Page]) -> _Page:
         """Run a scan of an account's history in a report thread. Raise InvalidRequestError for a bad page token."""

@@ -32,13 +32,13 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import KeyRing, KeySource
 from node.servicers.self_service import ChecksServicer
 
 
-class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer):
+class PaymentsServicer(Servicer, ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer):
     def __init__(
         self,
         view: LedgerView,
@@ -56,18 +56,16 @@ class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer
     async def QuotePayment(
         self, request: payments_pb2.QuotePaymentRequest, context: Any
     ) -> payments_pb2.QuotePaymentResponse:
-        async with self._guard.call("QuotePayment", context):
-            await self._barrier()
-            return await self._quoted(request.payment, context)
+        await self._barrier()
+        return await self._quoted(request.payment, context)
 
     async def QuotePayments(
         self, request: payments_pb2.QuotePaymentsRequest, context: Any
     ) -> payments_pb2.QuotePaymentsResponse:
-        async with self._guard.call("QuotePayments", context):
-            check_count("payments", len(request.payments), PAYMENTS_IN_CALL_MAX)
-            await self._barrier()
-            quotes = await asyncio.gather(*(self._quoted(one, context) for one in request.payments))
-            return payments_pb2.QuotePaymentsResponse(quotes=quotes)
+        check_count("payments", len(request.payments), PAYMENTS_IN_CALL_MAX)
+        await self._barrier()
+        quotes = await asyncio.gather(*(self._quoted(one, context) for one in request.payments))
+        return payments_pb2.QuotePaymentsResponse(quotes=quotes)
 
     async def _quoted(self, payment: payments_pb2.Payment, context: Any) -> payments_pb2.QuotePaymentResponse:
         await self._find_originals([payment])
@@ -79,21 +77,21 @@ class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer
         self._first_quotes.note(payment.payment_id, quote)
         return quote
 
+    @leader_only
     async def MakePayment(
         self, request: payments_pb2.MakePaymentRequest, context: Any
     ) -> payments_pb2.MakePaymentResponse:
-        async with self._guard.call("MakePayment", context, leader_only=True):
-            (result,) = map(unpacked, await self._pay_all([request]))
-            if isinstance(result, ServiceError):
-                raise result
-            return payments_pb2.MakePaymentResponse(outcome=result)
+        (result,) = map(unpacked, await self._pay_all([request]))
+        if isinstance(result, ServiceError):
+            raise result
+        return payments_pb2.MakePaymentResponse(outcome=result)
 
+    @leader_only
     async def MakePayments(
         self, request: payments_pb2.MakePaymentsRequest, context: Any
     ) -> payments_pb2.MakePaymentsResponse:
-        async with self._guard.call("MakePayments", context, leader_only=True):
-            check_count("payments", len(request.payments), PAYMENTS_IN_CALL_MAX)
-            return response_of(await self._pay_all(request.payments))
+        check_count("payments", len(request.payments), PAYMENTS_IN_CALL_MAX)
+        return response_of(await self._pay_all(request.payments))
 
     async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Reply]:
         asked = [(request, request.payment) for request in requests]
@@ -123,44 +121,40 @@ class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer
     async def ListProducts(
         self, request: payments_pb2.ListProductsRequest, context: Any
     ) -> payments_pb2.ListProductsResponse:
-        async with self._guard.call("ListProducts", context):
-            view, currency = self._view, request.currency
-            offered = [name for name, one in PRODUCTS.items() if one.is_offered and one.is_offered(view, currency)]
-            if self._limit_raise_h(currency):
-                offered.append("own_limits")
-            closed = [name for name, one in PRODUCTS.items() if one.is_closed and one.is_closed(view, currency)]
-            if (tariff := view.tariffs.in_force(view.tariffs.ledger_of(currency), view.time_ns())) is not None:
-                closed += (name for kind, name in KIND_NAMES.items() if kind not in tariff.tables)
-            return payments_pb2.ListProductsResponse(products=offered, closed=closed)
+        view, currency = self._view, request.currency
+        offered = [name for name, one in PRODUCTS.items() if one.is_offered and one.is_offered(view, currency)]
+        if self._limit_raise_h(currency):
+            offered.append("own_limits")
+        closed = [name for name, one in PRODUCTS.items() if one.is_closed and one.is_closed(view, currency)]
+        if (tariff := view.tariffs.in_force(view.tariffs.ledger_of(currency), view.time_ns())) is not None:
+            closed += (name for kind, name in KIND_NAMES.items() if kind not in tariff.tables)
+        return payments_pb2.ListProductsResponse(products=offered, closed=closed)
 
     async def LookupPayment(
         self, request: payments_pb2.LookupPaymentRequest, context: Any
     ) -> payments_pb2.LookupPaymentResponse:
-        async with self._guard.call("LookupPayment", context):
-            if bool(request.payment_id) == bool(request.receipt):
-                raise InvalidRequestError("payment_id: give either payment_id or receipt, but not both")
-            place = parse_receipt(request.receipt) if request.receipt else None
-            is_edge = role_of(context.auth_context()) == "edge"
-            if is_edge and request.receipt and not request.msisdn:
-                raise InvalidRequestError(
-                    "msisdn: is required when an edge looks up a receipt, and must be the payer's or the payee's number"
-                )
-            if request.receipt and place is None:
-                raise InvalidRequestError(
-                    "receipt: must be ten letters and digits, of which the first three encode a date"
-                )
-            payment_id = id_from_bytes(request.payment_id, "payment_id") if place is None else 0
-            await self._barrier()
-            if place is not None:
-                receipt = request.receipt.strip().upper()
-                found = await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)
-                if not found.found and role_of(context.auth_context()) == "operator":
-                    found = await asyncio.to_thread(manual_debits.lookup_receipt, self._view, place, receipt)
-            else:
-                found = self._stored.lookup(payment_id)
-            if not found.found:
-                return payments_pb2.LookupPaymentResponse(first_quote=self._first_quotes.of(request.payment_id))
-            return self._for_phone(found, request.msisdn) if is_edge else found
+        if bool(request.payment_id) == bool(request.receipt):
+            raise InvalidRequestError("payment_id: give either payment_id or receipt, but not both")
+        place = parse_receipt(request.receipt) if request.receipt else None
+        is_edge = role_of(context.auth_context()) == "edge"
+        if is_edge and request.receipt and not request.msisdn:
+            raise InvalidRequestError(
+                "msisdn: is required when an edge looks up a receipt, and must be the payer's or the payee's number"
+            )
+        if request.receipt and place is None:
+            raise InvalidRequestError("receipt: must be ten letters and digits, of which the first three encode a date")
+        payment_id = id_from_bytes(request.payment_id, "payment_id") if place is None else 0
+        await self._barrier()
+        if place is not None:
+            receipt = request.receipt.strip().upper()
+            found = await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)
+            if not found.found and role_of(context.auth_context()) == "operator":
+                found = await asyncio.to_thread(manual_debits.lookup_receipt, self._view, place, receipt)
+        else:
+            found = self._stored.lookup(payment_id)
+        if not found.found:
+            return payments_pb2.LookupPaymentResponse(first_quote=self._first_quotes.of(request.payment_id))
+        return self._for_phone(found, request.msisdn) if is_edge else found
 
     def _for_phone(self, found: payments_pb2.LookupPaymentResponse, msisdn: str) -> payments_pb2.LookupPaymentResponse:
         """Return only the details of a payment that this phone may see.
@@ -184,18 +178,18 @@ class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer
                 found.outcome.ClearField(of_payer)
         return found
 
+    @leader_only
     async def StopPayment(
         self, request: payments_pb2.StopPaymentRequest, context: Any
     ) -> payments_pb2.StopPaymentResponse:
-        async with self._guard.call("StopPayment", context, leader_only=True):
-            if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
-                raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
-            await self._barrier()
-            if request.payment_id:
-                id_from_bytes(request.payment_id, "payment_id")
-            elif request.receipt:
-                request.payment_id = await self._id_of_receipt(request.receipt)
-            return await self._stops.stop(request, self._admission)
+        if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
+            raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
+        await self._barrier()
+        if request.payment_id:
+            id_from_bytes(request.payment_id, "payment_id")
+        elif request.receipt:
+            request.payment_id = await self._id_of_receipt(request.receipt)
+        return await self._stops.stop(request, self._admission)
 
     async def ListStoppable(
         self, request: payments_pb2.ListStoppableRequest, context: Any
@@ -204,78 +198,74 @@ class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer
 
         No PIN is needed, as a stop is urgent and only refunds the payer.
         """
-        async with self._guard.call("ListStoppable", context):
-            await self._barrier()
-            found = self._stops.of_customer(request.currency, request.msisdn)
-            return payments_pb2.ListStoppableResponse(payments=found)
+        await self._barrier()
+        found = self._stops.of_customer(request.currency, request.msisdn)
+        return payments_pb2.ListStoppableResponse(payments=found)
 
     async def ListReturnable(
         self, request: payments_pb2.ListReturnableRequest, context: Any
     ) -> payments_pb2.ListReturnableResponse:
         """List the payments that can be reversed. No PIN is needed, because the phone has received an SMS for each."""
-        async with self._guard.call("ListReturnable", context):
-            await self._barrier()
-            found = await asyncio.to_thread(
-                self._returns.of_customer, request.currency, request.msisdn, request.as_of_ns,
-                with_received=request.with_received,
-            )  # fmt: skip
-            return payments_pb2.ListReturnableResponse(payments=found)
+        await self._barrier()
+        found = await asyncio.to_thread(
+            self._returns.of_customer, request.currency, request.msisdn, request.as_of_ns,
+            with_received=request.with_received,
+        )  # fmt: skip
+        return payments_pb2.ListReturnableResponse(payments=found)
 
+    @leader_only
     async def CheckBalance(
         self, request: payments_pb2.CheckBalanceRequest, context: Any
     ) -> payments_pb2.CheckBalanceResponse:
-        async with self._guard.call("CheckBalance", context, leader_only=True):
-            request_id = id_from_bytes(request.request_id, "request_id")
-            order = pin_orders.check_balance(self._view, request_id, request.msisdn, request.currency)
-            if isinstance(order, PaymentStatus):
-                await self._barrier()
-                return payments_pb2.CheckBalanceResponse(status=order, status_name=order.name.lower())
-            outcome = await self._pipeline.decide(order, request.pin)
-            response = payments_pb2.CheckBalanceResponse(
-                status=outcome.status, status_name=outcome.status_name, pin_tries_left=outcome.pin_tries_left
-            )
-            if outcome.status == PaymentStatus.OK:
-                response.as_of_position = await self._barrier()
-                row = self._view.store.applied_row(order.payer_account)
-                response.balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
-                response.available_minor = response.balance_minor - int(row[Column.DEBITS_PENDING])
-                waits.add_waiting(self._view.store, order.payer_account, response.waiting)
-                response.name = self._view.parties.name_of(order.payer_account)
-                if count := min(request.recent_max, RECENT_PAYMENTS_MAX):
-                    recent = recent_payments(
-                        self._view, order.payer_account, count, with_reserved=request.with_reserved
-                    )
-                    response.recent.extend(recent)
-                if request.with_vouchers:
-                    response.vouchers.extend(orders.waiting(self._view, order.payer_account))
-            return response
+        request_id = id_from_bytes(request.request_id, "request_id")
+        order = pin_orders.check_balance(self._view, request_id, request.msisdn, request.currency)
+        if isinstance(order, PaymentStatus):
+            await self._barrier()
+            return payments_pb2.CheckBalanceResponse(status=order, status_name=order.name.lower())
+        outcome = await self._pipeline.decide(order, request.pin)
+        response = payments_pb2.CheckBalanceResponse(
+            status=outcome.status, status_name=outcome.status_name, pin_tries_left=outcome.pin_tries_left
+        )
+        if outcome.status == PaymentStatus.OK:
+            response.as_of_position = await self._barrier()
+            row = self._view.store.applied_row(order.payer_account)
+            response.balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
+            response.available_minor = response.balance_minor - int(row[Column.DEBITS_PENDING])
+            waits.add_waiting(self._view.store, order.payer_account, response.waiting)
+            response.name = self._view.parties.name_of(order.payer_account)
+            if count := min(request.recent_max, RECENT_PAYMENTS_MAX):
+                recent = recent_payments(self._view, order.payer_account, count, with_reserved=request.with_reserved)
+                response.recent.extend(recent)
+            if request.with_vouchers:
+                response.vouchers.extend(orders.waiting(self._view, order.payer_account))
+        return response
 
+    @leader_only
     async def ChangePin(self, request: payments_pb2.ChangePinRequest, context: Any) -> payments_pb2.OwnAccountResponse:
-        async with self._guard.call("ChangePin", context, leader_only=True):
-            account = self._view.parties.customer(request.currency, request.msisdn)
-            id_from_bytes(request.request_id, "request_id")
-            change = self._key_ring.command(partial(pin_orders.pin_change, request, account))
-            problem = PaymentStatus.OK
-            if is_too_easy(request.new_pin, CUSTOMER.read(self._view.store, account)):
-                problem = PaymentStatus.NEW_PIN_TOO_EASY
-            elif request.new_pin == request.pin:
-                problem = PaymentStatus.NEW_PIN_IS_THE_OLD_ONE
-            return await self._own_account(request, change, problem)
+        account = self._view.parties.customer(request.currency, request.msisdn)
+        id_from_bytes(request.request_id, "request_id")
+        change = self._key_ring.command(partial(pin_orders.pin_change, request, account))
+        problem = PaymentStatus.OK
+        if is_too_easy(request.new_pin, CUSTOMER.read(self._view.store, account)):
+            problem = PaymentStatus.NEW_PIN_TOO_EASY
+        elif request.new_pin == request.pin:
+            problem = PaymentStatus.NEW_PIN_IS_THE_OLD_ONE
+        return await self._own_account(request, change, problem)
 
+    @leader_only
     async def BlockAccount(
         self, request: payments_pb2.BlockAccountRequest, context: Any
     ) -> payments_pb2.OwnAccountResponse:
-        async with self._guard.call("BlockAccount", context, leader_only=True):
-            command = raft_pb2.Command(block_account=raft_pb2.BlockAccount())
-            response = await self._own_account(request, command, PaymentStatus.OK)
-            # If a thief's guesses have locked the account, no PIN is compared. The owner must still be able to block
-            # it.
-            store, account = self._view.store, command.block_account.account_number
-            is_refused = response.status in (PaymentStatus.PIN_LOCKED, PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
-            if is_refused and status.is_locked(store, account) and not status.is_blocked(store, account):
-                await self._admission.submit(commands=[status.block_mark(store, account)])
-            response.is_locked = status.is_locked(store, account)
-            return response
+        command = raft_pb2.Command(block_account=raft_pb2.BlockAccount())
+        response = await self._own_account(request, command, PaymentStatus.OK)
+        # If a thief's guesses have locked the account, no PIN is compared. The owner must still be able to block
+        # it.
+        store, account = self._view.store, command.block_account.account_number
+        is_refused = response.status in (PaymentStatus.PIN_LOCKED, PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
+        if is_refused and status.is_locked(store, account) and not status.is_blocked(store, account):
+            await self._admission.submit(commands=[status.block_mark(store, account)])
+        response.is_locked = status.is_locked(store, account)
+        return response
 
     async def _own_account(
         self,
@@ -303,36 +293,35 @@ class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer
             status=status, status_name=status.name.lower(), pin_tries_left=tries_left, position=outcome.position
         )
 
+    @leader_only
     async def SetLanguage(
         self, request: payments_pb2.SetLanguageRequest, context: Any
     ) -> payments_pb2.SetLanguageResponse:
-        async with self._guard.call("SetLanguage", context, leader_only=True):
-            id_from_bytes(request.request_id, "request_id")
-            account = self._view.parties.customer(request.currency, request.msisdn)
-            if not account:
-                await self._barrier()
-                status = PaymentStatus.PAYER_NOT_FOUND
-                return payments_pb2.SetLanguageResponse(status=status, status_name=status.name.lower())
-            change = raft_pb2.SetLanguage(account_number=account, language=request.language)
-            command = raft_pb2.Command(request_id=request.request_id, set_language=change)
-            (outcome,) = (await self._admission.submit(commands=[command])).commands
-            status = _OF_COMMAND.get(CommandStatus(outcome.status), PaymentStatus.OK)
-            return payments_pb2.SetLanguageResponse(
-                status=status, status_name=status.name.lower(), position=outcome.position
-            )
+        id_from_bytes(request.request_id, "request_id")
+        account = self._view.parties.customer(request.currency, request.msisdn)
+        if not account:
+            await self._barrier()
+            status = PaymentStatus.PAYER_NOT_FOUND
+            return payments_pb2.SetLanguageResponse(status=status, status_name=status.name.lower())
+        change = raft_pb2.SetLanguage(account_number=account, language=request.language)
+        command = raft_pb2.Command(request_id=request.request_id, set_language=change)
+        (outcome,) = (await self._admission.submit(commands=[command])).commands
+        status = _OF_COMMAND.get(CommandStatus(outcome.status), PaymentStatus.OK)
+        return payments_pb2.SetLanguageResponse(
+            status=status, status_name=status.name.lower(), position=outcome.position
+        )
 
     async def GetLanguage(
         self, request: payments_pb2.GetLanguageRequest, context: Any
     ) -> payments_pb2.GetLanguageResponse:
-        async with self._guard.call("GetLanguage", context):  # no read barrier: it is frequent and involves no money
-            return self._language(request)
+        # no read barrier: it is frequent and involves no money
+        return self._language(request)
 
     async def GetLanguages(
         self, request: payments_pb2.GetLanguagesRequest, context: Any
     ) -> payments_pb2.GetLanguagesResponse:
-        async with self._guard.call("GetLanguages", context):
-            check_count("customers", len(request.customers), PAYMENTS_IN_CALL_MAX)
-            return payments_pb2.GetLanguagesResponse(languages=[self._language(one) for one in request.customers])
+        check_count("customers", len(request.customers), PAYMENTS_IN_CALL_MAX)
+        return payments_pb2.GetLanguagesResponse(languages=[self._language(one) for one in request.customers])
 
     def _language(self, customer: payments_pb2.GetLanguageRequest) -> payments_pb2.GetLanguageResponse:
         account = self._view.parties.customer(customer.currency, customer.msisdn)

@@ -25,7 +25,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes, page_size, status_name
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.books.reservations import HeldChain
@@ -37,7 +37,7 @@ _DONE = {
 _VERDICTS = {review_pb2.VERDICT_RELEASE: RELEASE, review_pb2.VERDICT_REFUSE: REFUSE}
 
 
-class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
+class ReviewServicer(Servicer, review_pb2_grpc.ReviewServiceServicer):
     def __init__(
         self,
         queue: ReviewQueue,
@@ -62,128 +62,123 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
     async def ListHeldPayments(
         self, request: review_pb2.ListHeldPaymentsRequest, context: Any
     ) -> review_pb2.ListHeldPaymentsResponse:
-        async with self._guard.call("ListHeldPayments", context):
-            size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
-            await self._barrier()
-            payments, total = await self._queue.waiting(size, request.skip)
-            return review_pb2.ListHeldPaymentsResponse(payments=payments, waiting_total=total)
+        size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
+        await self._barrier()
+        payments, total = await self._queue.waiting(size, request.skip)
+        return review_pb2.ListHeldPaymentsResponse(payments=payments, waiting_total=total)
 
     async def ListWaitingPayments(
         self, request: review_pb2.ListWaitingPaymentsRequest, context: Any
     ) -> review_pb2.ListWaitingPaymentsResponse:
-        async with self._guard.call("ListWaitingPayments", context):
-            size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
-            await self._barrier()
-            return await self._waiting.page(size, request.skip)
+        size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
+        await self._barrier()
+        return await self._waiting.page(size, request.skip)
 
     async def GetHeldPayment(
         self, request: review_pb2.GetHeldPaymentRequest, context: Any
     ) -> review_pb2.GetHeldPaymentResponse:
-        async with self._guard.call("GetHeldPayment", context):
-            payment_id = id_from_bytes(request.payment_id, "payment_id")
-            await self._barrier()
-            if request.is_waiting:
-                payment = self._waiting.find(payment_id)
-            else:
-                stored = self._queue.held(payment_id)
-                payment = self._queue.describe(stored) if stored is not None else None
-            if payment is None:
-                return review_pb2.GetHeldPaymentResponse(found=False)
-            payer, payee = payment.payer.account_number, payment.payee.account_number
-            return review_pb2.GetHeldPaymentResponse(
-                found=True,
-                payment=payment,
-                payer_history=self._queue.history(payer),
-                payee_history=self._queue.history(payee) if payee else (),
-                links=links_around(self._view.store, payer, payee or payer),
-            )
+        payment_id = id_from_bytes(request.payment_id, "payment_id")
+        await self._barrier()
+        if request.is_waiting:
+            payment = self._waiting.find(payment_id)
+        else:
+            stored = self._queue.held(payment_id)
+            payment = self._queue.describe(stored) if stored is not None else None
+        if payment is None:
+            return review_pb2.GetHeldPaymentResponse(found=False)
+        payer, payee = payment.payer.account_number, payment.payee.account_number
+        return review_pb2.GetHeldPaymentResponse(
+            found=True,
+            payment=payment,
+            payer_history=self._queue.history(payer),
+            payee_history=self._queue.history(payee) if payee else (),
+            links=links_around(self._view.store, payer, payee or payer),
+        )
 
+    @leader_only
     async def DecideHeldPayment(
         self, request: review_pb2.DecideHeldPaymentRequest, context: Any
     ) -> review_pb2.DecideHeldPaymentResponse:
-        async with self._guard.call("DecideHeldPayment", context, leader_only=True):
-            payment_id = id_from_bytes(request.payment_id, "payment_id")
-            if request.verdict not in _DONE:
-                raise InvalidRequestError("verdict: must be release or refuse")
-            analyst = _person(request.analyst, "analyst", context).decode()
-            await self._barrier()
-            stored = self._queue.held(payment_id)
-            if stored is None:
-                raise InvalidRequestError("payment_id: no held payment has this ID")
-            # Use the canonical ID. Opinions count for a whole linked chain, whichever member was named. For a
-            # challenged payment, the held payment is the one that the answer created.
-            payment_id = stored.ids[0] if isinstance(stored, HeldChain) else id_of(stored)
-            waits = self._queue.state(stored) == review_pb2.REVIEW_STATE_WAITING
-            if waits and request.verdict == review_pb2.VERDICT_RELEASE:
-                check_not_frozen(self._view.store, self._queue.parties(stored))
-            opinion = Opinion(analyst, _VERDICTS[request.verdict], _comment(request.comment))
-            decided = await self._verdicts.decide(stored, payment_id, opinion, waits=waits)
-            if decided.reply is None:
-                return review_pb2.DecideHeldPaymentResponse(
-                    status_name=status_name(Status.OK),
-                    state=review_pb2.REVIEW_STATE_WAITING,
-                    analysts_missing=decided.missing,
-                )
-            return review_pb2.DecideHeldPaymentResponse(**self._result(stored, request.verdict, decided.reply))
+        payment_id = id_from_bytes(request.payment_id, "payment_id")
+        if request.verdict not in _DONE:
+            raise InvalidRequestError("verdict: must be release or refuse")
+        analyst = _person(request.analyst, "analyst", context).decode()
+        await self._barrier()
+        stored = self._queue.held(payment_id)
+        if stored is None:
+            raise InvalidRequestError("payment_id: no held payment has this ID")
+        # Use the canonical ID. Opinions count for a whole linked chain, whichever member was named. For a
+        # challenged payment, the held payment is the one that the answer created.
+        payment_id = stored.ids[0] if isinstance(stored, HeldChain) else id_of(stored)
+        waits = self._queue.state(stored) == review_pb2.REVIEW_STATE_WAITING
+        if waits and request.verdict == review_pb2.VERDICT_RELEASE:
+            check_not_frozen(self._view.store, self._queue.parties(stored))
+        opinion = Opinion(analyst, _VERDICTS[request.verdict], _comment(request.comment))
+        decided = await self._verdicts.decide(stored, payment_id, opinion, waits=waits)
+        if decided.reply is None:
+            return review_pb2.DecideHeldPaymentResponse(
+                status_name=status_name(Status.OK),
+                state=review_pb2.REVIEW_STATE_WAITING,
+                analysts_missing=decided.missing,
+            )
+        return review_pb2.DecideHeldPaymentResponse(**self._result(stored, request.verdict, decided.reply))
 
     async def ListLabels(self, request: review_pb2.ListLabelsRequest, context: Any) -> review_pb2.ListLabelsResponse:
-        async with self._guard.call("ListLabels", context):
-            size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
-            await self._barrier()
-            try:
-                labels, token = self._labels.page(request.page_token, size, request.until_ns)
-            except ValueError as error:
-                raise InvalidRequestError(str(error)) from error
-            return review_pb2.ListLabelsResponse(labels=labels, next_page_token=token)
+        size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
+        await self._barrier()
+        try:
+            labels, token = self._labels.page(request.page_token, size, request.until_ns)
+        except ValueError as error:
+            raise InvalidRequestError(str(error)) from error
+        return review_pb2.ListLabelsResponse(labels=labels, next_page_token=token)
 
     async def ListReversals(
         self, request: review_pb2.ListReversalsRequest, context: Any
     ) -> review_pb2.ListReversalsResponse:
-        async with self._guard.call("ListReversals", context):
-            size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
-            await self._barrier()
-            only = id_from_bytes(request.payment_id, "payment_id") if request.payment_id else 0
-            reversals, total = await asyncio.to_thread(pending_reversals, self._view.store, size, only, request.skip)
-            return review_pb2.ListReversalsResponse(reversals=reversals, waiting_total=total)
+        size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
+        await self._barrier()
+        only = id_from_bytes(request.payment_id, "payment_id") if request.payment_id else 0
+        reversals, total = await asyncio.to_thread(pending_reversals, self._view.store, size, only, request.skip)
+        return review_pb2.ListReversalsResponse(reversals=reversals, waiting_total=total)
 
+    @leader_only
     async def ProposeReversal(
         self, request: review_pb2.ProposeReversalRequest, context: Any
     ) -> review_pb2.ProposeReversalResponse:
-        async with self._guard.call("ProposeReversal", context, leader_only=True):
-            payment_id = id_from_bytes(request.payment_id, "payment_id")
-            original_id = id_from_bytes(request.original_payment_id, "original_payment_id")
-            maker = _person(request.maker, "maker", context)
-            if not payment_id:
-                raise InvalidRequestError("payment_id: must not be zero")
-            await self._barrier()
-            order = propose_reversal(
-                self._view, payment_id, original_id, request.amount_minor, maker, return_fee=request.return_fee
-            )
-            if isinstance(order, PaymentStatus):
-                return review_pb2.ProposeReversalResponse(outcome=refusal(order))
-            return review_pb2.ProposeReversalResponse(outcome=await self._pipeline.decide(order, ""))
+        payment_id = id_from_bytes(request.payment_id, "payment_id")
+        original_id = id_from_bytes(request.original_payment_id, "original_payment_id")
+        maker = _person(request.maker, "maker", context)
+        if not payment_id:
+            raise InvalidRequestError("payment_id: must not be zero")
+        await self._barrier()
+        order = propose_reversal(
+            self._view, payment_id, original_id, request.amount_minor, maker, return_fee=request.return_fee
+        )
+        if isinstance(order, PaymentStatus):
+            return review_pb2.ProposeReversalResponse(outcome=refusal(order))
+        return review_pb2.ProposeReversalResponse(outcome=await self._pipeline.decide(order, ""))
 
+    @leader_only
     async def DecideReversal(
         self, request: review_pb2.DecideReversalRequest, context: Any
     ) -> review_pb2.DecideReversalResponse:
-        async with self._guard.call("DecideReversal", context, leader_only=True):
-            payment_id = id_from_bytes(request.payment_id, "payment_id")
-            if request.verdict not in _DONE:
-                raise InvalidRequestError("verdict: must be release or refuse")
-            approver = _person(request.approver, "approver", context)
-            await self._barrier()
-            stored, approve = self._reversals.find(payment_id), request.verdict == review_pb2.VERDICT_RELEASE
-            if approve and self._queue.state(stored) == review_pb2.REVIEW_STATE_WAITING:
-                check_not_frozen(self._view.store, self._queue.parties(stored))
-            reply = await self._reversals.decide(
-                stored, Decision(approver.decode(), role_of(context.auth_context()), approve)
+        payment_id = id_from_bytes(request.payment_id, "payment_id")
+        if request.verdict not in _DONE:
+            raise InvalidRequestError("verdict: must be release or refuse")
+        approver = _person(request.approver, "approver", context)
+        await self._barrier()
+        stored, approve = self._reversals.find(payment_id), request.verdict == review_pb2.VERDICT_RELEASE
+        if approve and self._queue.state(stored) == review_pb2.REVIEW_STATE_WAITING:
+            check_not_frozen(self._view.store, self._queue.parties(stored))
+        reply = await self._reversals.decide(
+            stored, Decision(approver.decode(), role_of(context.auth_context()), approve)
+        )
+        if reply is None:
+            waits = Status.WAITS_FOR_ANOTHER_PERSON
+            return review_pb2.DecideReversalResponse(
+                status=waits, status_name=status_name(waits), state=review_pb2.REVIEW_STATE_WAITING
             )
-            if reply is None:
-                waits = Status.WAITS_FOR_ANOTHER_PERSON
-                return review_pb2.DecideReversalResponse(
-                    status=waits, status_name=status_name(waits), state=review_pb2.REVIEW_STATE_WAITING
-                )
-            return review_pb2.DecideReversalResponse(**self._result(stored, request.verdict, reply))
+        return review_pb2.DecideReversalResponse(**self._result(stored, request.verdict, reply))
 
     def _result(
         self, stored: StoredPayment | HeldChain, verdict: review_pb2.Verdict.ValueType, reply: Records

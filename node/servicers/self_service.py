@@ -45,7 +45,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import keyed_hash
 from node.storage.books.ledger_store import StoredPayment
@@ -54,7 +54,7 @@ _BUSY = p.Habits(is_busy=True)
 _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
 
 
-class HabitsServicer:
+class HabitsServicer(Servicer):
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
     ) -> None:
@@ -68,32 +68,32 @@ class HabitsServicer:
         self._trails = HistoryCache()
         self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
 
+    @leader_only
     async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:
         # Every session calls this, so it skips the read barrier. It still needs the leader, because a lagging follower
         # could report that a customer has no account.
-        async with self._guard.call("GetProfiles", context, leader_only=True):
-            check_count("phones", len(request.phones), PAYMENTS_IN_CALL_MAX)
-            as_of_ns = moment_ns(self._view)
-            phones = [self._states.phone(one.currency, one.msisdn) for one in request.phones]
-            profiles = [profile_of(self._states, one, as_of_ns) for one in phones]
-            return p.GetProfilesResponse(profiles=profiles)
+        check_count("phones", len(request.phones), PAYMENTS_IN_CALL_MAX)
+        as_of_ns = moment_ns(self._view)
+        phones = [self._states.phone(one.currency, one.msisdn) for one in request.phones]
+        profiles = [profile_of(self._states, one, as_of_ns) for one in phones]
+        return p.GetProfilesResponse(profiles=profiles)
 
+    @leader_only
     async def IdentifyNumbers(self, request: p.IdentifyNumbersRequest, context: Any) -> p.IdentifyNumbersResponse:
         # The quote that follows has the read barrier.
-        async with self._guard.call("IdentifyNumbers", context, leader_only=True):
-            check_count("numbers", len(request.numbers), PAYMENTS_IN_CALL_MAX)
-            return p.IdentifyNumbersResponse(identities=[identify_number(self._view, one) for one in request.numbers])
+        check_count("numbers", len(request.numbers), PAYMENTS_IN_CALL_MAX)
+        return p.IdentifyNumbersResponse(identities=[identify_number(self._view, one) for one in request.numbers])
 
+    @leader_only
     async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:
-        async with self._guard.call("GetHabits", context, leader_only=True):
-            check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
-            if self._budget.is_spent():
-                return p.GetHabitsResponse(habits=[_BUSY] * len(request.queries))
-            # A list of the current state guarantees nothing, so it needs no read barrier.
-            if any(query.as_of_ns for query in request.queries):
-                await self._barrier()
-            habits = await asyncio.to_thread(lambda: [self._habits(query) for query in request.queries])
-            return p.GetHabitsResponse(habits=habits)
+        check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
+        if self._budget.is_spent():
+            return p.GetHabitsResponse(habits=[_BUSY] * len(request.queries))
+        # A list of the current state guarantees nothing, so it needs no read barrier.
+        if any(query.as_of_ns for query in request.queries):
+            await self._barrier()
+        habits = await asyncio.to_thread(lambda: [self._habits(query) for query in request.queries])
+        return p.GetHabitsResponse(habits=habits)
 
     def _habits(self, query: p.HabitsQuery) -> p.Habits:
         if self._budget.is_spent():
@@ -104,30 +104,30 @@ class HabitsServicer:
         self._budget.spend(sources.thread_time() - began_s)
         return habits
 
+    @leader_only
     async def ForgetBiller(self, request: p.ForgetBillerRequest, context: Any) -> p.OwnAccountResponse:
-        async with self._guard.call("ForgetBiller", context, leader_only=True):
-            await self._barrier()
-            view = self._view
-            account = view.parties.customer(request.currency, request.msisdn)
-            if not account:
-                return _response(PaymentStatus.PAYER_NOT_FOUND)
-            biller = view.parties.account(view.tariffs.ledger_of(request.currency), "paybill", request.paybill)
-            command = recent_payees.forget_biller_command(view, account, biller, request.reference)
-            return _response(OK, await self._write(command) if command is not None else 0)
+        await self._barrier()
+        view = self._view
+        account = view.parties.customer(request.currency, request.msisdn)
+        if not account:
+            return _response(PaymentStatus.PAYER_NOT_FOUND)
+        biller = view.parties.account(view.tariffs.ledger_of(request.currency), "paybill", request.paybill)
+        command = recent_payees.forget_biller_command(view, account, biller, request.reference)
+        return _response(OK, await self._write(command) if command is not None else 0)
 
+    @leader_only
     async def DisputeReversal(self, request: p.DisputeReversalRequest, context: Any) -> p.DisputeReversalResponse:
-        async with self._guard.call("DisputeReversal", context, leader_only=True):
-            if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
-                raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
-            await self._barrier()
-            reversal = await self._own_reversal(request)
-            if reversal is None:
-                return _disputed(PaymentStatus.ORIGINAL_NOT_FOUND)
-            if self._view.past.end(reversal) != layout.ACTIVE:
-                return _disputed(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
-            if not records.dispute_time_ns(self._view.store, reversal):
-                await self._write(records.dispute_command(reversal, self._view.pin_key))
-            return _disputed(OK, self._returns.described(reversal, int(reversal.record["amount_minor"])))
+        if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
+            raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
+        await self._barrier()
+        reversal = await self._own_reversal(request)
+        if reversal is None:
+            return _disputed(PaymentStatus.ORIGINAL_NOT_FOUND)
+        if self._view.past.end(reversal) != layout.ACTIVE:
+            return _disputed(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
+        if not records.dispute_time_ns(self._view.store, reversal):
+            await self._write(records.dispute_command(reversal, self._view.pin_key))
+        return _disputed(OK, self._returns.described(reversal, int(reversal.record["amount_minor"])))
 
     async def _own_reversal(self, request: p.DisputeReversalRequest) -> StoredPayment | None:
         """Return the reversal that the request names, or None unless it reserved this phone's money."""
@@ -154,31 +154,31 @@ class HabitsServicer:
             raise NotAppliedError("a concurrent change prevented this one; nothing was applied, so try again")
         return outcome.position
 
+    @leader_only
     async def SetRepeatRule(self, request: p.SetRepeatRuleRequest, context: Any) -> p.OwnAccountResponse:
-        async with self._guard.call("SetRepeatRule", context, leader_only=True):
-            request_id = id_from_bytes(request.request_id, "request_id")
-            if not request_id:
-                raise InvalidRequestError("request_id: must not be zero")
-            if request.window_s > REPEAT_WINDOW_S_MAX:
-                raise InvalidRequestError(f"window_s: must be at most {REPEAT_WINDOW_S_MAX}, not {request.window_s}")
-            await self._barrier()
-            ledger, shown = self._view.tariffs.ledger_of(request.currency), context.auth_context()
-            account = self._business(ledger, request)
-            if not account:
-                return _response(PaymentStatus.PAYER_NOT_FOUND)
-            author = person_of(shown)
-            if request.pin or role_of(shown) != "operator":
-                author = "its owner"
-                content = content_hash(PIN_ALONE.kind, str(account), "", request.window_s, "", REPEAT_RULE.name)
-                order = Order(request_id, PIN_ALONE, ledger, content, account, account)
-                signed = await self._pipeline.decide(order, request.pin)
-                if signed.status:
-                    return _response(PaymentStatus(signed.status), pin_tries_left=signed.pin_tries_left)
-            command = REPEAT_RULE.put(account, request.window_s, request_id=request.request_id, author=author)
-            (outcome,) = (await self._admission.submit(commands=[command])).commands
-            if outcome.status not in _APPLIED:
-                return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
-            return _response(OK, outcome.position)
+        request_id = id_from_bytes(request.request_id, "request_id")
+        if not request_id:
+            raise InvalidRequestError("request_id: must not be zero")
+        if request.window_s > REPEAT_WINDOW_S_MAX:
+            raise InvalidRequestError(f"window_s: must be at most {REPEAT_WINDOW_S_MAX}, not {request.window_s}")
+        await self._barrier()
+        ledger, shown = self._view.tariffs.ledger_of(request.currency), context.auth_context()
+        account = self._business(ledger, request)
+        if not account:
+            return _response(PaymentStatus.PAYER_NOT_FOUND)
+        author = person_of(shown)
+        if request.pin or role_of(shown) != "operator":
+            author = "its owner"
+            content = content_hash(PIN_ALONE.kind, str(account), "", request.window_s, "", REPEAT_RULE.name)
+            order = Order(request_id, PIN_ALONE, ledger, content, account, account)
+            signed = await self._pipeline.decide(order, request.pin)
+            if signed.status:
+                return _response(PaymentStatus(signed.status), pin_tries_left=signed.pin_tries_left)
+        command = REPEAT_RULE.put(account, request.window_s, request_id=request.request_id, author=author)
+        (outcome,) = (await self._admission.submit(commands=[command])).commands
+        if outcome.status not in _APPLIED:
+            return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+        return _response(OK, outcome.position)
 
     def _business(self, ledger: int, request: p.SetRepeatRuleRequest) -> int:
         keys = [key for key in BUSINESS_KEYS if request.handle_key in ("", key)]
@@ -197,19 +197,19 @@ def _disputed(status: PaymentStatus, reversal: p.Returnable | None = None) -> p.
     return p.DisputeReversalResponse(status=status, status_name=status.name.lower(), reversal=reversal)
 
 
-class ChecksServicer(HabitsServicer):
+class ChecksServicer(Servicer, HabitsServicer):
+    @leader_only
     async def CheckIdentity(self, request: p.CheckIdentityRequest, context: Any) -> p.CheckIdentityResponse:
-        async with self._guard.call("CheckIdentity", context, leader_only=True):
-            id_from_bytes(request.request_id, "request_id")
-            if bool(request.agent) == bool(request.agent_msisdn):
-                raise InvalidRequestError("agent: give either agent or agent_msisdn, but not both")
-            if not (id_number := read_id_number(request.id_number)):
-                raise InvalidRequestError(
-                    f"id_number: must be {ID_CHARACTERS_MIN} to {ID_CHARACTERS_MAX} digits, or digits and letters"
-                )
-            await self._barrier()
-            status, tries_left = await self._check_identity(request, id_number)
-            return p.CheckIdentityResponse(status=status, status_name=status.name.lower(), pin_tries_left=tries_left)
+        id_from_bytes(request.request_id, "request_id")
+        if bool(request.agent) == bool(request.agent_msisdn):
+            raise InvalidRequestError("agent: give either agent or agent_msisdn, but not both")
+        if not (id_number := read_id_number(request.id_number)):
+            raise InvalidRequestError(
+                f"id_number: must be {ID_CHARACTERS_MIN} to {ID_CHARACTERS_MAX} digits, or digits and letters"
+            )
+        await self._barrier()
+        status, tries_left = await self._check_identity(request, id_number)
+        return p.CheckIdentityResponse(status=status, status_name=status.name.lower(), pin_tries_left=tries_left)
 
     async def _check_identity(self, request: p.CheckIdentityRequest, id_number: str) -> tuple[PaymentStatus, int]:
         view, currency = self._view, request.currency
@@ -227,18 +227,18 @@ class ChecksServicer(HabitsServicer):
                 raise NotAppliedError("the customer's identity check changed meanwhile; try again")
         return status, tries_left
 
+    @leader_only
     async def ManageOwnLimit(self, request: p.ManageOwnLimitRequest, context: Any) -> p.ManageOwnLimitResponse:
-        async with self._guard.call("ManageOwnLimit", context, leader_only=True):
-            request_id, view = id_from_bytes(request.request_id, "request_id"), self._view
-            if request.limit_minor < 0:
-                raise InvalidRequestError("limit_minor: must not be negative")
-            await self._barrier()
-            account = view.parties.customer(request.currency, request.msisdn)
-            status, tries_left = await self._manage_limit(request, request_id, account)
-            return p.ManageOwnLimitResponse(
-                status=status, status_name=status.name.lower(), pin_tries_left=tries_left,
-                limit=None if status else own_limits.described(view.store, account, view.time_ns()),
-            )  # fmt: skip
+        request_id, view = id_from_bytes(request.request_id, "request_id"), self._view
+        if request.limit_minor < 0:
+            raise InvalidRequestError("limit_minor: must not be negative")
+        await self._barrier()
+        account = view.parties.customer(request.currency, request.msisdn)
+        status, tries_left = await self._manage_limit(request, request_id, account)
+        return p.ManageOwnLimitResponse(
+            status=status, status_name=status.name.lower(), pin_tries_left=tries_left,
+            limit=None if status else own_limits.described(view.store, account, view.time_ns()),
+        )  # fmt: skip
 
     async def _manage_limit(
         self, request: p.ManageOwnLimitRequest, request_id: int, account: int

@@ -33,7 +33,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import AuthContext, person_of, role_of
 from node.service.rpc.codec import id_from_bytes, pack_transfers, status_name
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.transfers.pipeline import TransferPipeline
 from node.storage.books.ledger_store import LedgerStore
@@ -49,7 +49,7 @@ _WARNINGS = {
 _WITHOUT_FLOAT = (0, AccountKind.CUSTOMER, AccountKind.ISSUANCE, AccountKind.SUSPENSE)
 
 
-class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
+class StaffServicer(Servicer, staff_pb2_grpc.StaffServiceServicer):
     def __init__(
         self, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard, pipeline: TransferPipeline,
         feed: FeedReader, time_ns: Callable[[], int],
@@ -61,32 +61,30 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         self._allowances = Allowances(store, admission, time_ns)
         self._references = BankReferences(store, admission, time_ns)
 
+    @leader_only
     async def MoveFloat(self, request: pb.MoveFloatRequest, context: Any) -> pb.MoveFloatResponse:
-        async with self._guard.call("MoveFloat", context, leader_only=True):
-            await self._barrier()
-            transfer, shown = self._float_transfer(request), context.auth_context()
-            packed = pack_transfers([transfer])
-            transfer_id = int.from_bytes(transfer.id, "big")
-            if request.reference and self._store.lookup_transfer(transfer_id) is None:
-                line = self._line_of(request, transfer.ledger)
-                other = await self._references.claim(
-                    transfer.ledger, request.reference, transfer_id, is_deposit=request.amount_minor > 0
-                )
-                if other is not None:
-                    earlier = LINES.read(self._store, other.transfer_id)
-                    return pb.MoveFloatResponse(
-                        status_name=other.status_name, proposal_id=other.proposal_id,
-                        is_of_another_line=earlier is not None and not line.repeats(earlier),
-                    )  # fmt: skip
-                await self._record_doubts(request, transfer_id, line)
-            proposal_id, status = "", Status.OK
-            if FLOAT_WARNINGS.version(self._store, transfer_id) or not await self._may_move_alone(
-                transfer, packed, shown
-            ):
-                proposal_id, status = await self._proposals.propose_transfers(person_of(shown), packed)
-            if status is Status.OK:
-                status = Status(int((await self._pipeline.create(packed))["status"][0]))
-            return pb.MoveFloatResponse(status_name=status_name(status), proposal_id=proposal_id)
+        await self._barrier()
+        transfer, shown = self._float_transfer(request), context.auth_context()
+        packed = pack_transfers([transfer])
+        transfer_id = int.from_bytes(transfer.id, "big")
+        if request.reference and self._store.lookup_transfer(transfer_id) is None:
+            line = self._line_of(request, transfer.ledger)
+            other = await self._references.claim(
+                transfer.ledger, request.reference, transfer_id, is_deposit=request.amount_minor > 0
+            )
+            if other is not None:
+                earlier = LINES.read(self._store, other.transfer_id)
+                return pb.MoveFloatResponse(
+                    status_name=other.status_name, proposal_id=other.proposal_id,
+                    is_of_another_line=earlier is not None and not line.repeats(earlier),
+                )  # fmt: skip
+            await self._record_doubts(request, transfer_id, line)
+        proposal_id, status = "", Status.OK
+        if FLOAT_WARNINGS.version(self._store, transfer_id) or not await self._may_move_alone(transfer, packed, shown):
+            proposal_id, status = await self._proposals.propose_transfers(person_of(shown), packed)
+        if status is Status.OK:
+            status = Status(int((await self._pipeline.create(packed))["status"][0]))
+        return pb.MoveFloatResponse(status_name=status_name(status), proposal_id=proposal_id)
 
     def _line_of(self, request: pb.MoveFloatRequest, ledger: int) -> FloatLine:
         given, now_ns = request.bank_line, self._time_ns()
@@ -150,24 +148,24 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             raise InvalidRequestError(f"there is no account system:{currency.letters}/issuance")
         return number
 
+    @leader_only
     async def PayInterest(self, request: pb.PayInterestRequest, context: Any) -> pb.PayInterestResponse:
-        async with self._guard.call("PayInterest", context, leader_only=True):
-            await self._barrier()
-            agreed, shares = self._agreed(request)
-            issuance, response = self._issuance(CURRENCIES[request.key.partition("/")[0]]), pb.PayInterestResponse()
-            for attempt in range(INTEREST_ATTEMPTS_MAX):
-                transfers = terms.transfers_of(request.key, agreed, shares, issuance, attempt)
-                replies = await self._pipeline.create(transfers.tobytes())
-                statuses = replies["status"]
-                response.paid_minor += int(shares["amount_minor"][statuses == Status.OK].sum())
-                # Use the next attempt's ID only once this one is known to have failed permanently.
-                again = (statuses != Status.OK) & (replies["flags"] & OutcomeFlag.DUPLICATE != 0)
-                again &= attempt + 1 < INTEREST_ATTEMPTS_MAX
-                for at in np.flatnonzero((statuses != Status.OK) & ~again).tolist():
-                    response.refused[int(shares["account"][at])] = status_name(int(statuses[at]))
-                if not len(shares := shares[again]):
-                    break
-            return response
+        await self._barrier()
+        agreed, shares = self._agreed(request)
+        issuance, response = self._issuance(CURRENCIES[request.key.partition("/")[0]]), pb.PayInterestResponse()
+        for attempt in range(INTEREST_ATTEMPTS_MAX):
+            transfers = terms.transfers_of(request.key, agreed, shares, issuance, attempt)
+            replies = await self._pipeline.create(transfers.tobytes())
+            statuses = replies["status"]
+            response.paid_minor += int(shares["amount_minor"][statuses == Status.OK].sum())
+            # Use the next attempt's ID only once this one is known to have failed permanently.
+            again = (statuses != Status.OK) & (replies["flags"] & OutcomeFlag.DUPLICATE != 0)
+            again &= attempt + 1 < INTEREST_ATTEMPTS_MAX
+            for at in np.flatnonzero((statuses != Status.OK) & ~again).tolist():
+                response.refused[int(shares["account"][at])] = status_name(int(statuses[at]))
+            if not len(shares := shares[again]):
+                break
+        return response
 
     def _agreed(self, request: pb.PayInterestRequest) -> tuple[terms.Interest, Records]:
         document = self._store.document(terms.INTEREST_KIND, request.key)
@@ -193,44 +191,41 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             )
         return agreed, shares
 
+    @leader_only
     async def AnchorAuditLog(self, request: pb.AnchorAuditLogRequest, context: Any) -> pb.AnchorAuditLogResponse:
-        async with self._guard.call("AnchorAuditLog", context, leader_only=True):
-            command = audit_servicer.anchor_command(request)
-            await self._barrier()
-            if self._store.remembered(command.request_id) is None:
-                await self._admission.submit(commands=[command])
-            return pb.AnchorAuditLogResponse()
+        command = audit_servicer.anchor_command(request)
+        await self._barrier()
+        if self._store.remembered(command.request_id) is None:
+            await self._admission.submit(commands=[command])
+        return pb.AnchorAuditLogResponse()
 
     async def ListAuditLogAnchors(
         self, request: pb.ListAuditLogAnchorsRequest, context: Any
     ) -> pb.ListAuditLogAnchorsResponse:
-        async with self._guard.call("ListAuditLogAnchors", context):
-            await self._barrier()
-            return audit_servicer.anchors_page(self._store, request.page_token)
+        await self._barrier()
+        return audit_servicer.anchors_page(self._store, request.page_token)
 
+    @leader_only
     async def TextAgain(self, request: pb.TextAgainRequest, context: Any) -> pb.TextAgainResponse:
-        async with self._guard.call("TextAgain", context, leader_only=True):
-            id_from_bytes(request.request_id, "request_id")
-            if request.party not in ("payer", "payee"):
-                raise InvalidRequestError("party: must be payer or payee")
-            await self._barrier()
-            key = f"{request.position}.{request.offset}.{request.party}"
-            if (first := self._store.remembered(request.request_id)) is not None:
-                positions = [one.position for one in TEXT_COPY.versions(self._store, key)]
-                if first.outcome.status != CommandStatus.OK or first.outcome.position not in positions:
-                    raise InvalidRequestError("request_id: belongs to a refused or different request; use a new ID")
-                return pb.TextAgainResponse()
-            event = await asyncio.to_thread(self._feed.payment_at, request.position, request.offset)
-            if event is None or event.payment.outcome.duplicate:  # A duplicate's event caused no SMS.
-                raise InvalidRequestError("position: there is no payment event at this position and offset")
-            copies = TEXT_COPY.version(self._store, key)
-            if copies >= TEXT_COPIES_MAX:
-                raise InvalidRequestError(f"position: an SMS can be resent at most {TEXT_COPIES_MAX} times")
-            author = person_of(context.auth_context())
-            command = TEXT_COPY.put(key, b"", request_id=request.request_id, author=author, replaces_version=copies)
-            (outcome,) = (await self._admission.submit(commands=[command])).commands
-            if outcome.status not in (CommandStatus.OK, CommandStatus.EXISTS):
-                raise InvalidRequestError(
-                    "position: somebody else has just resent this SMS, so no further copy was sent"
-                )
+        id_from_bytes(request.request_id, "request_id")
+        if request.party not in ("payer", "payee"):
+            raise InvalidRequestError("party: must be payer or payee")
+        await self._barrier()
+        key = f"{request.position}.{request.offset}.{request.party}"
+        if (first := self._store.remembered(request.request_id)) is not None:
+            positions = [one.position for one in TEXT_COPY.versions(self._store, key)]
+            if first.outcome.status != CommandStatus.OK or first.outcome.position not in positions:
+                raise InvalidRequestError("request_id: belongs to a refused or different request; use a new ID")
             return pb.TextAgainResponse()
+        event = await asyncio.to_thread(self._feed.payment_at, request.position, request.offset)
+        if event is None or event.payment.outcome.duplicate:  # A duplicate's event caused no SMS.
+            raise InvalidRequestError("position: there is no payment event at this position and offset")
+        copies = TEXT_COPY.version(self._store, key)
+        if copies >= TEXT_COPIES_MAX:
+            raise InvalidRequestError(f"position: an SMS can be resent at most {TEXT_COPIES_MAX} times")
+        author = person_of(context.auth_context())
+        command = TEXT_COPY.put(key, b"", request_id=request.request_id, author=author, replaces_version=copies)
+        (outcome,) = (await self._admission.submit(commands=[command])).commands
+        if outcome.status not in (CommandStatus.OK, CommandStatus.EXISTS):
+            raise InvalidRequestError("position: somebody else has just resent this SMS, so no further copy was sent")
+        return pb.TextAgainResponse()

@@ -30,7 +30,7 @@ from node.service.operations import stored as operations
 from node.service.operations.payment_orders import content_hash_of
 from node.service.payments.order import Order
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 
 # Asks a business, through an API edge, whether it accepts an incoming payment.
@@ -178,21 +178,21 @@ def _payee(order: Order) -> int:
     return (order.promise.quote or order).payee_account
 
 
-class CourierServicer(callbacks_pb2_grpc.CourierServiceServicer):
+class CourierServicer(Servicer, callbacks_pb2_grpc.CourierServiceServicer):
     def __init__(
         self, shared: CallbackContext, guard: Guard, dispatch: Callable[[], Dispatcher], validations: Validations
     ) -> None:
         self._shared, self._guard, self._dispatch, self._validations = shared, guard, dispatch, validations
 
+    @leader_only
     async def ClaimParcels(self, request: pb.ClaimParcelsRequest, context: Any) -> pb.ClaimParcelsResponse:
-        async with self._guard.call("ClaimParcels", context, leader_only=True):
-            self._shared.metrics.claims.inc()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(CLAIM_WAIT_S):
-                    while not (parcels := self._parcels(request)):
-                        self._shared.has_news.clear()
-                        await self._shared.has_news.wait()
-            return pb.ClaimParcelsResponse(parcels=parcels)
+        self._shared.metrics.claims.inc()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CLAIM_WAIT_S):
+                while not (parcels := self._parcels(request)):
+                    self._shared.has_news.clear()
+                    await self._shared.has_news.wait()
+        return pb.ClaimParcelsResponse(parcels=parcels)
 
     def _parcels(self, request: pb.ClaimParcelsRequest) -> list[pb.Parcel]:
         self._guard.check_leader()
@@ -201,15 +201,15 @@ class CourierServicer(callbacks_pb2_grpc.CourierServiceServicer):
             deliveries = self._dispatch().parcels(request.room, request.room_for_slow)
         return self._validations.parcels() + deliveries
 
+    @leader_only
     async def ReportAttempts(self, request: pb.ReportAttemptsRequest, context: Any) -> pb.ReportAttemptsResponse:
-        async with self._guard.call("ReportAttempts", context, leader_only=True):
-            if not all(BUSINESS_FORM.fullmatch(report.ticket.business) for report in request.reports):
-                raise InvalidRequestError("ticket: must be the ticket of a parcel that ClaimParcels returned")
-            for report in (one for one in request.reports if one.ticket.validation_id):
-                self._validations.report(report)
-            if deliveries := [one for one in request.reports if not one.ticket.validation_id]:
-                dispatch = self._dispatch()
-                for report in deliveries:
-                    dispatch.report(report)
-                await dispatch.writer.flush()
-            return pb.ReportAttemptsResponse()
+        if not all(BUSINESS_FORM.fullmatch(report.ticket.business) for report in request.reports):
+            raise InvalidRequestError("ticket: must be the ticket of a parcel that ClaimParcels returned")
+        for report in (one for one in request.reports if one.ticket.validation_id):
+            self._validations.report(report)
+        if deliveries := [one for one in request.reports if not one.ticket.validation_id]:
+            dispatch = self._dispatch()
+            for report in deliveries:
+                dispatch.report(report)
+            await dispatch.writer.flush()
+        return pb.ReportAttemptsResponse()

@@ -27,7 +27,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
@@ -110,7 +110,7 @@ _TEXT_ID = re.compile(r"[0-9]{1,15}\.[0-9]{1,7}\.[a-z_]{1,12}")
 Holders = Mapping[Shard, bytes]  # the holder of each shard that was ever held; empty if released
 
 
-class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
+class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
     def __init__(
         self, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard,
         monotonic: Callable[[], float] = sources.monotonic,
@@ -123,8 +123,9 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         self._term, self._shares = 0, ShardBalancer(monotonic())
         self._sequences: dict[Shard, int] = {}
 
+    @leader_only
     async def HoldLease(self, request: HoldLeaseRequest, context: Any) -> HoldLeaseResponse:
-        async with self._guard.call("HoldLease", context, leader_only=True), self._turn:
+        async with self._turn:
             _check(request)
             shard = shard_of(request.shard)
             if self._writing is not None:
@@ -139,11 +140,11 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
             name = person_of(context.auth_context()).encode()[:AUTHOR_BYTES_MAX].decode(errors="ignore")
             return await self._answer(request, shard, name)
 
+    @leader_only
     async def GetProgress(self, request: feed_pb2.GetProgressRequest, context: Any) -> feed_pb2.GetProgressResponse:
-        async with self._guard.call("GetProgress", context, leader_only=True):
-            shard = shard_of(request.shard)
-            await self._barrier()
-            return feed_pb2.GetProgressResponse(progress=StoredProgress(self._store, shard).read())
+        shard = shard_of(request.shard)
+        await self._barrier()
+        return feed_pb2.GetProgressResponse(progress=StoredProgress(self._store, shard).read())
 
     async def _answer(self, request: HoldLeaseRequest, shard: Shard, name: str) -> HoldLeaseResponse:
         leases, caller, now_s = self._leases(), request.holder_id.hex().encode(), self._monotonic()

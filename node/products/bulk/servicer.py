@@ -50,7 +50,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import page_size
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore
@@ -160,7 +160,7 @@ def _request_of(stored: BatchHeader) -> ApprovalRequest:
     )  # fmt: skip
 
 
-class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
+class BulkServicer(Servicer, bulk_pb2_grpc.BulkServiceServicer):
     def __init__(
         self, bulk: Batches, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
         guard: Guard, time_ns: Callable[[], int] = sources.time_ns,
@@ -177,52 +177,50 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         self._rules = MakerChecker(view.store, admission, time_ns)
         self._deciding = asyncio.Lock()  # if two identical batches are approved at once, the second must see the first
 
+    @leader_only
     async def SubmitBatch(self, request: bulk_pb2.SubmitBatchRequest, context: Any) -> bulk_pb2.SubmitBatchResponse:
-        async with self._guard.call("SubmitBatch", context, leader_only=True):
-            await self._barrier()
-            page = bulk_pb2.SubmitBatchPageRequest(page=request, is_last=True)
-            answer = await self._submissions.take(page, person_of(context.auth_context()))
-            batch, problems = answer.batch if answer.HasField("batch") else None, answer.problems[:BULK_PROBLEMS_MAX]
-            return bulk_pb2.SubmitBatchResponse(status=answer.status, batch=batch, problems=problems)
+        await self._barrier()
+        page = bulk_pb2.SubmitBatchPageRequest(page=request, is_last=True)
+        answer = await self._submissions.take(page, person_of(context.auth_context()))
+        batch, problems = answer.batch if answer.HasField("batch") else None, answer.problems[:BULK_PROBLEMS_MAX]
+        return bulk_pb2.SubmitBatchResponse(status=answer.status, batch=batch, problems=problems)
 
+    @leader_only
     async def SubmitBatchPage(
         self, request: bulk_pb2.SubmitBatchPageRequest, context: Any
     ) -> bulk_pb2.SubmitBatchPageResponse:
-        async with self._guard.call("SubmitBatchPage", context, leader_only=True):
-            await self._barrier()  # Earlier pages may have gone to another leader.
-            return await self._submissions.take(request, person_of(context.auth_context()))
+        await self._barrier()  # Earlier pages may have gone to another leader.
+        return await self._submissions.take(request, person_of(context.auth_context()))
 
     async def _put(self, command: raft_pb2.Command) -> bool:
         (outcome,) = (await self._admission.submit(commands=[command])).commands
         return outcome.status in _APPLIED
 
+    @leader_only
     async def DecideBatch(self, request: bulk_pb2.DecideBatchRequest, context: Any) -> bulk_pb2.DecideBatchResponse:
-        async with self._guard.call("DecideBatch", context, leader_only=True):
-            decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
-            async with self._deciding:
-                await self._barrier()
-                stored = self._bulk.find(request.batch_id)  # The lock's previous holder may have decided the batch.
-                if stored is None:
-                    return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)
-                batch = stored.batch  # The business may have set its limit after the batch was submitted.
-                is_open = batch.state == bulk_pb2.BATCH_STATE_SUBMITTED
-                if request.approve and is_open and problems_of_approval_limit(self._bulk, batch, batch.total_minor):
-                    return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_BUSINESS_MUST_APPROVE, batch=batch)
-                repeats = await self._repeats(stored) if request.approve and request.refuse_repeats else []
-                found = await self._rules.check(BULK, _request_of(stored), decision, dry_run=bool(repeats))
-                if Objection.CHANGED in found:
-                    return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_DIGEST_DIFFERS, batch=stored.batch)
-                if Objection.OWN_REQUEST in found:
-                    return bulk_pb2.DecideBatchResponse(
-                        status=bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER, batch=stored.batch
-                    )
-                if repeats:
-                    status = bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
-                    return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch, repeats=repeats)
-                command = decision_command(request.batch_id, request.digest, decision.person, approve=request.approve)
-                status = _OK if await self._put(command) else bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED
-            stored = self._bulk.find(request.batch_id)
-            return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
+        decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
+        async with self._deciding:
+            await self._barrier()
+            stored = self._bulk.find(request.batch_id)  # The lock's previous holder may have decided the batch.
+            if stored is None:
+                return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)
+            batch = stored.batch  # The business may have set its limit after the batch was submitted.
+            is_open = batch.state == bulk_pb2.BATCH_STATE_SUBMITTED
+            if request.approve and is_open and problems_of_approval_limit(self._bulk, batch, batch.total_minor):
+                return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_BUSINESS_MUST_APPROVE, batch=batch)
+            repeats = await self._repeats(stored) if request.approve and request.refuse_repeats else []
+            found = await self._rules.check(BULK, _request_of(stored), decision, dry_run=bool(repeats))
+            if Objection.CHANGED in found:
+                return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_DIGEST_DIFFERS, batch=stored.batch)
+            if Objection.OWN_REQUEST in found:
+                return bulk_pb2.DecideBatchResponse(status=bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER, batch=stored.batch)
+            if repeats:
+                status = bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
+                return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch, repeats=repeats)
+            command = decision_command(request.batch_id, request.digest, decision.person, approve=request.approve)
+            status = _OK if await self._put(command) else bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED
+        stored = self._bulk.find(request.batch_id)
+        return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
 
     async def _repeats(self, stored: BatchHeader) -> list[bulk_pb2.Repeat]:
         if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
@@ -233,40 +231,38 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             for one in found
         ]
 
+    @leader_only
     async def PayRows(self, request: bulk_pb2.PayRowsRequest, context: Any) -> bulk_pb2.PayRowsResponse:
-        async with self._guard.call("PayRows", context, leader_only=True):
-            await self._barrier()
-            stored = self._bulk.find(request.batch_id)
-            if stored is None:
-                return bulk_pb2.PayRowsResponse(status=_NOT_FOUND)
-            if stored.batch.state != bulk_pb2.BATCH_STATE_APPROVED:
-                return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_BATCH_IS_NOT_APPROVED)
-            numbers = _numbers(request.first_row, request.count, stored, BULK_PAY_ROWS_MAX)
-            if not numbers:
-                raise InvalidRequestError(f"first_row: must be 1 to {stored.batch.rows}, not {request.first_row}")
-            await self._bulk.read_rows(stored, self._turns)
-            return await self._paying.pay(stored, numbers)
+        await self._barrier()
+        stored = self._bulk.find(request.batch_id)
+        if stored is None:
+            return bulk_pb2.PayRowsResponse(status=_NOT_FOUND)
+        if stored.batch.state != bulk_pb2.BATCH_STATE_APPROVED:
+            return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_BATCH_IS_NOT_APPROVED)
+        numbers = _numbers(request.first_row, request.count, stored, BULK_PAY_ROWS_MAX)
+        if not numbers:
+            raise InvalidRequestError(f"first_row: must be 1 to {stored.batch.rows}, not {request.first_row}")
+        await self._bulk.read_rows(stored, self._turns)
+        return await self._paying.pay(stored, numbers)
 
     async def GetBatch(self, request: bulk_pb2.GetBatchRequest, context: Any) -> bulk_pb2.GetBatchResponse:
-        async with self._guard.call("GetBatch", context):
-            await self._barrier()
-            stored = self._bulk.find(request.batch_id)
-            if stored is None:
-                return bulk_pb2.GetBatchResponse(status=_NOT_FOUND)
-            numbers = _numbers(request.first_row, request.count, stored, BULK_SHOW_ROWS_MAX)
-            if numbers or request.with_repeats:
-                await self._bulk.read_rows(stored, self._turns)
-            rows = await self._showing.rows(stored, numbers, with_prospects=request.with_prospects)
-            repeats = await self._repeats(stored) if request.with_repeats else []
-            return bulk_pb2.GetBatchResponse(status=_OK, batch=stored.batch, rows=rows, repeats=repeats)
+        await self._barrier()
+        stored = self._bulk.find(request.batch_id)
+        if stored is None:
+            return bulk_pb2.GetBatchResponse(status=_NOT_FOUND)
+        numbers = _numbers(request.first_row, request.count, stored, BULK_SHOW_ROWS_MAX)
+        if numbers or request.with_repeats:
+            await self._bulk.read_rows(stored, self._turns)
+        rows = await self._showing.rows(stored, numbers, with_prospects=request.with_prospects)
+        repeats = await self._repeats(stored) if request.with_repeats else []
+        return bulk_pb2.GetBatchResponse(status=_OK, batch=stored.batch, rows=rows, repeats=repeats)
 
     async def ListBatches(self, request: bulk_pb2.ListBatchesRequest, context: Any) -> bulk_pb2.ListBatchesResponse:
-        async with self._guard.call("ListBatches", context):
-            size = page_size(request.page_size, BULK_LIST_DEFAULT, BULK_LIST_MAX)
-            await self._barrier()
-            page = list(islice(list_batches(self._bulk.store, request.page_token), size))
-            token = page[-1].batch.batch_id if len(page) == size else ""
-            return bulk_pb2.ListBatchesResponse(batches=[one.batch for one in page], next_page_token=token)
+        size = page_size(request.page_size, BULK_LIST_DEFAULT, BULK_LIST_MAX)
+        await self._barrier()
+        page = list(islice(list_batches(self._bulk.store, request.page_token), size))
+        token = page[-1].batch.batch_id if len(page) == size else ""
+        return bulk_pb2.ListBatchesResponse(batches=[one.batch for one in page], next_page_token=token)
 
 
 def _numbers(first: int, count: int, stored: BatchHeader, maximum: int) -> range:

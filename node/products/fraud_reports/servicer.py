@@ -50,6 +50,7 @@ from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import CustomerStatus, customer_status_name, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from node.service.rpc.guard import Servicer, leader_only
 from node.service.rpc.roles import ANALYST, CARE
 from node.service.settings.key_ring import keyed_hash
 
@@ -304,36 +305,35 @@ class ReportFiling:
 COMMENT_BYTES_MAX = 500
 
 
-class FraudReportsServicer(fraud_reports_pb2_grpc.FraudReportsServiceServicer):
+class FraudReportsServicer(Servicer, fraud_reports_pb2_grpc.FraudReportsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._parts, self._view, self._store, self._guard = parts, parts.view, parts.view.store, parts.guard
         self._writing = parts.shared(jobs.writing_lock)
         self._filing = ReportFiling(parts, self._writing)
         self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
 
+    @leader_only
     async def ReportFraud(self, request: pb.ReportFraudRequest, context: Any) -> pb.ReportFraudResponse:
-        async with self._guard.call("ReportFraud", context, leader_only=True):
-            await self._parts.barrier()
-            role = role_of(context.auth_context())
-            is_staff = role in (CARE, ANALYST) or (role == "operator" and request.account_number)
-            staff = person_of(context.auth_context()) if is_staff else ""
-            return await self._filing.take(request, staff, is_by_analyst=role == ANALYST)
+        await self._parts.barrier()
+        role = role_of(context.auth_context())
+        is_staff = role in (CARE, ANALYST) or (role == "operator" and request.account_number)
+        staff = person_of(context.auth_context()) if is_staff else ""
+        return await self._filing.take(request, staff, is_by_analyst=role == ANALYST)
 
     async def ListFraudReports(self, request: pb.ListFraudReportsRequest, context: Any) -> pb.ListFraudReportsResponse:
-        async with self._guard.call("ListFraudReports", context):
-            await self._parts.barrier()
-            return await asyncio.to_thread(cases.listed_reports, self._view, request)
+        await self._parts.barrier()
+        return await asyncio.to_thread(cases.listed_reports, self._view, request)
 
     async def GetFraudReport(self, request: pb.GetFraudReportRequest, context: Any) -> pb.GetFraudReportResponse:
-        async with self._guard.call("GetFraudReport", context):
-            await self._parts.barrier()
-            report = await self._in_full(request.number)
-            return pb.GetFraudReportResponse(found=report is not None, report=report)
+        await self._parts.barrier()
+        report = await self._in_full(request.number)
+        return pb.GetFraudReportResponse(found=report is not None, report=report)
 
+    @leader_only
     async def DecideFraudReport(
         self, request: pb.DecideFraudReportRequest, context: Any
     ) -> pb.DecideFraudReportResponse:
-        async with self._guard.call("DecideFraudReport", context, leader_only=True), self._writing:
+        async with self._writing:
             key = cases.request_key_of(request.request_id, request.state, *request.spared_accounts)
             if request.state not in (pb.REPORT_STATE_UPHELD, pb.REPORT_STATE_REJECTED):
                 raise InvalidRequestError("state: must be upheld or rejected")
@@ -350,23 +350,23 @@ class FraudReportsServicer(fraud_reports_pb2_grpc.FraudReportsServiceServicer):
                     return pb.DecideFraudReportResponse(report=await self._in_full(request.number))
             raise NotAppliedError("the recipients' balances keep changing; freeze their accounts, and try again")
 
+    @leader_only
     async def ProposeFraudPayout(
         self, request: pb.ProposeFraudPayoutRequest, context: Any
     ) -> pb.ProposeFraudPayoutResponse:
-        async with self._guard.call("ProposeFraudPayout", context, leader_only=True):
-            request_id, maker = id_from_bytes(request.request_id, "request_id"), person_of(context.auth_context())
-            if request.amount_minor and not request.reimburses:
-                raise InvalidRequestError("amount_minor: must be 0, because a return takes all that is held")
-            await self._parts.barrier()
-            store, report = self._store, REPORT.read_or_empty(self._store, request.number)
-            if (payout := payouts.PAYOUT.read(store, request_id)) is None:
-                losses = await asyncio.to_thread(payouts.ReportLosses, store, report)
-                payout = payouts.payout_of(store, report, losses, request.amount_minor, reimburses=request.reimburses)
-            elif (payout.number, not payout.holders) != (request.number, request.reimburses):
-                raise InvalidRequestError("request_id: was already used for another request")
-            command = payouts.PAYOUT.put(request_id, payout, author=maker, replaces_version=0)
-            proposal = await self._proposals.propose(payouts.POLICY, maker, [command])
-            return pb.ProposeFraudPayoutResponse(proposal_id=proposal.request_id)
+        request_id, maker = id_from_bytes(request.request_id, "request_id"), person_of(context.auth_context())
+        if request.amount_minor and not request.reimburses:
+            raise InvalidRequestError("amount_minor: must be 0, because a return takes all that is held")
+        await self._parts.barrier()
+        store, report = self._store, REPORT.read_or_empty(self._store, request.number)
+        if (payout := payouts.PAYOUT.read(store, request_id)) is None:
+            losses = await asyncio.to_thread(payouts.ReportLosses, store, report)
+            payout = payouts.payout_of(store, report, losses, request.amount_minor, reimburses=request.reimburses)
+        elif (payout.number, not payout.holders) != (request.number, request.reimburses):
+            raise InvalidRequestError("request_id: was already used for another request")
+        command = payouts.PAYOUT.put(request_id, payout, author=maker, replaces_version=0)
+        proposal = await self._proposals.propose(payouts.POLICY, maker, [command])
+        return pb.ProposeFraudPayoutResponse(proposal_id=proposal.request_id)
 
     async def _in_full(self, number: int) -> pb.FraudReport | None:
         report = REPORT.read(self._store, number)

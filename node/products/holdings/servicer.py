@@ -24,9 +24,10 @@ from node.service.product import NodeParts
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Servicer, leader_only
 
 
-class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
+class HoldingsServicer(Servicer, holdings_pb2_grpc.HoldingsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._admission, self._barrier, self._guard = (
             parts.view,
@@ -40,12 +41,12 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
         )
 
     async def ListHoldings(self, request: pb.ListHoldingsRequest, context: Any) -> pb.ListHoldingsResponse:
-        async with self._guard.call("ListHoldings", context):
-            view, holder = self._view, await self._holder(request.account_number)
-            return pb.ListHoldingsResponse(holdings=[*holdings_of(view, holder), *_allowances(view, holder)])
+        view, holder = self._view, await self._holder(request.account_number)
+        return pb.ListHoldingsResponse(holdings=[*holdings_of(view, holder), *_allowances(view, holder)])
 
+    @leader_only
     async def PlaceCourtHold(self, request: pb.PlaceCourtHoldRequest, context: Any) -> pb.PlaceCourtHoldResponse:
-        async with self._guard.call("PlaceCourtHold", context, leader_only=True), self._placing:
+        async with self._placing:
             request_id, reference = (
                 id_from_bytes(request.request_id, "request_id"),
                 rules.checked_reference(request.reference),
@@ -60,41 +61,39 @@ class HoldingsServicer(holdings_pb2_grpc.HoldingsServiceServicer):
             await rules.place_court_hold(view, self._admission, request_id, holder, reference, request.amount_minor)
             return pb.PlaceCourtHoldResponse(held_minor=rules.sum_minor(rules.court_holds_of(view, holder)[reference]))
 
+    @leader_only
     async def ProposeCourtHoldEnd(
         self, request: pb.ProposeCourtHoldEndRequest, context: Any
     ) -> pb.ProposeCourtHoldEndResponse:
-        async with self._guard.call("ProposeCourtHoldEnd", context, leader_only=True):
-            request_id, holder = (
-                id_from_bytes(request.request_id, "request_id"),
-                await self._holder(request.account_number),
-            )
-            if not (legs := rules.court_holds_of(self._view, holder)[rules.checked_reference(request.reference)]):
-                raise InvalidRequestError(f"reference: account {holder} has no court hold with this reference")
-            transfers = rules.court_hold_ending(request_id, legs, pays_out=request.pays_out)
-            proposal = await self._proposals.propose(
-                rules.COURT_HOLD_END, person_of(context.auth_context()), (), transfers
-            )
-            return pb.ProposeCourtHoldEndResponse(proposal_id=proposal.request_id)
+        request_id, holder = (
+            id_from_bytes(request.request_id, "request_id"),
+            await self._holder(request.account_number),
+        )
+        if not (legs := rules.court_holds_of(self._view, holder)[rules.checked_reference(request.reference)]):
+            raise InvalidRequestError(f"reference: account {holder} has no court hold with this reference")
+        transfers = rules.court_hold_ending(request_id, legs, pays_out=request.pays_out)
+        proposal = await self._proposals.propose(rules.COURT_HOLD_END, person_of(context.auth_context()), (), transfers)
+        return pb.ProposeCourtHoldEndResponse(proposal_id=proposal.request_id)
 
+    @leader_only
     async def ProposeNumberChange(
         self, request: pb.ProposeNumberChangeRequest, context: Any
     ) -> pb.ProposeNumberChangeResponse:
-        async with self._guard.call("ProposeNumberChange", context, leader_only=True):
-            id_from_bytes(request.request_id, "request_id")
-            wallet = await self._holder(request.account_number)
-            commands = rules.number_change_commands(self._view.store, request.request_id, wallet, request.msisdn)
-            proposal = await self._proposals.propose(rules.NUMBER_CHANGE, person_of(context.auth_context()), commands)
-            return pb.ProposeNumberChangeResponse(proposal_id=proposal.request_id)
+        id_from_bytes(request.request_id, "request_id")
+        wallet = await self._holder(request.account_number)
+        commands = rules.number_change_commands(self._view.store, request.request_id, wallet, request.msisdn)
+        proposal = await self._proposals.propose(rules.NUMBER_CHANGE, person_of(context.auth_context()), commands)
+        return pb.ProposeNumberChangeResponse(proposal_id=proposal.request_id)
 
+    @leader_only
     async def ProposeWaitRelease(
         self, request: pb.ProposeWaitReleaseRequest, context: Any
     ) -> pb.ProposeWaitReleaseResponse:
-        async with self._guard.call("ProposeWaitRelease", context, leader_only=True):
-            await self._barrier()
-            maker = person_of(context.auth_context())
-            command = rules.wait_release_command(self._view, request, maker)
-            proposal = await self._proposals.propose(rules.WAIT_RELEASE, maker, [command])
-            return pb.ProposeWaitReleaseResponse(proposal_id=proposal.request_id)
+        await self._barrier()
+        maker = person_of(context.auth_context())
+        command = rules.wait_release_command(self._view, request, maker)
+        proposal = await self._proposals.propose(rules.WAIT_RELEASE, maker, [command])
+        return pb.ProposeWaitReleaseResponse(proposal_id=proposal.request_id)
 
     async def _holder(self, account: int) -> int:
         await self._barrier()

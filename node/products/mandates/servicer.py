@@ -20,12 +20,12 @@ from node.service.payments.order import OK, Order
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.rpc.codec import id_from_bytes
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import keyed_hash
 
 
-class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
+class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, operations: Operations, barrier: ReadBarrier, guard: Guard
     ) -> None:
@@ -35,25 +35,24 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
     async def ListPhoneConsents(
         self, request: pb.ListPhoneConsentsRequest, context: Any
     ) -> pb.ListPhoneConsentsResponse:
-        async with self._guard.call("ListPhoneConsents", context):
-            await self._barrier()
-            book = ConsentStore(self._view)
-            found = book.open_of(self._view.parties.customer(request.currency, request.msisdn))
-            listed = [book.for_phone(one, is_request=True) for one in found if book.waits(one)]
-            listed += (book.for_phone(one) for one in found if one.number)
-            return pb.ListPhoneConsentsResponse(consents=sorted(listed, key=lambda one: -one.number))
+        await self._barrier()
+        book = ConsentStore(self._view)
+        found = book.open_of(self._view.parties.customer(request.currency, request.msisdn))
+        listed = [book.for_phone(one, is_request=True) for one in found if book.waits(one)]
+        listed += (book.for_phone(one) for one in found if one.number)
+        return pb.ListPhoneConsentsResponse(consents=sorted(listed, key=lambda one: -one.number))
 
+    @leader_only
     async def ApproveConsent(self, request: pb.ApproveConsentRequest, context: Any) -> PhoneConsentResponse:
-        async with self._guard.call("ApproveConsent", context, leader_only=True):
-            id_from_bytes(request.request_id, "request_id")
-            await self._barrier()
-            account = self._view.parties.customer(request.currency, request.msisdn)
-            if ConsentStore(self._view).by_number(account, request.number) is None:
-                return _response(PaymentStatus.REQUEST_NOT_FOUND)
-            outcome = await self._pipeline.decide(self._pin_try(account, request), request.pin)
-            if outcome.status:
-                return _response(PaymentStatus(outcome.status), tries_left=outcome.pin_tries_left)
-            return await self._operations.write(partial(self._approve, account, request.number))
+        id_from_bytes(request.request_id, "request_id")
+        await self._barrier()
+        account = self._view.parties.customer(request.currency, request.msisdn)
+        if ConsentStore(self._view).by_number(account, request.number) is None:
+            return _response(PaymentStatus.REQUEST_NOT_FOUND)
+        outcome = await self._pipeline.decide(self._pin_try(account, request), request.pin)
+        if outcome.status:
+            return _response(PaymentStatus(outcome.status), tries_left=outcome.pin_tries_left)
+        return await self._operations.write(partial(self._approve, account, request.number))
 
     def _pin_try(self, account: int, request: pb.ApproveConsentRequest) -> Order:
         """Return the order that checks the PIN. A retry with the same PIN is the same attempt; another PIN is a new
@@ -78,9 +77,9 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
             return _response(PaymentStatus.REQUEST_EXPIRED)
         return _response(OK, code=book.code_of(stored))
 
+    @leader_only
     async def EndConsent(self, request: pb.EndConsentRequest, context: Any) -> PhoneConsentResponse:
-        async with self._guard.call("EndConsent", context, leader_only=True):
-            return await self._operations.write(partial(self._end, request))
+        return await self._operations.write(partial(self._end, request))
 
     def _end(self, request: pb.EndConsentRequest, draft: Draft) -> PhoneConsentResponse:
         """Decline pending terms, or cancel the consent, depending on the number that the customer chose.

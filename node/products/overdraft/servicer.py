@@ -53,6 +53,7 @@ from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
+from node.service.rpc.guard import Servicer, leader_only
 from node.service.rpc.roles import APPROVERS, FINANCE
 from node.service.settings.key_ring import keyed_hash
 from node.storage.books.ledger_store import LedgerStore
@@ -141,7 +142,7 @@ ACCOUNTS_IN_PAGE_MAX = 500
 _WRITTEN = (CommandStatus.OK, CommandStatus.EXISTS)
 
 
-class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
+class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._store, self._guard, self._barrier = parts.view, parts.view.store, parts.guard, parts.barrier
         self._pipeline, self._admission, self._keys = parts.pipeline, parts.admission, parts.keys
@@ -161,24 +162,24 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
     def _is_customer(self, account: int) -> bool:
         return 0 < account <= self._store.accounts_total and self._view.parties.kind_of(account) == AccountKind.CUSTOMER
 
+    @leader_only
     async def ManageOverdraft(self, request: pb.ManageOverdraftRequest, context: Any) -> pb.ManageOverdraftResponse:
-        async with self._guard.call("ManageOverdraft", context, leader_only=True):
-            request_id = id_from_bytes(request.request_id, "request_id")
-            if request.action not in pb.Action.values():
-                raise InvalidRequestError("action: must be opt in, opt out or unspecified")
-            await self._barrier()
-            wallet = self._view.parties.customer(request.currency, request.msisdn)
-            if not wallet:
-                return _response(PaymentStatus.PAYER_NOT_FOUND)
-            outcome = await self._pipeline.decide(self._pin_try(wallet, request), request.pin)
-            if outcome.status:
-                return _response(PaymentStatus(outcome.status), outcome.pin_tries_left)
-            if is_locked(self._store, wallet):  # Guesses are not counted then, so a retry must not confirm one.
-                return _response(PaymentStatus.PIN_LOCKED)
-            response = _response(await self._choose(wallet, request_id, request.action))
-            if not response.status:
-                response.overdraft.CopyFrom(self._shown(self._overdraft(wallet)))
-            return response
+        request_id = id_from_bytes(request.request_id, "request_id")
+        if request.action not in pb.Action.values():
+            raise InvalidRequestError("action: must be opt in, opt out or unspecified")
+        await self._barrier()
+        wallet = self._view.parties.customer(request.currency, request.msisdn)
+        if not wallet:
+            return _response(PaymentStatus.PAYER_NOT_FOUND)
+        outcome = await self._pipeline.decide(self._pin_try(wallet, request), request.pin)
+        if outcome.status:
+            return _response(PaymentStatus(outcome.status), outcome.pin_tries_left)
+        if is_locked(self._store, wallet):  # Guesses are not counted then, so a retry must not confirm one.
+            return _response(PaymentStatus.PIN_LOCKED)
+        response = _response(await self._choose(wallet, request_id, request.action))
+        if not response.status:
+            response.overdraft.CopyFrom(self._shown(self._overdraft(wallet)))
+        return response
 
     def _pin_try(self, wallet: int, request: pb.ManageOverdraftRequest) -> Order:
         """Return the order that checks the PIN. A retry with the same PIN is the same attempt."""
@@ -208,47 +209,44 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
         return OK if written.status in _WRITTEN else PaymentStatus.REFUSED_BY_LEDGER
 
     async def GetOverdraft(self, request: pb.GetOverdraftRequest, context: Any) -> pb.GetOverdraftResponse:
-        async with self._guard.call("GetOverdraft", context):
-            await self._barrier()
-            own = self._overdraft(request.account_number) if self._is_customer(request.account_number) else None
-            is_known = own is not None and (own.debt_account or own.limit_minor)
-            return pb.GetOverdraftResponse(overdraft=self._shown(own) if own and is_known else None)
+        await self._barrier()
+        own = self._overdraft(request.account_number) if self._is_customer(request.account_number) else None
+        is_known = own is not None and (own.debt_account or own.limit_minor)
+        return pb.GetOverdraftResponse(overdraft=self._shown(own) if own and is_known else None)
 
     async def GetOverdraftTerms(
         self, request: pb.GetOverdraftTermsRequest, context: Any
     ) -> pb.GetOverdraftTermsResponse:
-        async with self._guard.call("GetOverdraftTerms", context):
-            await self._barrier()
-            terms = terms_now(self._view, request.currency)
-            if terms is None or not (lender := lender_of(self._store, terms)):
-                return pb.GetOverdraftTermsResponse()
-            return pb.GetOverdraftTermsResponse(
-                lender_name=self._view.parties.name_of(lender), due_days=terms.due_days, cost_max_bps=terms.cost_max_bps
-            )
+        await self._barrier()
+        terms = terms_now(self._view, request.currency)
+        if terms is None or not (lender := lender_of(self._store, terms)):
+            return pb.GetOverdraftTermsResponse()
+        return pb.GetOverdraftTermsResponse(
+            lender_name=self._view.parties.name_of(lender), due_days=terms.due_days, cost_max_bps=terms.cost_max_bps
+        )
 
+    @leader_only
     async def ProposeWriteOff(self, request: pb.ProposeWriteOffRequest, context: Any) -> pb.ProposeWriteOffResponse:
-        async with self._guard.call("ProposeWriteOff", context, leader_only=True):
-            request_id, maker = id_from_bytes(request.request_id, "request_id"), person_of(context.auth_context())
-            await self._barrier()
-            if not self._is_customer(request.account_number):
-                raise InvalidRequestError("account_number: must be a customer's wallet")
-            own = self._overdraft(request.account_number)
-            commands = write_off_commands(self._store, own, request_id, request.cause, maker)
-            proposal = await self._proposals.propose(WRITE_OFF_POLICY, maker, commands)
-            return pb.ProposeWriteOffResponse(proposal_id=proposal.request_id)
+        request_id, maker = id_from_bytes(request.request_id, "request_id"), person_of(context.auth_context())
+        await self._barrier()
+        if not self._is_customer(request.account_number):
+            raise InvalidRequestError("account_number: must be a customer's wallet")
+        own = self._overdraft(request.account_number)
+        commands = write_off_commands(self._store, own, request_id, request.cause, maker)
+        proposal = await self._proposals.propose(WRITE_OFF_POLICY, maker, commands)
+        return pb.ProposeWriteOffResponse(proposal_id=proposal.request_id)
 
     async def GetLoanBook(self, request: pb.GetLoanBookRequest, context: Any) -> pb.GetLoanBookResponse:
-        async with self._guard.call("GetLoanBook", context):
-            if request.currency not in CURRENCIES:
-                raise InvalidRequestError("currency: must be a known currency code")
-            if not 0 <= request.from_time_ns < request.to_time_ns:
-                raise InvalidRequestError("to_time_ns: must be later than from_time_ns, which must not be negative")
-            await self._barrier()
-            try:
-                lenders = set() if _is_staff(request, context) else self._own_lenders(request)
-            except RefusedError as error:
-                return pb.GetLoanBookResponse(refusal=error.refusal)
-            return await LoanBookPage(self._view, request, lenders).read()
+        if request.currency not in CURRENCIES:
+            raise InvalidRequestError("currency: must be a known currency code")
+        if not 0 <= request.from_time_ns < request.to_time_ns:
+            raise InvalidRequestError("to_time_ns: must be later than from_time_ns, which must not be negative")
+        await self._barrier()
+        try:
+            lenders = set() if _is_staff(request, context) else self._own_lenders(request)
+        except RefusedError as error:
+            return pb.GetLoanBookResponse(refusal=error.refusal)
+        return await LoanBookPage(self._view, request, lenders).read()
 
     def _own_lenders(self, request: pb.GetLoanBookRequest) -> set[int]:
         """Return the API key's accounts that any terms have named as the lender. Raises RefusedError if none."""
@@ -267,30 +265,30 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
             raise RefusedError(REASON_FORBIDDEN, parties.CREDENTIAL, "this API key does not have the lender's account")
         return key
 
+    @leader_only
     async def SetOverdraftLimits(
         self, request: pb.SetOverdraftLimitsRequest, context: Any
     ) -> pb.SetOverdraftLimitsResponse:
-        async with self._guard.call("SetOverdraftLimits", context, leader_only=True):
-            if len(request.limits) > LIMITS_IN_CALL_MAX:
-                raise InvalidRequestError(f"limits: must have at most {LIMITS_IN_CALL_MAX} rows")
-            await self._barrier()
-            terms = terms_now(self._view, request.currency)
-            lender = lender_of(self._store, terms)
-            try:
-                author, most_minor = self._authority(request, lender, context)
-            except RefusedError as error:
-                return pb.SetOverdraftLimitsResponse(refusal=error.refusal)
-            if terms is None or not lender:
-                raise InvalidRequestError("currency: no overdraft is offered in this currency")
-            limits, problems = self._checked(request, lender, min(terms.limit_max_minor, most_minor))
-            if problems:
-                return pb.SetOverdraftLimitsResponse(problems=problems)
-            transaction = Transaction(self._store, self._view.time_ns(), author)
-            for wallet, limit_minor in limits.items():
-                transaction.put_if_changed(LIMIT, wallet, Limit(lender=lender, limit_minor=limit_minor))
-            if not request.validate_only and not await transaction.commit(self._admission):
-                raise UnknownOutcomeError("another call changed some of these limits at the same time; retry")
-            return pb.SetOverdraftLimitsResponse(changed=transaction.savepoint())
+        if len(request.limits) > LIMITS_IN_CALL_MAX:
+            raise InvalidRequestError(f"limits: must have at most {LIMITS_IN_CALL_MAX} rows")
+        await self._barrier()
+        terms = terms_now(self._view, request.currency)
+        lender = lender_of(self._store, terms)
+        try:
+            author, most_minor = self._authority(request, lender, context)
+        except RefusedError as error:
+            return pb.SetOverdraftLimitsResponse(refusal=error.refusal)
+        if terms is None or not lender:
+            raise InvalidRequestError("currency: no overdraft is offered in this currency")
+        limits, problems = self._checked(request, lender, min(terms.limit_max_minor, most_minor))
+        if problems:
+            return pb.SetOverdraftLimitsResponse(problems=problems)
+        transaction = Transaction(self._store, self._view.time_ns(), author)
+        for wallet, limit_minor in limits.items():
+            transaction.put_if_changed(LIMIT, wallet, Limit(lender=lender, limit_minor=limit_minor))
+        if not request.validate_only and not await transaction.commit(self._admission):
+            raise UnknownOutcomeError("another call changed some of these limits at the same time; retry")
+        return pb.SetOverdraftLimitsResponse(changed=transaction.savepoint())
 
     def _authority(self, request: pb.SetOverdraftLimitsRequest, lender: int, context: Any) -> tuple[str, int]:
         """Return who sets the limits, and the highest that they may set. Raises RefusedError.
@@ -336,26 +334,25 @@ class OverdraftServicer(overdraft_pb2_grpc.OverdraftServiceServicer):
         return limits, problems
 
     async def ListOverdrafts(self, request: pb.ListOverdraftsRequest, context: Any) -> pb.ListOverdraftsResponse:
-        async with self._guard.call("ListOverdrafts", context):
-            if request.currency not in CURRENCIES:
-                raise InvalidRequestError("currency: must be a known currency code")
-            await self._barrier()
-            terms = terms_now(self._view, request.currency)
-            lender = lender_of(self._store, terms)
-            is_staff = _is_staff(request, context)
-            try:
-                if not is_staff:
-                    self._lenders_key(request.credential, lender, RIGHT_READ)
-            except RefusedError as error:
-                return pb.ListOverdraftsResponse(refusal=error.refusal)
-            response = await self._page(request, 0 if is_staff else lender)
-            if terms is not None and lender:
-                response.limit_max_minor, response.lender_name = (
-                    terms.limit_max_minor,
-                    self._view.parties.name_of(lender),
-                )
-                response.lender_available_minor = self._view.past.available_minor(lender)
-            return response
+        if request.currency not in CURRENCIES:
+            raise InvalidRequestError("currency: must be a known currency code")
+        await self._barrier()
+        terms = terms_now(self._view, request.currency)
+        lender = lender_of(self._store, terms)
+        is_staff = _is_staff(request, context)
+        try:
+            if not is_staff:
+                self._lenders_key(request.credential, lender, RIGHT_READ)
+        except RefusedError as error:
+            return pb.ListOverdraftsResponse(refusal=error.refusal)
+        response = await self._page(request, 0 if is_staff else lender)
+        if terms is not None and lender:
+            response.limit_max_minor, response.lender_name = (
+                terms.limit_max_minor,
+                self._view.parties.name_of(lender),
+            )
+            response.lender_available_minor = self._view.past.available_minor(lender)
+        return response
 
     async def _page(self, request: pb.ListOverdraftsRequest, only_lender: int) -> pb.ListOverdraftsResponse:
         index, ledger = self._view.cached(SubAccounts), CURRENCIES[request.currency].number

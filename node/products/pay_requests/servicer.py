@@ -28,7 +28,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
@@ -37,7 +37,7 @@ _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
 REVERSALS_SHOWN_MAX = 10
 
 
-class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
+class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer):
     def __init__(
         self, store: LedgerStore, view: LedgerView, pipeline: PaymentPipeline, admission: Admission,
         barrier: ReadBarrier, guard: Guard,
@@ -50,15 +50,15 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         self._barrier = barrier
         self._guard = guard
 
+    @leader_only
     async def RequestPayment(
         self, request: payments_pb2.RequestPaymentRequest, context: Any
     ) -> payments_pb2.RequestPaymentResponse:
-        async with self._guard.call("RequestPayment", context, leader_only=True):
-            id_from_bytes(request.pay_request_id, "pay_request_id")
-            if request.expire_s and not EXPIRE_S_MIN <= request.expire_s <= EXPIRE_S_MAX:
-                raise InvalidRequestError(f"expire_s: must be {EXPIRE_S_MIN} to {EXPIRE_S_MAX}, not {request.expire_s}")
-            await self._barrier()
-            return await self._ask(request, needs_pin=role_of(context.auth_context()) != "operator")
+        id_from_bytes(request.pay_request_id, "pay_request_id")
+        if request.expire_s and not EXPIRE_S_MIN <= request.expire_s <= EXPIRE_S_MAX:
+            raise InvalidRequestError(f"expire_s: must be {EXPIRE_S_MIN} to {EXPIRE_S_MAX}, not {request.expire_s}")
+        await self._barrier()
+        return await self._ask(request, needs_pin=role_of(context.auth_context()) != "operator")
 
     async def _ask(self, request: payments_pb2.RequestPaymentRequest, *, needs_pin: bool) -> _Response:
         new = self._requests.checked(request)
@@ -118,25 +118,25 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             )
         return _response(PaymentStatus.OK, new, position=stored.position)
 
+    @leader_only
     async def DeclinePayRequest(
         self, request: payments_pb2.DeclinePayRequestRequest, context: Any
     ) -> payments_pb2.RequestPaymentResponse:
-        async with self._guard.call("DeclinePayRequest", context, leader_only=True):
-            if not request.number:
-                id_from_bytes(request.pay_request_id, "pay_request_id")
-            await self._barrier()
-            found = self._declined(request)
-            account = self._view.parties.customer(found.currency, request.payer_msisdn) if found is not None else 0
-            if found is None or account != self._requests.account_of(found):
-                return _response(PaymentStatus.REQUEST_NOT_FOUND)
-            state = self._requests.state(found)
-            problem = problem_of(state)
-            if problem is not None and problem is not PaymentStatus.REQUEST_WAS_DECLINED:
-                return _response(problem, found, state=state)
-            (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)])).commands
-            self._pipeline.claims.on_decided(int.from_bytes(found.pay_request_id, "big"))
-            state = payments_pb2.PAY_REQUEST_STATE_DECLINED
-            return _response(PaymentStatus.OK, found, state=state, position=outcome.position)
+        if not request.number:
+            id_from_bytes(request.pay_request_id, "pay_request_id")
+        await self._barrier()
+        found = self._declined(request)
+        account = self._view.parties.customer(found.currency, request.payer_msisdn) if found is not None else 0
+        if found is None or account != self._requests.account_of(found):
+            return _response(PaymentStatus.REQUEST_NOT_FOUND)
+        state = self._requests.state(found)
+        problem = problem_of(state)
+        if problem is not None and problem is not PaymentStatus.REQUEST_WAS_DECLINED:
+            return _response(problem, found, state=state)
+        (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)])).commands
+        self._pipeline.claims.on_decided(int.from_bytes(found.pay_request_id, "big"))
+        state = payments_pb2.PAY_REQUEST_STATE_DECLINED
+        return _response(PaymentStatus.OK, found, state=state, position=outcome.position)
 
     def _declined(self, request: payments_pb2.DeclinePayRequestRequest) -> payments_pb2.PayRequest | None:
         if not request.number:
@@ -147,27 +147,25 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
     async def GetPayRequest(
         self, request: payments_pb2.GetPayRequestRequest, context: Any
     ) -> payments_pb2.RequestPaymentResponse:
-        async with self._guard.call("GetPayRequest", context):
-            id_from_bytes(request.pay_request_id, "pay_request_id")
-            await self._barrier()
-            found = self._requests.find(request.pay_request_id)
-            if found is None:
-                return _response(PaymentStatus.REQUEST_NOT_FOUND)
-            return _response(PaymentStatus.OK, found, state=self._requests.state(found))
+        id_from_bytes(request.pay_request_id, "pay_request_id")
+        await self._barrier()
+        found = self._requests.find(request.pay_request_id)
+        if found is None:
+            return _response(PaymentStatus.REQUEST_NOT_FOUND)
+        return _response(PaymentStatus.OK, found, state=self._requests.state(found))
 
     async def ListWaiting(
         self, request: payments_pb2.ListWaitingRequest, context: Any
     ) -> payments_pb2.ListWaitingResponse:
         """List the payment requests and reversals that await the customer. It needs no PIN, as an SMS reports each."""
-        async with self._guard.call("ListWaiting", context):
-            await self._barrier()
-            account = self._view.parties.customer(request.currency, request.msisdn)
-            if not account:
-                return payments_pb2.ListWaitingResponse()
-            requests = self._requests.open_of(account)
-            for one in requests:
-                one.merchant_name = self._requests.merchant_name(one)
-            return payments_pb2.ListWaitingResponse(requests=requests, reversals=self._reversals(account))
+        await self._barrier()
+        account = self._view.parties.customer(request.currency, request.msisdn)
+        if not account:
+            return payments_pb2.ListWaitingResponse()
+        requests = self._requests.open_of(account)
+        for one in requests:
+            one.merchant_name = self._requests.merchant_name(one)
+        return payments_pb2.ListWaitingResponse(requests=requests, reversals=self._reversals(account))
 
     def _reversals(self, account: int) -> list[payments_pb2.WaitingReversal]:
         """Return the pending reversals that have reserved this customer's money, oldest first."""

@@ -21,24 +21,24 @@ from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.product import NodeParts
 from node.service.rpc.auth import role_of
+from node.service.rpc.guard import Servicer
 from node.service.rpc.roles import OPERATIONS
 
 AMOUNT_UNITS_MAX = 999_999_999  # with its decimals, the amount fits the 13 characters of tag 54
 WITHOUT_KEY = frozenset({"operator", OPERATIONS})
 
 
-class QrServicer(qr_pb2_grpc.QrServiceServicer):
+class QrServicer(Servicer, qr_pb2_grpc.QrServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._keys, self._guard, self._barrier = parts.view, parts.keys, parts.guard, parts.barrier
 
     async def GetQrCode(self, request: pb.GetQrCodeRequest, context: Any) -> pb.GetQrCodeResponse:
-        async with self._guard.call("GetQrCode", context):
-            await self._barrier()
-            is_staff = role_of(context.auth_context()) in WITHOUT_KEY and not request.HasField("credential")
-            try:
-                return self._code(request, self._any_outlet(request) if is_staff else self._own_account(request))
-            except RefusedError as error:
-                return pb.GetQrCodeResponse(refusal=error.refusal)
+        await self._barrier()
+        is_staff = role_of(context.auth_context()) in WITHOUT_KEY and not request.HasField("credential")
+        try:
+            return self._code(request, self._any_outlet(request) if is_staff else self._own_account(request))
+        except RefusedError as error:
+            return pb.GetQrCodeResponse(refusal=error.refusal)
 
     def _own_account(self, request: pb.GetQrCodeRequest) -> common.Party:
         key = parties.key_of(self._keys, request.credential)

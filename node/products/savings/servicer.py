@@ -25,62 +25,61 @@ from node.service.payments.order import OK, Order
 from node.service.product import NodeParts
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
+from node.service.rpc.guard import Servicer, leader_only
 from node.service.settings.key_ring import keyed_hash
 
 Commands = list[raft_pb2.Command]
 
 
-class SavingsServicer(savings_pb2_grpc.SavingsServiceServicer):
+class SavingsServicer(Servicer, savings_pb2_grpc.SavingsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._pipeline, self._admission = parts.view, parts.pipeline, parts.admission
         self._barrier, self._guard = parts.barrier, parts.guard
         self._changing: set[int] = set()  # the wallets with a change that is not applied yet
 
     async def GetSavingsTerms(self, request: pb.GetSavingsTermsRequest, context: Any) -> pb.GetSavingsTermsResponse:
-        async with self._guard.call("GetSavingsTerms", context):
-            await self._barrier()
-            if (terms := terms_now(self._view, request.currency)) is None:
-                return pb.GetSavingsTermsResponse()
-            last_day = daily_run(self._view, self._admission).last_day(terms.currency)
-            last_day = last_day and last_posting_day(self._view.store, terms.currency, last_day)
-            return pb.GetSavingsTermsResponse(
-                bank=terms.bank,
-                bands=[pb.InterestBand(from_minor=one.from_minor, rate_bps=one.rate_bps) for one in terms.bands],
-                withholding_tax_bps=terms.withholding_tax_bps,
-                locks=[pb.LockTerm(days=one.days, rate_bps=one.rate_bps) for one in terms.locks],
-                unlock_wait_days=terms.unlock_wait_days,
-                balance_max_minor=terms.balance_max_minor,
-                bank_account=system_account(self._view.store, terms.currency, BANK),
-                interest_paid_until_ns=CURRENCIES[terms.currency].clock.day_start_ns(last_day + 1) if last_day else 0,
-            )
+        await self._barrier()
+        if (terms := terms_now(self._view, request.currency)) is None:
+            return pb.GetSavingsTermsResponse()
+        last_day = daily_run(self._view, self._admission).last_day(terms.currency)
+        last_day = last_day and last_posting_day(self._view.store, terms.currency, last_day)
+        return pb.GetSavingsTermsResponse(
+            bank=terms.bank,
+            bands=[pb.InterestBand(from_minor=one.from_minor, rate_bps=one.rate_bps) for one in terms.bands],
+            withholding_tax_bps=terms.withholding_tax_bps,
+            locks=[pb.LockTerm(days=one.days, rate_bps=one.rate_bps) for one in terms.locks],
+            unlock_wait_days=terms.unlock_wait_days,
+            balance_max_minor=terms.balance_max_minor,
+            bank_account=system_account(self._view.store, terms.currency, BANK),
+            interest_paid_until_ns=CURRENCIES[terms.currency].clock.day_start_ns(last_day + 1) if last_day else 0,
+        )
 
     async def GetSavings(self, request: pb.GetSavingsRequest, context: Any) -> pb.GetSavingsResponse:
-        async with self._guard.call("GetSavings", context):
-            await self._barrier()
-            if not 0 < request.account_number <= self._view.store.accounts_total:
-                raise InvalidRequestError("account_number: must be the number of an account")
-            return pb.GetSavingsResponse(savings=savings_of(self._view, request.account_number))
+        await self._barrier()
+        if not 0 < request.account_number <= self._view.store.accounts_total:
+            raise InvalidRequestError("account_number: must be the number of an account")
+        return pb.GetSavingsResponse(savings=savings_of(self._view, request.account_number))
 
+    @leader_only
     async def ManageSavings(self, request: pb.ManageSavingsRequest, context: Any) -> pb.ManageSavingsResponse:
-        async with self._guard.call("ManageSavings", context, leader_only=True):
-            _check(request)
-            await self._barrier()
-            view = self._view
-            if (terms := terms_now(view, request.currency)) is None:
-                return _response(PaymentStatus.TARIFF_MISSING)
-            wallet = view.parties.customer(request.currency, request.msisdn)
-            if not wallet or view.parties.kind_of(wallet) != AccountKind.CUSTOMER:
-                return _response(PaymentStatus.PAYER_NOT_FOUND)
-            outcome = await self._pipeline.decide(self._pin_try(wallet, request), request.pin)
-            if outcome.status:
-                return _response(PaymentStatus(outcome.status), pin_tries_left=outcome.pin_tries_left)
-            # A retry gets the first verdict, which must not outlast a block or the PIN itself.
-            if is_locked(view.store, wallet):
-                return _response(PaymentStatus.PIN_LOCKED)
-            if outcome.timestamp_ns < view.store.columns.item(wallet, Column.PIN_SET_NS):
-                return _response(PaymentStatus.REQUEST_EXPIRED)
-            status = OK if request.action == pb.SAVINGS_ACTION_READ else await self._change(wallet, terms, request)
-            return _response(status) if status else _response(OK, savings=savings_of(view, wallet))
+        _check(request)
+        await self._barrier()
+        view = self._view
+        if (terms := terms_now(view, request.currency)) is None:
+            return _response(PaymentStatus.TARIFF_MISSING)
+        wallet = view.parties.customer(request.currency, request.msisdn)
+        if not wallet or view.parties.kind_of(wallet) != AccountKind.CUSTOMER:
+            return _response(PaymentStatus.PAYER_NOT_FOUND)
+        outcome = await self._pipeline.decide(self._pin_try(wallet, request), request.pin)
+        if outcome.status:
+            return _response(PaymentStatus(outcome.status), pin_tries_left=outcome.pin_tries_left)
+        # A retry gets the first verdict, which must not outlast a block or the PIN itself.
+        if is_locked(view.store, wallet):
+            return _response(PaymentStatus.PIN_LOCKED)
+        if outcome.timestamp_ns < view.store.columns.item(wallet, Column.PIN_SET_NS):
+            return _response(PaymentStatus.REQUEST_EXPIRED)
+        status = OK if request.action == pb.SAVINGS_ACTION_READ else await self._change(wallet, terms, request)
+        return _response(status) if status else _response(OK, savings=savings_of(view, wallet))
 
     def _pin_try(self, wallet: int, request: pb.ManageSavingsRequest) -> Order:
         parts = (b"savings %d" % request.action, request.request_id)

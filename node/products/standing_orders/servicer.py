@@ -26,51 +26,48 @@ from node.service.payments.stored import StoredPayments
 from node.service.product import NodeParts
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Servicer, leader_only
 from node.service.settings.key_ring import keyed_hash
 
 RUNS_LISTED_MAX, INSTALMENTS_LISTED_MAX = 62, 12
 
 
-class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServicer):
+class StandingOrdersServicer(Servicer, standing_orders_pb2_grpc.StandingOrdersServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._pipeline, self._operations = parts.view, parts.pipeline, parts.operations
         self._admission, self._barrier, self._guard = parts.admission, parts.barrier, parts.guard
 
+    @leader_only
     async def QuoteStandingOrder(self, request: pb.QuoteStandingOrderRequest, context: Any) -> Response:
-        async with self._guard.call("QuoteStandingOrder", context, leader_only=True):
-            await self._barrier()
-            view, book = self._view, OrderStore(self._view)
-            new = _drafted(book, view.parties.customer(request.terms.currency, request.msisdn), request.terms)
-            if isinstance(new, Response):
-                return new
-            new.hides_name = await self._hides_name(new.account_number, request.terms)
-            return _response(OK, book.shown(new))
+        await self._barrier()
+        view, book = self._view, OrderStore(self._view)
+        new = _drafted(book, view.parties.customer(request.terms.currency, request.msisdn), request.terms)
+        if isinstance(new, Response):
+            return new
+        new.hides_name = await self._hides_name(new.account_number, request.terms)
+        return _response(OK, book.shown(new))
 
     async def _hides_name(self, account: int, terms: pb.Terms) -> bool:
         """Count the look-up of a person's name as a quote does, because an order can be cancelled without paying."""
         number = normalised(terms.payee, terms.currency) if terms.kind == PaymentKind.SEND_MONEY else ""
         return bool(number) and not await self._view.name_lookups.may_show(account, number, self._admission)
 
+    @leader_only
     async def CreateStandingOrder(self, request: pb.CreateStandingOrderRequest, context: Any) -> Response:
-        async with self._guard.call("CreateStandingOrder", context, leader_only=True):
-            request_id = id_from_bytes(request.request_id, "request_id")
-            await self._barrier()
-            earlier = OrderStore(self._view).created_by(_id_by_phone(request))
-            account = (
-                earlier.account_number
-                if earlier
-                else self._view.parties.customer(request.terms.currency, request.msisdn)
-            )
-            if not account:
-                return _response(PaymentStatus.PAYER_NOT_FOUND)
-            credentials = orders.credentials_of(self._view, account)
-            if refusal := await self._check_pin(account, request.terms.currency, request, credentials):
-                return refusal
-            hides_name = await self._hides_name(account, request.terms)
-            own_id = derived_id(request_id, "standing order", account).to_bytes(16, "big")
-            return await self._operations.write(
-                partial(self._create, account, own_id, request, credentials, hides_name)
-            )
+        request_id = id_from_bytes(request.request_id, "request_id")
+        await self._barrier()
+        earlier = OrderStore(self._view).created_by(_id_by_phone(request))
+        account = (
+            earlier.account_number if earlier else self._view.parties.customer(request.terms.currency, request.msisdn)
+        )
+        if not account:
+            return _response(PaymentStatus.PAYER_NOT_FOUND)
+        credentials = orders.credentials_of(self._view, account)
+        if refusal := await self._check_pin(account, request.terms.currency, request, credentials):
+            return refusal
+        hides_name = await self._hides_name(account, request.terms)
+        own_id = derived_id(request_id, "standing order", account).to_bytes(16, "big")
+        return await self._operations.write(partial(self._create, account, own_id, request, credentials, hides_name))
 
     async def _check_pin(
         self, account: int, currency: str, request: pb.CreateStandingOrderRequest | pb.ChangeStandingOrderRequest,
@@ -110,26 +107,26 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
         book.remember(new, _id_by_phone(request))
         return _response(OK, book.shown(new))
 
+    @leader_only
     async def ChangeStandingOrder(self, request: pb.ChangeStandingOrderRequest, context: Any) -> Response:
-        async with self._guard.call("ChangeStandingOrder", context, leader_only=True):
-            if request.state not in (pb.ORDER_STATE_ACTIVE, pb.ORDER_STATE_PAUSED, pb.ORDER_STATE_CANCELLED):
-                raise InvalidRequestError("state: must be active, paused or cancelled")
-            await self._barrier()
-            account = self._view.parties.customer(request.currency, request.msisdn)
-            if OrderStore(self._view).by_number(account, request.number) is None:
-                return _response(PaymentStatus.REQUEST_NOT_FOUND)
-            credentials = orders.credentials_of(self._view, account)
-            if request.state == pb.ORDER_STATE_ACTIVE:
-                id_from_bytes(request.request_id, "request_id")
-                if refusal := await self._check_pin(account, request.currency, request, credentials):
-                    return refusal
-            return await self._write_change(account, request, credentials)
+        if request.state not in (pb.ORDER_STATE_ACTIVE, pb.ORDER_STATE_PAUSED, pb.ORDER_STATE_CANCELLED):
+            raise InvalidRequestError("state: must be active, paused or cancelled")
+        await self._barrier()
+        account = self._view.parties.customer(request.currency, request.msisdn)
+        if OrderStore(self._view).by_number(account, request.number) is None:
+            return _response(PaymentStatus.REQUEST_NOT_FOUND)
+        credentials = orders.credentials_of(self._view, account)
+        if request.state == pb.ORDER_STATE_ACTIVE:
+            id_from_bytes(request.request_id, "request_id")
+            if refusal := await self._check_pin(account, request.currency, request, credentials):
+                return refusal
+        return await self._write_change(account, request, credentials)
 
+    @leader_only
     async def StopStandingOrder(self, request: pb.StopStandingOrderRequest, context: Any) -> Response:
-        async with self._guard.call("StopStandingOrder", context, leader_only=True):
-            await self._barrier()
-            change = pb.ChangeStandingOrderRequest(number=request.number, state=pb.ORDER_STATE_CANCELLED)
-            return await self._write_change(request.account_number, change, (0, 0))
+        await self._barrier()
+        change = pb.ChangeStandingOrderRequest(number=request.number, state=pb.ORDER_STATE_CANCELLED)
+        return await self._write_change(request.account_number, change, (0, 0))
 
     async def _write_change(
         self, account: int, request: pb.ChangeStandingOrderRequest, credentials: tuple[int, int]
@@ -176,23 +173,21 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
     async def ListStandingOrders(
         self, request: pb.ListStandingOrdersRequest, context: Any
     ) -> pb.ListStandingOrdersResponse:
-        async with self._guard.call("ListStandingOrders", context):
-            await self._barrier()
-            book, account = OrderStore(self._view), self._view.parties.customer(request.currency, request.msisdn)
-            return pb.ListStandingOrdersResponse(orders=map(book.shown, book.open_of(account)))
+        await self._barrier()
+        book, account = OrderStore(self._view), self._view.parties.customer(request.currency, request.msisdn)
+        return pb.ListStandingOrdersResponse(orders=map(book.shown, book.open_of(account)))
 
     async def GetAccountOrders(
         self, request: pb.GetAccountOrdersRequest, context: Any
     ) -> pb.ListStandingOrdersResponse:
-        async with self._guard.call("GetAccountOrders", context):
-            await self._barrier()
-            book, response = OrderStore(self._view), pb.ListStandingOrdersResponse()
-            for stored in book.of_account(request.account_number):
-                shown = book.shown(stored)
-                attempts = self._instalments(stored, book.today(stored.terms.currency))
-                shown.instalments.extend(islice(attempts, INSTALMENTS_LISTED_MAX))
-                response.orders.append(shown)
-            return response
+        await self._barrier()
+        book, response = OrderStore(self._view), pb.ListStandingOrdersResponse()
+        for stored in book.of_account(request.account_number):
+            shown = book.shown(stored)
+            attempts = self._instalments(stored, book.today(stored.terms.currency))
+            shown.instalments.extend(islice(attempts, INSTALMENTS_LISTED_MAX))
+            response.orders.append(shown)
+        return response
 
     def _instalments(self, stored: pb.StoredOrder, today: int) -> Iterator[pb.Instalment]:
         terms, payments = stored.terms, StoredPayments(self._view)
@@ -208,12 +203,11 @@ class StandingOrdersServicer(standing_orders_pb2_grpc.StandingOrdersServiceServi
                 )  # fmt: skip
 
     async def ListRuns(self, request: pb.ListRunsRequest, context: Any) -> pb.ListRunsResponse:
-        async with self._guard.call("ListRuns", context):
-            if request.currency not in CURRENCIES:
-                raise InvalidRequestError("currency: must be a known currency code")
-            await self._barrier()
-            versions = RUN.versions(self._view.store, request.currency, limit=RUNS_LISTED_MAX)
-            return pb.ListRunsResponse(runs=[one.value for one in versions])
+        if request.currency not in CURRENCIES:
+            raise InvalidRequestError("currency: must be a known currency code")
+        await self._barrier()
+        versions = RUN.versions(self._view.store, request.currency, limit=RUNS_LISTED_MAX)
+        return pb.ListRunsResponse(runs=[one.value for one in versions])
 
 
 def _drafted(book: OrderStore, account: int, terms: pb.Terms) -> pb.StoredOrder | Response:

@@ -15,27 +15,26 @@ from node.service.operations.reading import OperationReader
 from node.service.operations.refusals import RefusedError
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import check_count
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 
 
-class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
+class OperationsServicer(Servicer, operations_pb2_grpc.OperationsServiceServicer):
     def __init__(
         self, operations: Operations, reading: OperationReader, keys: Keys, barrier: ReadBarrier, guard: Guard
     ) -> None:
         self._operations, self._reading, self._keys = operations, reading, keys
         self._barrier, self._guard = barrier, guard
 
+    @leader_only
     async def SubmitOperations(self, request: pb.SubmitOperationsRequest, context: Any) -> pb.SubmitOperationsResponse:
-        async with self._guard.call("SubmitOperations", context, leader_only=True):
-            check_count("submissions", len(request.submissions), SUBMISSIONS_IN_CALL_MAX)
-            return pb.SubmitOperationsResponse(answers=await self._operations.submit_all(request.submissions))
+        check_count("submissions", len(request.submissions), SUBMISSIONS_IN_CALL_MAX)
+        return pb.SubmitOperationsResponse(answers=await self._operations.submit_all(request.submissions))
 
     async def GetOperations(self, request: pb.GetOperationsRequest, context: Any) -> pb.GetOperationsResponse:
-        async with self._guard.call("GetOperations", context):
-            check_count("lookups", len(request.lookups), LOOKUPS_IN_CALL_MAX)
-            await self._barrier()
-            return pb.GetOperationsResponse(answers=map(self._get, request.lookups))
+        check_count("lookups", len(request.lookups), LOOKUPS_IN_CALL_MAX)
+        await self._barrier()
+        return pb.GetOperationsResponse(answers=map(self._get, request.lookups))
 
     def _get(self, lookup: pb.Lookup) -> pb.Answer:
         try:
@@ -45,19 +44,18 @@ class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
             return pb.Answer(refusal=error.refusal)
 
     async def ListOperations(self, request: pb.ListOperationsRequest, context: Any) -> pb.ListOperationsResponse:
-        async with self._guard.call("ListOperations", context):
-            await self._barrier()
-            try:
-                key = None if _operator(request, context) else key_of(self._keys, request.credential)
-                found, total = await self._reading.page(key, request)
-            except RefusedError as error:
-                return pb.ListOperationsResponse(refusal=error.refusal)
-            return pb.ListOperationsResponse(operations=[self._operations.show(one, key) for one in found], total=total)
+        await self._barrier()
+        try:
+            key = None if _operator(request, context) else key_of(self._keys, request.credential)
+            found, total = await self._reading.page(key, request)
+        except RefusedError as error:
+            return pb.ListOperationsResponse(refusal=error.refusal)
+        return pb.ListOperationsResponse(operations=[self._operations.show(one, key) for one in found], total=total)
 
+    @leader_only
     async def DecideOperation(self, request: pb.DecideOperationRequest, context: Any) -> pb.DecideOperationResponse:
-        async with self._guard.call("DecideOperation", context, leader_only=True):
-            answer = await self._operations.decide(request, _operator(request, context))
-            return pb.DecideOperationResponse(answer=answer)
+        answer = await self._operations.decide(request, _operator(request, context))
+        return pb.DecideOperationResponse(answer=answer)
 
 
 def _operator(request: pb.ListOperationsRequest | pb.DecideOperationRequest, context: Any) -> str:

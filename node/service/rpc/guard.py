@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import functools
+import inspect
 import logging
 import traceback
 from collections.abc import Callable, Sequence
 from types import TracebackType
-from typing import Any
+from typing import Any, TypeVar
 
 import grpc
 from kibubu.payments.v1 import payments_pb2
@@ -22,6 +24,7 @@ from node.storage.damage import STORAGE_FAILURES
 _log = logging.getLogger("kibubu.service")
 READY_POLL_S = 0.002
 READY_POLLS_MAX = 100
+_Method = TypeVar("_Method", bound=Callable[..., Any])
 
 
 class Guard:
@@ -121,3 +124,34 @@ class _Guarded:
             await self._guard.failed(self._method, self._context, error)
             return True
         return False
+
+
+def leader_only(method: _Method) -> _Method:
+    """Mark a method of a `Servicer` that other nodes refuse, with the leader's address."""
+    vars(method)["is_leader_only"] = True
+    return method
+
+
+class Servicer:
+    """The base class of gRPC servicers. It runs each unary method in `Guard.call`, so that none can omit the guard.
+
+    The methods are recognised by their capitalised names. A method that streams its responses calls the guard itself.
+    """
+
+    _guard: Guard
+
+    def __init_subclass__(cls) -> None:
+        for name, method in vars(cls).items():
+            if name[0].isupper() and inspect.iscoroutinefunction(method):
+                setattr(cls, name, _guarded(method))
+
+
+def _guarded(method: Callable[..., Any]) -> Callable[..., Any]:
+    name, is_leader_only = method.__name__, hasattr(method, "is_leader_only")
+
+    @functools.wraps(method)
+    async def guarded(self: Servicer, request: Any, context: Any) -> Any:
+        async with _Guarded(self._guard, name, context, is_leader_only):
+            return await method(self, request, context)
+
+    return guarded

@@ -51,7 +51,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import CustomerStatus, customer_status_name
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import keyed_hash
 
@@ -156,7 +156,7 @@ _FINISH = {
 }
 
 
-class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
+class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
     ) -> None:
@@ -167,38 +167,37 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
         self._office = BackOffice(self._states, Proposals(view.store, admission, view.time_ns))
 
     async def GetStanding(self, request: customers_pb2.GetStandingRequest, context: Any) -> customers_pb2.Standing:
-        async with self._guard.call("GetStanding", context):
-            await self._barrier()
-            return self._states.of(request.currency, request.msisdn)
+        await self._barrier()
+        return self._states.of(request.currency, request.msisdn)
 
+    @leader_only
     async def Register(self, request: customers_pb2.RegisterRequest, context: Any) -> CustomerResponse:
-        async with self._guard.call("Register", context, leader_only=True):
-            businesses: Container[str] = ()
-            # An agent reads the name from an ID document.
-            if not request.agent_msisdn and request.currency in CURRENCIES:
-                businesses = await asyncio.to_thread(self._business_names.current, CURRENCIES[request.currency].number)
-            phone = await self._phone(request.currency, request.msisdn)
-            validated = RegistrationRequest(self._states, request, businesses=businesses).validated()
-            if request.validate_only:
+        businesses: Container[str] = ()
+        # An agent reads the name from an ID document.
+        if not request.agent_msisdn and request.currency in CURRENCIES:
+            businesses = await asyncio.to_thread(self._business_names.current, CURRENCIES[request.currency].number)
+        phone = await self._phone(request.currency, request.msisdn)
+        validated = RegistrationRequest(self._states, request, businesses=businesses).validated()
+        if request.validate_only:
+            return self._response(validated)
+        agent = self._states.phone(request.currency, request.agent_msisdn)
+        fingerprint = self._log.fingerprint(
+            "Register", request.request_id, phone.key, agent.key, request.name, *_parts(request.identity)
+        )
+        if self._log.first_answer(fingerprint) is None:
+            if not validated.status and request.agent_msisdn:
+                validated = await self._judge_pin(fingerprint, agent, request.agent_pin, PIN_ALONE)
+            if validated.status:
                 return self._response(validated)
-            agent = self._states.phone(request.currency, request.agent_msisdn)
-            fingerprint = self._log.fingerprint(
-                "Register", request.request_id, phone.key, agent.key, request.name, *_parts(request.identity)
-            )
-            if self._log.first_answer(fingerprint) is None:
-                if not validated.status and request.agent_msisdn:
-                    validated = await self._judge_pin(fingerprint, agent, request.agent_pin, PIN_ALONE)
-                if validated.status:
-                    return self._response(validated)
-            return await self._once(
-                fingerprint, lambda: RegistrationRequest(self._states, request).decided(fingerprint.key), phone
-            )
+        return await self._once(
+            fingerprint, lambda: RegistrationRequest(self._states, request).decided(fingerprint.key), phone
+        )
 
+    @leader_only
     async def CheckPin(self, request: customers_pb2.CheckPinRequest, context: Any) -> CustomerResponse:
-        async with self._guard.call("CheckPin", context, leader_only=True):
-            phone = await self._phone(request.currency, request.msisdn)
-            fingerprint = self._log.fingerprint("CheckPin", request.request_id, phone.key)
-            return self._response(await self._judge_pin(fingerprint, phone, request.pin, OF_OWN_ACCOUNT), phone)
+        phone = await self._phone(request.currency, request.msisdn)
+        fingerprint = self._log.fingerprint("CheckPin", request.request_id, phone.key)
+        return self._response(await self._judge_pin(fingerprint, phone, request.pin, OF_OWN_ACCOUNT), phone)
 
     async def _judge_pin(self, fingerprint: Fingerprint, phone: Phone, pin: str, terms: KindTerms) -> Answer:
         """Check a PIN in the same way as a payment's: the attempt is counted and logged.
@@ -220,15 +219,15 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
         verifier = ring.as_before(lambda key: pin_rules.verifier(key, account, pin), lambda one: one == stored)
         return Answer(OK, grant=grant_of(ring.current, Purpose.CHANGE, verifier, outcome.timestamp_ns))
 
+    @leader_only
     async def CheckIdNumber(self, request: customers_pb2.CheckIdNumberRequest, context: Any) -> CustomerResponse:
-        async with self._guard.call("CheckIdNumber", context, leader_only=True):
-            phone, id_number = await self._phone(request.currency, request.msisdn), read_id_number(request.id_number)
-            fingerprint = self._log.fingerprint("CheckIdNumber", request.request_id, phone.key, id_number)
-            first = self._log.first_answer(fingerprint)
-            if first is not None and self._view.time_ns() > first.answer_time_ns + PERMIT_S * NS:
-                # Otherwise an old request ID would allow uncounted guesses of the ID number.
-                return self._response(ID_USED)
-            return await self._once(fingerprint, lambda: self._of_id_number(phone, id_number), phone)
+        phone, id_number = await self._phone(request.currency, request.msisdn), read_id_number(request.id_number)
+        fingerprint = self._log.fingerprint("CheckIdNumber", request.request_id, phone.key, id_number)
+        first = self._log.first_answer(fingerprint)
+        if first is not None and self._view.time_ns() > first.answer_time_ns + PERMIT_S * NS:
+            # Otherwise an old request ID would allow uncounted guesses of the ID number.
+            return self._response(ID_USED)
+        return await self._once(fingerprint, lambda: self._of_id_number(phone, id_number), phone)
 
     def _of_id_number(self, phone: Phone, id_number: str) -> CustomerDecision:
         if not id_number:
@@ -239,19 +238,19 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             return refused(PaymentStatus.PAYER_NOT_FOUND)
         return pins.check_id_for_reset(self._states, phone, id_number)
 
+    @leader_only
     async def SetPin(self, request: customers_pb2.SetPinRequest, context: Any) -> CustomerResponse:
-        async with self._guard.call("SetPin", context, leader_only=True):
-            phone, pin = await self._phone(request.currency, request.msisdn), request.new_pin
-            permit = permit_in(self._view.key_ring, request.permit, phone.key, self._view.time_ns())
-            status: int = CustomerStatus.PERMIT_NOT_VALID
-            if permit is not None:
-                status = pins.refusal_of_pin(self._states, phone, permit, pin)
-            if request.validate_only:
-                return self._response(Answer(status))
-            fingerprint = self._log.fingerprint("SetPin", request.request_id, phone.key, request.permit)
-            if permit is None or status:
-                return await self._once(fingerprint, lambda: refused(status))
-            return await self._set_pin(fingerprint, phone, permit, pin)
+        phone, pin = await self._phone(request.currency, request.msisdn), request.new_pin
+        permit = permit_in(self._view.key_ring, request.permit, phone.key, self._view.time_ns())
+        status: int = CustomerStatus.PERMIT_NOT_VALID
+        if permit is not None:
+            status = pins.refusal_of_pin(self._states, phone, permit, pin)
+        if request.validate_only:
+            return self._response(Answer(status))
+        fingerprint = self._log.fingerprint("SetPin", request.request_id, phone.key, request.permit)
+        if permit is None or status:
+            return await self._once(fingerprint, lambda: refused(status))
+        return await self._set_pin(fingerprint, phone, permit, pin)
 
     async def _set_pin(self, fingerprint: Fingerprint, phone: Phone, permit: Permit, pin: str) -> CustomerResponse:
         if permit.purpose is Purpose.FIRST and not phone.account and self._log.first_answer(fingerprint) is None:
@@ -262,33 +261,31 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             phone = self._states.phone(phone.currency, phone.msisdn)
         return await self._once(fingerprint, lambda: _FINISH[permit.purpose](self._states, phone, permit, pin))
 
+    @leader_only
     async def Cancel(self, request: customers_pb2.CancelRequest, context: Any) -> CustomerResponse:
-        async with self._guard.call("Cancel", context, leader_only=True):
-            phone = await self._phone(request.currency, request.msisdn)
-            fingerprint = self._log.fingerprint("Cancel", request.request_id, phone.key)
-            cancel = pins.cancel_reset if phone.account else registration.cancel_registration
-            return await self._once(fingerprint, lambda: cancel(self._states, phone))
+        phone = await self._phone(request.currency, request.msisdn)
+        fingerprint = self._log.fingerprint("Cancel", request.request_id, phone.key)
+        cancel = pins.cancel_reset if phone.account else registration.cancel_registration
+        return await self._once(fingerprint, lambda: cancel(self._states, phone))
 
     async def GetRegistration(
         self, request: customers_pb2.GetRegistrationRequest, context: Any
     ) -> customers_pb2.GetRegistrationResponse:
-        async with self._guard.call("GetRegistration", context):
-            await self._barrier()
-            return self._office.registration(request)
+        await self._barrier()
+        return self._office.registration(request)
 
     async def LookupIdNumber(
         self, request: customers_pb2.LookupIdNumberRequest, context: Any
     ) -> customers_pb2.LookupIdNumberResponse:
-        async with self._guard.call("LookupIdNumber", context):
-            await self._barrier()
-            return customers_pb2.LookupIdNumberResponse(account_numbers=self._states.holders_of(request.id_number))
+        await self._barrier()
+        return customers_pb2.LookupIdNumberResponse(account_numbers=self._states.holders_of(request.id_number))
 
+    @leader_only
     async def RecordId(self, request: customers_pb2.RecordIdRequest, context: Any) -> CustomerResponse:
-        async with self._guard.call("RecordId", context, leader_only=True):
-            await self._barrier()
-            person, account = person_of(context.auth_context()) or AUTHOR, str(request.account_number)
-            fingerprint = self._log.fingerprint("RecordId", request.request_id, account, *_parts(request.identity))
-            return await self._once(fingerprint, lambda: self._office.record_id(request, fingerprint.key, person))
+        await self._barrier()
+        person, account = person_of(context.auth_context()) or AUTHOR, str(request.account_number)
+        fingerprint = self._log.fingerprint("RecordId", request.request_id, account, *_parts(request.identity))
+        return await self._once(fingerprint, lambda: self._office.record_id(request, fingerprint.key, person))
 
     async def _phone(self, currency: str, msisdn: str) -> Phone:
         """Look up the phone after a read barrier, because only a confirmed leader may refuse without logging."""

@@ -40,65 +40,62 @@ from node.service.payments.holdings import DECLARED, all_accounts, holdings_of
 from node.service.product import NodeParts
 from node.service.rpc.auth import person_of
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
+from node.service.rpc.guard import Servicer, leader_only
 
 _STAFF = "staff"
 
 
-class PersonalDataServicer(personal_data_pb2_grpc.PersonalDataServiceServicer):
+class PersonalDataServicer(Servicer, personal_data_pb2_grpc.PersonalDataServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
         self._barrier, self._guard = parts.barrier, parts.guard
         self._proposals = Proposals(self._store, self._admission, self._view.time_ns)
 
+    @leader_only
     async def ExportCustomer(self, request: pb.ExportCustomerRequest, context: Any) -> pb.ExportCustomerResponse:
-        async with self._guard.call("ExportCustomer", context, leader_only=True):
-            person, author = await self._find(request.person), person_of(context.auth_context()) or None
-            await self._admission.submit(
-                commands=[EXPORT.put(one, b"", author=author) for one in person.accounts or [0]]
-            )
-            response = pb.ExportCustomerResponse(similar_accounts=person.similar_accounts)
-            for account in person.accounts:
-                response.accounts.append(self._exported(account, person.currency))
-                await asyncio.sleep(0)
-            for attempt in person.attempts:
-                response.registrations.append(_without_staff(attempt.customer))
-                response.registrations[-1].expire_time_ns = attempt.expire_time_ns
-            return response
+        person, author = await self._find(request.person), person_of(context.auth_context()) or None
+        await self._admission.submit(commands=[EXPORT.put(one, b"", author=author) for one in person.accounts or [0]])
+        response = pb.ExportCustomerResponse(similar_accounts=person.similar_accounts)
+        for account in person.accounts:
+            response.accounts.append(self._exported(account, person.currency))
+            await asyncio.sleep(0)
+        for attempt in person.attempts:
+            response.registrations.append(_without_staff(attempt.customer))
+            response.registrations[-1].expire_time_ns = attempt.expire_time_ns
+        return response
 
+    @leader_only
     async def ProposeErasure(self, request: pb.ProposeErasureRequest, context: Any) -> pb.ProposeErasureResponse:
-        async with self._guard.call("ProposeErasure", context, leader_only=True):
-            person = await self._find(request.person)
-            commands = erasure_commands(self._store, person, self._view.time_ns())
-            response = pb.ProposeErasureResponse(
-                account_numbers=person.accounts, similar_accounts=person.similar_accounts
-            )
-            if not request.validate_only:
-                response.proposal_id = await self._propose(ERASURE, person_of(context.auth_context()), commands)
-            return response
+        person = await self._find(request.person)
+        commands = erasure_commands(self._store, person, self._view.time_ns())
+        response = pb.ProposeErasureResponse(account_numbers=person.accounts, similar_accounts=person.similar_accounts)
+        if not request.validate_only:
+            response.proposal_id = await self._propose(ERASURE, person_of(context.auth_context()), commands)
+        return response
 
+    @leader_only
     async def PlaceLegalHold(self, request: pb.PlaceLegalHoldRequest, context: Any) -> pb.PlaceLegalHoldResponse:
-        async with self._guard.call("PlaceLegalHold", context, leader_only=True):
-            store, person, author = self._store, await self._find(request.person), person_of(context.auth_context())
-            if commands := hold_commands(store, hold_keys(store, person), request.reference, author, is_held=True):
-                await self._admission.submit(commands=commands, groups=[(len(commands), 0)])
-            if not (keys := hold_keys(store, person)):  # An erasure may also have come just before the hold.
-                raise InvalidRequestError("person: has no data that can still be erased, so there is nothing to hold")
-            if hold_commands(store, keys, request.reference, author, is_held=True):
-                raise NotAppliedError("a concurrent change prevented this one; nothing was applied, so try again")
-            return pb.PlaceLegalHoldResponse(
-                account_numbers=person.accounts, similar_accounts=person.similar_accounts,
-                references=hold_references_of(store, keys),
-            )  # fmt: skip
+        store, person, author = self._store, await self._find(request.person), person_of(context.auth_context())
+        if commands := hold_commands(store, hold_keys(store, person), request.reference, author, is_held=True):
+            await self._admission.submit(commands=commands, groups=[(len(commands), 0)])
+        if not (keys := hold_keys(store, person)):  # An erasure may also have come just before the hold.
+            raise InvalidRequestError("person: has no data that can still be erased, so there is nothing to hold")
+        if hold_commands(store, keys, request.reference, author, is_held=True):
+            raise NotAppliedError("a concurrent change prevented this one; nothing was applied, so try again")
+        return pb.PlaceLegalHoldResponse(
+            account_numbers=person.accounts, similar_accounts=person.similar_accounts,
+            references=hold_references_of(store, keys),
+        )  # fmt: skip
 
+    @leader_only
     async def ProposeLegalHoldRelease(
         self, request: pb.ProposeLegalHoldReleaseRequest, context: Any
     ) -> pb.ProposeLegalHoldReleaseResponse:
-        async with self._guard.call("ProposeLegalHoldRelease", context, leader_only=True):
-            keys, maker = hold_keys(self._store, await self._find(request.person)), person_of(context.auth_context())
-            if not (commands := hold_commands(self._store, keys, request.reference, maker, is_held=False)):
-                held = ", ".join(hold_references_of(self._store, keys)) or "none"
-                raise InvalidRequestError(f"reference: must be one of the person's legal holds ({held})")
-            return pb.ProposeLegalHoldReleaseResponse(proposal_id=await self._propose(HOLD_RELEASE, maker, commands))
+        keys, maker = hold_keys(self._store, await self._find(request.person)), person_of(context.auth_context())
+        if not (commands := hold_commands(self._store, keys, request.reference, maker, is_held=False)):
+            held = ", ".join(hold_references_of(self._store, keys)) or "none"
+            raise InvalidRequestError(f"reference: must be one of the person's legal holds ({held})")
+        return pb.ProposeLegalHoldReleaseResponse(proposal_id=await self._propose(HOLD_RELEASE, maker, commands))
 
     async def _propose(self, policy: ProposalPolicy, maker: str, commands: list[raft_pb2.Command]) -> str:
         proposal = await self._proposals.propose(policy, maker, commands)

@@ -27,135 +27,129 @@ from node.service.product import NodeParts
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import check_count
 from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Servicer, leader_only
 from node.service.rpc.roles import BUSINESS
 
 PARTNERS_IN_CLAIM_MAX = 64
 
 
-class ConnectorServicer(rails_pb2_grpc.ConnectorServiceServicer):
+class ConnectorServicer(Servicer, rails_pb2_grpc.ConnectorServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._guard, self._barrier = parts.view, parts.guard, parts.barrier
         self._admission = parts.admission
         self._engine, self._lookups = parts.shared(OutgoingEngine), parts.shared(OutgoingQuotes).lookups
         self._incoming = parts.shared(IncomingPayments)
 
+    @leader_only
     async def ClaimPayments(self, request: pb.ClaimPaymentsRequest, context: Any) -> pb.ClaimPaymentsResponse:
-        async with self._guard.call("ClaimPayments", context, leader_only=True):
-            check_count("capacities", len(request.capacities), PARTNERS_IN_CLAIM_MAX)
-            if (total := sum(one.sends_max + one.queries_max for one in request.capacities)) > BATCH_MAX:
-                raise InvalidRequestError(f"capacities: at most {BATCH_MAX} payments in one call, is {total}")
-            sends, queries = await self._engine.claim(request.capacities)
-            claims = [claim_of(self._view, one, pb.ACTION_SEND) for one in sends]
-            claims += (claim_of(self._view, one, pb.ACTION_QUERY) for one in queries)
-            return pb.ClaimPaymentsResponse(claims=claims)
+        check_count("capacities", len(request.capacities), PARTNERS_IN_CLAIM_MAX)
+        if (total := sum(one.sends_max + one.queries_max for one in request.capacities)) > BATCH_MAX:
+            raise InvalidRequestError(f"capacities: at most {BATCH_MAX} payments in one call, is {total}")
+        sends, queries = await self._engine.claim(request.capacities)
+        claims = [claim_of(self._view, one, pb.ACTION_SEND) for one in sends]
+        claims += (claim_of(self._view, one, pb.ACTION_QUERY) for one in queries)
+        return pb.ClaimPaymentsResponse(claims=claims)
 
+    @leader_only
     async def ReportOutcomes(self, request: pb.ReportOutcomesRequest, context: Any) -> pb.ReportOutcomesResponse:
-        async with self._guard.call("ReportOutcomes", context, leader_only=True):
-            check_count("reports", len(request.reports), BATCH_MAX)
-            check_count("balances", len(request.balances), PARTNERS_IN_CLAIM_MAX)
-            await monitoring.recording_balances(self._view, request.balances).commit(self._admission)
-            standings = await self._engine.report(request.reports)
-            return pb.ReportOutcomesResponse(
-                states=[one.public_state if one is not None else pb.STATE_UNSPECIFIED for one in standings]
-            )
+        check_count("reports", len(request.reports), BATCH_MAX)
+        check_count("balances", len(request.balances), PARTNERS_IN_CLAIM_MAX)
+        await monitoring.recording_balances(self._view, request.balances).commit(self._admission)
+        standings = await self._engine.report(request.reports)
+        return pb.ReportOutcomesResponse(
+            states=[one.public_state if one is not None else pb.STATE_UNSPECIFIED for one in standings]
+        )
 
+    @leader_only
     async def RequestQueries(self, request: pb.RequestQueriesRequest, context: Any) -> pb.RequestQueriesResponse:
-        async with self._guard.call("RequestQueries", context, leader_only=True):
-            check_count("queries", len(request.queries), BATCH_MAX)
-            return pb.RequestQueriesResponse(found=await self._engine.request_queries(request.queries))
+        check_count("queries", len(request.queries), BATCH_MAX)
+        return pb.RequestQueriesResponse(found=await self._engine.request_queries(request.queries))
 
+    @leader_only
     async def ClaimLookups(self, request: pb.ClaimLookupsRequest, context: Any) -> pb.ClaimLookupsResponse:
-        async with self._guard.call("ClaimLookups", context, leader_only=True):
-            check_count("partners", len(request.partners), PARTNERS_IN_CLAIM_MAX)
-            return pb.ClaimLookupsResponse(lookups=await self._lookups.claim(request.partners, BATCH_MAX))
+        check_count("partners", len(request.partners), PARTNERS_IN_CLAIM_MAX)
+        return pb.ClaimLookupsResponse(lookups=await self._lookups.claim(request.partners, BATCH_MAX))
 
+    @leader_only
     async def AnswerLookups(self, request: pb.AnswerLookupsRequest, context: Any) -> pb.AnswerLookupsResponse:
-        async with self._guard.call("AnswerLookups", context, leader_only=True):
-            check_count("answers", len(request.answers), BATCH_MAX)
-            self._lookups.answer(request.answers)
-            return pb.AnswerLookupsResponse()
+        check_count("answers", len(request.answers), BATCH_MAX)
+        self._lookups.answer(request.answers)
+        return pb.AnswerLookupsResponse()
 
+    @leader_only
     async def FindCustomer(self, request: pb.FindCustomerRequest, context: Any) -> pb.FindCustomerResponse:
-        async with self._guard.call("FindCustomer", context, leader_only=True):
-            await self._barrier()
-            return self._incoming.find_customer(request)
+        await self._barrier()
+        return self._incoming.find_customer(request)
 
+    @leader_only
     async def ReceivePayments(self, request: pb.ReceivePaymentsRequest, context: Any) -> pb.ReceivePaymentsResponse:
-        async with self._guard.call("ReceivePayments", context, leader_only=True):
-            check_count("payments", len(request.payments), BATCH_MAX)
-            await self._barrier()
-            results = await asyncio.gather(*map(self._incoming.receive, request.payments))
-            return pb.ReceivePaymentsResponse(results=results)
+        check_count("payments", len(request.payments), BATCH_MAX)
+        await self._barrier()
+        results = await asyncio.gather(*map(self._incoming.receive, request.payments))
+        return pb.ReceivePaymentsResponse(results=results)
 
+    @leader_only
     async def AmendPayments(self, request: pb.AmendPaymentsRequest, context: Any) -> pb.AmendPaymentsResponse:
-        async with self._guard.call("AmendPayments", context, leader_only=True):
-            check_count("amendments", len(request.amendments), BATCH_MAX)
-            await self._barrier()
-            results = await asyncio.gather(*map(self._incoming.amend, request.amendments))
-            return pb.AmendPaymentsResponse(results=results)
+        check_count("amendments", len(request.amendments), BATCH_MAX)
+        await self._barrier()
+        results = await asyncio.gather(*map(self._incoming.amend, request.amendments))
+        return pb.AmendPaymentsResponse(results=results)
 
+    @leader_only
     async def GetReceivedPayment(
         self, request: pb.GetReceivedPaymentRequest, context: Any
     ) -> pb.GetReceivedPaymentResponse:
-        async with self._guard.call("GetReceivedPayment", context, leader_only=True):
-            await self._barrier()
-            result = await self._incoming.result_of(request)
-            return pb.GetReceivedPaymentResponse(result=result)
+        await self._barrier()
+        result = await self._incoming.result_of(request)
+        return pb.GetReceivedPaymentResponse(result=result)
 
 
-class DestinationsServicer(rails_pb2_grpc.DestinationsServiceServicer):
+class DestinationsServicer(Servicer, rails_pb2_grpc.DestinationsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._guard, self._barrier = parts.view, parts.guard, parts.barrier
         self._quotes, self._keys = parts.shared(OutgoingQuotes), parts.keys
 
     async def ListInstitutions(self, request: pb.ListInstitutionsRequest, context: Any) -> pb.ListInstitutionsResponse:
-        async with self._guard.call("ListInstitutions", context):
-            view, currency, now_ns = self._view, request.currency, self._view.time_ns()
-            plan = routes_of(view).in_force(currency, now_ns)
-            tariff = view.tariffs.in_force(view.tariffs.ledger_of(currency), now_ns)
-            needs_route = PaymentKind.BUY_AIRTIME in view.order_makers
-            if plan is None or tariff is None:
-                return pb.ListInstitutionsResponse(has_airtime=not needs_route)
+        view, currency, now_ns = self._view, request.currency, self._view.time_ns()
+        plan = routes_of(view).in_force(currency, now_ns)
+        tariff = view.tariffs.in_force(view.tariffs.ledger_of(currency), now_ns)
+        needs_route = PaymentKind.BUY_AIRTIME in view.order_makers
+        if plan is None or tariff is None:
+            return pb.ListInstitutionsResponse(has_airtime=not needs_route)
 
-            def priced(institutions: Mapping[str, Institution], kind: PaymentKind) -> list[pb.Institution]:
-                shown = (_described(key, one, currency) for key, one in institutions.items())
-                return [
-                    one
-                    for one in shown
-                    if (kind if one.currency == currency else PaymentKind.REMITTANCE) in tariff.tables
-                ]
+        def priced(institutions: Mapping[str, Institution], kind: PaymentKind) -> list[pb.Institution]:
+            shown = (_described(key, one, currency) for key, one in institutions.items())
+            return [
+                one for one in shown if (kind if one.currency == currency else PaymentKind.REMITTANCE) in tariff.tables
+            ]
 
-            return pb.ListInstitutionsResponse(
-                has_airtime=not needs_route or bool(plan.airtime),
-                billers=priced(plan.billers, PaymentKind.PAY_UTILITY),
-                wallets=priced(plan.wallets, PaymentKind.SEND_TO_WALLET),
-                banks=priced(plan.banks, PaymentKind.SEND_TO_BANK),
-                as_of_ns=routes_of(view).changed_ns(plan),
-            )
+        return pb.ListInstitutionsResponse(
+            has_airtime=not needs_route or bool(plan.airtime),
+            billers=priced(plan.billers, PaymentKind.PAY_UTILITY),
+            wallets=priced(plan.wallets, PaymentKind.SEND_TO_WALLET),
+            banks=priced(plan.banks, PaymentKind.SEND_TO_BANK),
+            as_of_ns=routes_of(view).changed_ns(plan),
+        )
 
+    @leader_only
     async def QuoteOutgoingPayment(
         self, request: pb.QuoteOutgoingPaymentRequest, context: Any
     ) -> pb.QuoteOutgoingPaymentResponse:
-        async with self._guard.call("QuoteOutgoingPayment", context, leader_only=True):
-            await self._barrier()
-            is_edge = role_of(context.auth_context()) == "edge"
-            return pb.QuoteOutgoingPaymentResponse(
-                quote=await self._quotes.quote(request.payment, limits_names=is_edge)
-            )
+        await self._barrier()
+        is_edge = role_of(context.auth_context()) == "edge"
+        return pb.QuoteOutgoingPaymentResponse(quote=await self._quotes.quote(request.payment, limits_names=is_edge))
 
     async def ListTokens(self, request: pb.ListTokensRequest, context: Any) -> pb.ListTokensResponse:
-        async with self._guard.call("ListTokens", context):
-            await self._barrier()
-            account = self._view.parties.customer(request.currency, request.msisdn)
-            return pb.ListTokensResponse(tokens=booking.latest_tokens(self._view, account, request.as_of_ns))
+        await self._barrier()
+        account = self._view.parties.customer(request.currency, request.msisdn)
+        return pb.ListTokensResponse(tokens=booking.latest_tokens(self._view, account, request.as_of_ns))
 
     async def GetBankAccount(self, request: pb.GetBankAccountRequest, context: Any) -> pb.GetBankAccountResponse:
-        async with self._guard.call("GetBankAccount", context):
-            await self._barrier()
-            account = request.account_number or self._view.parties.customer(request.currency, request.msisdn)
-            if role_of(context.auth_context()) == BUSINESS and not self._may_read(request.credential, account):
-                raise InvalidRequestError("credential: must be that of an API key that may read this account")
-            return pb.GetBankAccountResponse(bank_account=destinations.registered_bank_account(self._view, account))
+        await self._barrier()
+        account = request.account_number or self._view.parties.customer(request.currency, request.msisdn)
+        if role_of(context.auth_context()) == BUSINESS and not self._may_read(request.credential, account):
+            raise InvalidRequestError("credential: must be that of an API key that may read this account")
+        return pb.GetBankAccountResponse(bank_account=destinations.registered_bank_account(self._view, account))
 
     def _may_read(self, credential: Credential, account: int) -> bool:
         key = self._keys.check(credential)

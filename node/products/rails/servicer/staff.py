@@ -36,6 +36,7 @@ from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
+from node.service.rpc.guard import Servicer, leader_only
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 
 _TIME_NS_MAX = (1 << 64) - 1
@@ -64,84 +65,81 @@ def day_ns(text: str, currency: str, field: str = "day") -> tuple[int, int]:
     return clock_of(currency).start_ns(day), clock_of(currency).end_ns(day)
 
 
-class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
+class RailsServicer(Servicer, rails_pb2_grpc.RailsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._engine, self._guard, self._barrier = parts.shared(OutgoingEngine), parts.guard, parts.barrier
         self._view, self._store = parts.view, parts.view.store
         self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
 
+    @leader_only
     async def ListOutgoingPayments(
         self, request: pb.ListOutgoingPaymentsRequest, context: Any
     ) -> pb.ListOutgoingPaymentsResponse:
-        async with self._guard.call("ListOutgoingPayments", context, leader_only=True):
-            await self._barrier()
-            await self._engine.catch_up()
-            schedule = self._engine.schedule
-            entries = (schedule.in_review if request.only_review else schedule.entries).values()
-            pending = [one.standing for one in entries if one.standing.is_pending]
-            pending = [one for one in pending if request.partner in ("", one.payment.partner)]
-            after = int(page_token(request.page_token, "[0-9a-f]{16}") or "0", 16)
-            later = [one for one in pending if one.payment.reference > after]
-            oldest = heapq.nsmallest(BATCH_MAX, later, key=lambda one: one.payment.reference)
-            return pb.ListOutgoingPaymentsResponse(
-                payments=[review.described(self._view, one) for one in oldest],
-                total=len(pending),
-                next_page_token=f"{oldest[-1].payment.reference:016x}" if len(later) > BATCH_MAX else "",
-            )
+        await self._barrier()
+        await self._engine.catch_up()
+        schedule = self._engine.schedule
+        entries = (schedule.in_review if request.only_review else schedule.entries).values()
+        pending = [one.standing for one in entries if one.standing.is_pending]
+        pending = [one for one in pending if request.partner in ("", one.payment.partner)]
+        after = int(page_token(request.page_token, "[0-9a-f]{16}") or "0", 16)
+        later = [one for one in pending if one.payment.reference > after]
+        oldest = heapq.nsmallest(BATCH_MAX, later, key=lambda one: one.payment.reference)
+        return pb.ListOutgoingPaymentsResponse(
+            payments=[review.described(self._view, one) for one in oldest],
+            total=len(pending),
+            next_page_token=f"{oldest[-1].payment.reference:016x}" if len(later) > BATCH_MAX else "",
+        )
 
+    @leader_only
     async def GetOutgoingPayment(
         self, request: pb.GetOutgoingPaymentRequest, context: Any
     ) -> pb.GetOutgoingPaymentResponse:
-        async with self._guard.call("GetOutgoingPayment", context, leader_only=True):
-            await self._barrier()
-            if request.receipt:
-                payment = self._find("receipt", await self._id_of_receipt(request.receipt.strip().upper()))
-            else:
-                payment = self._find("payment_id", id_from_bytes(request.payment_id, "payment_id"))
-            standing = outgoing.standing_of(self._store, payment)
-            return pb.GetOutgoingPaymentResponse(
-                payment=review.described(self._view, standing), changes=review.changes_of(self._store, standing)
-            )
+        await self._barrier()
+        if request.receipt:
+            payment = self._find("receipt", await self._id_of_receipt(request.receipt.strip().upper()))
+        else:
+            payment = self._find("payment_id", id_from_bytes(request.payment_id, "payment_id"))
+        standing = outgoing.standing_of(self._store, payment)
+        return pb.GetOutgoingPaymentResponse(
+            payment=review.described(self._view, standing), changes=review.changes_of(self._store, standing)
+        )
 
+    @leader_only
     async def ProposeResolution(
         self, request: pb.ProposeResolutionRequest, context: Any
     ) -> pb.ProposeResolutionResponse:
-        async with self._guard.call("ProposeResolution", context, leader_only=True):
-            await self._barrier()
-            ids = dict.fromkeys([request.payment_id, *request.more_payment_ids])
-            check_count("payments", len(ids), BATCH_MAX)
-            payments = [self._find("payment_id", id_from_bytes(one, "payment_id")) for one in ids]
-            maker = person_of(context.auth_context())
-            commands = review.resolving(self._view, payments, request, maker)
-            proposal = await self._proposals.propose(review.RESOLUTION, maker, commands)
-            return pb.ProposeResolutionResponse(proposal_id=proposal.request_id)
+        await self._barrier()
+        ids = dict.fromkeys([request.payment_id, *request.more_payment_ids])
+        check_count("payments", len(ids), BATCH_MAX)
+        payments = [self._find("payment_id", id_from_bytes(one, "payment_id")) for one in ids]
+        maker = person_of(context.auth_context())
+        commands = review.resolving(self._view, payments, request, maker)
+        proposal = await self._proposals.propose(review.RESOLUTION, maker, commands)
+        return pb.ProposeResolutionResponse(proposal_id=proposal.request_id)
 
+    @leader_only
     async def CancelOutgoingPayment(
         self, request: pb.CancelOutgoingPaymentRequest, context: Any
     ) -> pb.CancelOutgoingPaymentResponse:
-        async with self._guard.call("CancelOutgoingPayment", context, leader_only=True):
-            await self._barrier()
-            payment = self._find("payment_id", id_from_bytes(request.payment_id, "payment_id"))
-            await self._engine.cancel(payment, person_of(context.auth_context()), review.checked_reason(request.reason))
-            return pb.CancelOutgoingPaymentResponse()
+        await self._barrier()
+        payment = self._find("payment_id", id_from_bytes(request.payment_id, "payment_id"))
+        await self._engine.cancel(payment, person_of(context.auth_context()), review.checked_reason(request.reason))
+        return pb.CancelOutgoingPaymentResponse()
 
     async def ListPartners(self, request: pb.ListPartnersRequest, context: Any) -> pb.ListPartnersResponse:
-        async with self._guard.call("ListPartners", context):
-            await self._barrier()
-            plan = self._engine.routes.in_force(request.currency, self._view.time_ns())
-            partners = [monitoring.described_balance(self._store, plan, name) for name in plan.partners] if plan else []
-            return pb.ListPartnersResponse(partners=partners)
+        await self._barrier()
+        plan = self._engine.routes.in_force(request.currency, self._view.time_ns())
+        partners = [monitoring.described_balance(self._store, plan, name) for name in plan.partners] if plan else []
+        return pb.ListPartnersResponse(partners=partners)
 
+    @leader_only
     async def GetPartnerReport(self, request: pb.GetPartnerReportRequest, context: Any) -> pb.GetPartnerReportResponse:
-        async with self._guard.call("GetPartnerReport", context, leader_only=True):
-            start_ns, end_ns = day_ns(request.day, request.currency)
-            token = page_token(request.page_token, "[0-9]{8}/[0-9a-f]{16}")
-            await self._barrier()
-            account = partner_account(self._store, request.currency, request.partner)
-            after_key = f"{account}/{token}" if token else self._key_before(account, start_ns)
-            return await long_read(
-                self._store, self._report_page, account, after_key, self._key_before(account, end_ns)
-            )
+        start_ns, end_ns = day_ns(request.day, request.currency)
+        token = page_token(request.page_token, "[0-9]{8}/[0-9a-f]{16}")
+        await self._barrier()
+        account = partner_account(self._store, request.currency, request.partner)
+        after_key = f"{account}/{token}" if token else self._key_before(account, start_ns)
+        return await long_read(self._store, self._report_page, account, after_key, self._key_before(account, end_ns))
 
     def _report_page(self, account: int, after_key: str, last_key: str) -> pb.GetPartnerReportResponse:
         page = PROGRESS.page(self._store, after_key, BATCH_MAX, last_key)
@@ -152,51 +150,51 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
             prepaid_minor=terms.prepaid_minor(self._store, account),
         )
 
+    @leader_only
     async def ListIncomingPayments(
         self, request: pb.ListIncomingPaymentsRequest, context: Any
     ) -> pb.ListIncomingPaymentsResponse:
-        async with self._guard.call("ListIncomingPayments", context, leader_only=True):
-            if request.currency not in CURRENCIES:
-                raise InvalidRequestError("currency: must be a known currency code")
-            start_ns, end_ns = day_ns(request.day, request.currency) if request.day else (0, _TIME_NS_MAX)
-            token = page_token(request.page_token, "[0-9a-f]{32}")
-            await self._barrier()
-            if request.only_review:
-                return await asyncio.to_thread(incoming_review.listed_reviews, self._view, request.currency, token)
-            owner = partner_account(self._store, request.currency, request.partner) if request.day else request.currency
-            after_key = f"{owner}/{token}" if token else index_start(owner, start_ns)
-            return await asyncio.to_thread(
-                incoming_review.listed_payments, self._view, owner, after_key, index_start(owner, end_ns)
-            )
+        if request.currency not in CURRENCIES:
+            raise InvalidRequestError("currency: must be a known currency code")
+        start_ns, end_ns = day_ns(request.day, request.currency) if request.day else (0, _TIME_NS_MAX)
+        token = page_token(request.page_token, "[0-9a-f]{32}")
+        await self._barrier()
+        if request.only_review:
+            return await asyncio.to_thread(incoming_review.listed_reviews, self._view, request.currency, token)
+        owner = partner_account(self._store, request.currency, request.partner) if request.day else request.currency
+        after_key = f"{owner}/{token}" if token else index_start(owner, start_ns)
+        return await asyncio.to_thread(
+            incoming_review.listed_payments, self._view, owner, after_key, index_start(owner, end_ns)
+        )
 
+    @leader_only
     async def ProposeAllocation(
         self, request: pb.ProposeAllocationRequest, context: Any
     ) -> pb.ProposeAllocationResponse:
-        async with self._guard.call("ProposeAllocation", context, leader_only=True):
-            maker = person_of(context.auth_context())
-            await self._barrier()
-            command, transfer = incoming_review.allocating(self._view, request, maker)
-            proposal = await self._proposals.propose(incoming_review.ALLOCATION, maker, [command], transfer)
-            return pb.ProposeAllocationResponse(proposal_id=proposal.request_id)
+        maker = person_of(context.auth_context())
+        await self._barrier()
+        command, transfer = incoming_review.allocating(self._view, request, maker)
+        proposal = await self._proposals.propose(incoming_review.ALLOCATION, maker, [command], transfer)
+        return pb.ProposeAllocationResponse(proposal_id=proposal.request_id)
 
+    @leader_only
     async def ProposeIncomingResolution(
         self, request: pb.ProposeIncomingResolutionRequest, context: Any
     ) -> pb.ProposeIncomingResolutionResponse:
-        async with self._guard.call("ProposeIncomingResolution", context, leader_only=True):
-            maker = person_of(context.auth_context())
-            await self._barrier()
-            commands, transfers = incoming_review.resolving(self._view, request, maker)
-            proposal = await self._proposals.propose(incoming_review.RESOLUTION, maker, commands, transfers)
-            return pb.ProposeIncomingResolutionResponse(proposal_id=proposal.request_id)
+        maker = person_of(context.auth_context())
+        await self._barrier()
+        commands, transfers = incoming_review.resolving(self._view, request, maker)
+        proposal = await self._proposals.propose(incoming_review.RESOLUTION, maker, commands, transfers)
+        return pb.ProposeIncomingResolutionResponse(proposal_id=proposal.request_id)
 
+    @leader_only
     async def ProposeBankAccount(
         self, request: pb.ProposeBankAccountRequest, context: Any
     ) -> pb.ProposeBankAccountResponse:
-        async with self._guard.call("ProposeBankAccount", context, leader_only=True):
-            maker = person_of(context.auth_context())
-            command = destinations.registering_bank_account(self._view, request, maker)
-            proposal = await self._proposals.propose(destinations.BANK_ACCOUNT_REGISTRATION, maker, [command])
-            return pb.ProposeBankAccountResponse(proposal_id=proposal.request_id)
+        maker = person_of(context.auth_context())
+        command = destinations.registering_bank_account(self._view, request, maker)
+        proposal = await self._proposals.propose(destinations.BANK_ACCOUNT_REGISTRATION, maker, [command])
+        return pb.ProposeBankAccountResponse(proposal_id=proposal.request_id)
 
     def _key_before(self, account: int, time_ns: int) -> str:
         """Return a key that follows those of the partner's earlier payments, and precedes those of all later ones."""
@@ -218,7 +216,7 @@ class RailsServicer(rails_pb2_grpc.RailsServiceServicer):
 DAYS_MAX, DAYS_SHOWN, AMOUNT_MINOR_MAX = 366, 62, 10**15
 
 
-class ReconciliationServicer(reconciliation_pb2_grpc.ReconciliationServiceServicer):
+class ReconciliationServicer(Servicer, reconciliation_pb2_grpc.ReconciliationServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._guard, self._barrier, self._admission = parts.guard, parts.barrier, parts.admission
         self._view, self._store = parts.view, parts.view.store
@@ -227,50 +225,49 @@ class ReconciliationServicer(reconciliation_pb2_grpc.ReconciliationServiceServic
     async def ListPartnerEntries(
         self, request: reconciliation_pb2.ListPartnerEntriesRequest, context: Any
     ) -> reconciliation_pb2.ListPartnerEntriesResponse:
-        async with self._guard.call("ListPartnerEntries", context):
-            span, before = _span_ns(request.period), int(page_token(request.page_token, "[0-9]{1,19}") or 0)
-            await self._barrier()
-            account = partner_account(self._store, request.period.currency, request.period.partner)
-            try:
-                return await asyncio.to_thread(books.entries, self._view, account, before, span.start, span.stop)
-            except UnknownReferenceError as error:
-                raise InvalidRequestError("page_token: must be empty, or come from the previous page") from error
+        span, before = _span_ns(request.period), int(page_token(request.page_token, "[0-9]{1,19}") or 0)
+        await self._barrier()
+        account = partner_account(self._store, request.period.currency, request.period.partner)
+        try:
+            return await asyncio.to_thread(books.entries, self._view, account, before, span.start, span.stop)
+        except UnknownReferenceError as error:
+            raise InvalidRequestError("page_token: must be empty, or come from the previous page") from error
 
+    @leader_only
     async def RecordStatement(
         self, request: reconciliation_pb2.RecordStatementRequest, context: Any
     ) -> reconciliation_pb2.RecordStatementResponse:
-        async with self._guard.call("RecordStatement", context, leader_only=True):
-            check_count("mismatches", len(request.mismatches) or 1, BATCH_MAX)
-            _check_text("source", request.source, DETAIL_LENGTH_MAX)
-            period, span, now_ns = request.period, _span_ns(request.period), self._view.time_ns()
-            await self._barrier()
-            account = partner_account(self._store, period.currency, period.partner)
-            if self._store.rules < ATOMIC_GROUPS:
-                raise InvalidRequestError("period: some node still runs an older release; upgrade all nodes first")
-            if span[-1] > max(now_ns, self._store.last_timestamp_ns):
-                raise InvalidRequestError("last_day: must not be after today")
-            if not 0 < request.read_time_ns <= self._store.last_timestamp_ns + 1:
-                raise InvalidRequestError("read_time_ns: must come from ListPartnerEntries")
-            days = [str(clock_of(period.currency).date_of(one)) for one in span]
-            transaction = Transaction(self._store, now_ns, person_of(context.auth_context()))
-            for mismatch in request.mismatches:
-                _record(transaction, account, days, request, mismatch)
-            for day in days if request.source else ():
-                reconciled = ReconciledDay(read_time_ns=request.read_time_ns, source=request.source)
-                transaction.put(DAY, f"{account}/{day}", reconciled)
-            if not await transaction.commit(self._admission):
-                raise NotAppliedError("somebody else changed these differences at the same time; nothing was applied")
-            return reconciliation_pb2.RecordStatementResponse()
+        check_count("mismatches", len(request.mismatches) or 1, BATCH_MAX)
+        _check_text("source", request.source, DETAIL_LENGTH_MAX)
+        period, span, now_ns = request.period, _span_ns(request.period), self._view.time_ns()
+        await self._barrier()
+        account = partner_account(self._store, period.currency, period.partner)
+        if self._store.rules < ATOMIC_GROUPS:
+            raise InvalidRequestError("period: some node still runs an older release; upgrade all nodes first")
+        if span[-1] > max(now_ns, self._store.last_timestamp_ns):
+            raise InvalidRequestError("last_day: must not be after today")
+        if not 0 < request.read_time_ns <= self._store.last_timestamp_ns + 1:
+            raise InvalidRequestError("read_time_ns: must come from ListPartnerEntries")
+        days = [str(clock_of(period.currency).date_of(one)) for one in span]
+        transaction = Transaction(self._store, now_ns, person_of(context.auth_context()))
+        for mismatch in request.mismatches:
+            _record(transaction, account, days, request, mismatch)
+        for day in days if request.source else ():
+            reconciled = ReconciledDay(read_time_ns=request.read_time_ns, source=request.source)
+            transaction.put(DAY, f"{account}/{day}", reconciled)
+        if not await transaction.commit(self._admission):
+            raise NotAppliedError("somebody else changed these differences at the same time; nothing was applied")
+        return reconciliation_pb2.RecordStatementResponse()
 
+    @leader_only
     async def ListDifferences(
         self, request: reconciliation_pb2.ListDifferencesRequest, context: Any
     ) -> reconciliation_pb2.ListDifferencesResponse:
-        async with self._guard.call("ListDifferences", context, leader_only=True):
-            _check_currency(request.currency)
-            page_token(request.page_token, settling.DIFFERENCE_ID.pattern)
-            await self._barrier()
-            prefix = f"{partner_account(self._store, request.currency, request.partner)}-" if request.partner else ""
-            return await asyncio.to_thread(self._differences, request, prefix)
+        _check_currency(request.currency)
+        page_token(request.page_token, settling.DIFFERENCE_ID.pattern)
+        await self._barrier()
+        prefix = f"{partner_account(self._store, request.currency, request.partner)}-" if request.partner else ""
+        return await asyncio.to_thread(self._differences, request, prefix)
 
     def _differences(
         self, request: reconciliation_pb2.ListDifferencesRequest, prefix: str
@@ -289,29 +286,29 @@ class ReconciliationServicer(reconciliation_pb2_grpc.ReconciliationServiceServic
                     response.differences.append(shown)
         return response
 
+    @leader_only
     async def ProposeSettlement(
         self, request: reconciliation_pb2.ProposeSettlementRequest, context: Any
     ) -> reconciliation_pb2.ProposeSettlementResponse:
-        async with self._guard.call("ProposeSettlement", context, leader_only=True):
-            maker = person_of(context.auth_context())
-            await self._barrier()
-            effects = settling.settling(self._view, request, maker)
-            proposal = await self._proposals.propose(settling.SETTLEMENT, maker, effects.commands, effects.transfers)
-            if proposal.state is State.REJECTED:
-                raise InvalidRequestError(f"reason: the same proposal, {proposal.request_id}, was rejected")
-            return reconciliation_pb2.ProposeSettlementResponse(proposal_id=proposal.request_id)
+        maker = person_of(context.auth_context())
+        await self._barrier()
+        effects = settling.settling(self._view, request, maker)
+        proposal = await self._proposals.propose(settling.SETTLEMENT, maker, effects.commands, effects.transfers)
+        if proposal.state is State.REJECTED:
+            raise InvalidRequestError(f"reason: the same proposal, {proposal.request_id}, was rejected")
+        return reconciliation_pb2.ProposeSettlementResponse(proposal_id=proposal.request_id)
 
+    @leader_only
     async def ListReconciledDays(
         self, request: reconciliation_pb2.ListReconciledDaysRequest, context: Any
     ) -> reconciliation_pb2.ListReconciledDaysResponse:
-        async with self._guard.call("ListReconciledDays", context, leader_only=True):
-            await self._barrier()
-            response, now_ns = reconciliation_pb2.ListReconciledDaysResponse(), self._view.time_ns()
-            in_use = [one.letters for one in self._store.currencies]
-            for currency in [_check_currency(request.currency)] if request.currency else in_use:
-                if (plan := terms.routes_of(self._view).in_force(currency, now_ns)) is not None:
-                    response.partners.extend(self._days(name, currency, now_ns) for name in plan.partners)
-            return response
+        await self._barrier()
+        response, now_ns = reconciliation_pb2.ListReconciledDaysResponse(), self._view.time_ns()
+        in_use = [one.letters for one in self._store.currencies]
+        for currency in [_check_currency(request.currency)] if request.currency else in_use:
+            if (plan := terms.routes_of(self._view).in_force(currency, now_ns)) is not None:
+                response.partners.extend(self._days(name, currency, now_ns) for name in plan.partners)
+        return response
 
     def _days(self, partner: str, currency: str, now_ns: int) -> reconciliation_pb2.PartnerDays:
         account, clock = terms.partner_account(self._store, currency, partner), clock_of(currency)
