@@ -145,9 +145,9 @@ class Services:
         around, parts = self._around, self.business.parts
         usual = around.consensus, around.store, self.admission
         jobs: dict[str, Callable[[], Job | None]] = {
-            "personal-data": lambda: Job(self._personal_data.look, personal_data.POLL_S),
+            "personal-data": lambda: Job(self._personal_data.poll, personal_data.POLL_S),
             "reported-recipients": lambda: Job(lambda: self._reported.catch_up(around.time_ns()), reported.POLL_S),
-            "stop-windows": lambda: Job(StopWindowJob(*usual, around.time_ns).look, stops.POLL_S),
+            "stop-windows": lambda: Job(StopWindowJob(*usual, around.time_ns).poll, stops.POLL_S),
         }
         for product in PRODUCTS.values():
             jobs |= {name: partial(one, parts, around.consensus, self._config) for name, one in product.jobs.items()}

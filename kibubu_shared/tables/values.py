@@ -166,8 +166,8 @@ _NAMED = (
     re.compile(rf"(?P<year>20[0-9]{{2}})[- /]{_WORD}[- /]{_DAY}"),
 )
 # How the months begin in English, French, Portuguese and Swahili.
-_MONTH_NAMES = ("jan", "feb fev", "mar mac", "apr avr abr", "may mai mei", "jun juin", "jul juil", "aug aou ago", "sep set",
-           "oct out okt", "nov", "dec dez des")  # fmt: skip
+_MONTH_NAMES = ("jan", "feb fev", "mar mac", "apr avr abr", "may mai mei", "jun juin", "jul juil", "aug aou ago",
+                "sep set", "oct out okt", "nov", "dec dez des")  # fmt: skip
 
 
 def is_number(text: str) -> bool:

@@ -66,7 +66,7 @@ class PersonalDataJob:
     def is_migrated(self) -> bool:
         return ENCRYPTION.read(self._store, MIGRATION) == FINISHED
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         term = self._admission.ready_term
         if not term or self._store.personal.keys is None:
             return

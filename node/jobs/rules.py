@@ -53,10 +53,10 @@ class RulesRunner:
         await repeat(self._catch_up, POLL_S)
 
     async def _catch_up(self) -> None:
-        while await self.look():
+        while await self.poll():
             pass
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         """Log the next rules version or the receipt key, if one is due. Return True if the ledger accepted it."""
         store, version = self._store, self._store.rules + 1
         if not self._consensus.status().ready:

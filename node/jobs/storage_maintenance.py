@@ -55,9 +55,9 @@ class Archiver:
         self._obstacle = ""  # why the last automatic archiving failed, or ""
 
     async def run(self) -> None:
-        await repeat(self.look, LOOK_EVERY_S)
+        await repeat(self.poll, LOOK_EVERY_S)
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Archive the days that are old enough by the ledger's clock, and finish any interrupted move."""
         day = self._store.last_timestamp_ns // DAY_NS - self._after_days if self._after_days else 0
         cutoff = Cutoff(day * DAY_NS, self._store.durable_position + 1)

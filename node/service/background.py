@@ -23,8 +23,8 @@ def start(work: Coroutine[Any, Any, None], die: Callable[[BaseException], None])
     return task
 
 
-async def repeat(look: Callable[[], Awaitable[object]], pause_s: float) -> None:
-    """Call `look` repeatedly until cancelled, pausing for `pause_s` seconds after each call."""
+async def repeat(step: Callable[[], Awaitable[object]], pause_s: float) -> None:
+    """Call `step` repeatedly until cancelled, pausing for `pause_s` seconds after each call."""
     while True:
-        await look()
+        await step()
         await asyncio.sleep(pause_s)

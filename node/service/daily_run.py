@@ -47,7 +47,7 @@ class DailyRun:
         """Return the last day whose work is due."""
         return clock_of(currency).day_number(self._view.time_ns() - self._delay_ns) - 1
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         for currency in self._currencies() if self._admission.ready_term else ():
             try:
                 if sources.monotonic() >= self._retry_at.get(currency, 0.0):

@@ -43,7 +43,7 @@ T = TypeVar("T")
 class Job(NamedTuple):
     """A step that is repeated for the life of the node, and the time between two steps."""
 
-    look: Callable[[], Awaitable[object]]
+    poll: Callable[[], Awaitable[object]]
     poll_s: float
     looks_while_paused: bool = False  # The step itself leaves out what a pause stops.
 
@@ -98,7 +98,7 @@ class JobState:
             job = build()
             while job is not None:
                 if job.looks_while_paused or not self.is_paused():
-                    await job.look()
+                    await job.poll()
                 self.step_began_s = None
                 await asyncio.sleep(job.poll_s)
                 self.step_began_s = sources.monotonic()

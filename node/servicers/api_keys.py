@@ -103,7 +103,7 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
         changes.check_power(own, after)
         if before is not None and after.secret_hash == before.secret_hash:
             return after
-        makers = (*after.secret_makers, *sorted(self._keys.hands_on(own.key_id)))
+        makers = (*after.secret_makers, *sorted(self._keys.secret_holders(own.key_id)))
         return replace(after, secret_makers=tuple(dict.fromkeys(makers)))
 
     async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:

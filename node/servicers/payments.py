@@ -32,13 +32,13 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
-from node.service.rpc.guard import Guard, Servicer, leader_only
+from node.service.rpc.guard import Guard, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import KeyRing, KeySource
 from node.servicers.self_service import ChecksServicer
 
 
-class PaymentsServicer(Servicer, ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer):
+class PaymentsServicer(ChecksServicer, payments_pb2_grpc.PaymentsServiceServicer):
     def __init__(
         self,
         view: LedgerView,

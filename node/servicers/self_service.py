@@ -123,7 +123,7 @@ class HabitsServicer(Servicer):
         reversal = await self._own_reversal(request)
         if reversal is None:
             return _disputed(PaymentStatus.ORIGINAL_NOT_FOUND)
-        if self._view.past.end(reversal) != layout.ACTIVE:
+        if self._view.history.end(reversal) != layout.ACTIVE:
             return _disputed(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
         if not records.dispute_time_ns(self._view.store, reversal):
             await self._write(records.dispute_command(reversal, self._view.pin_key))
@@ -136,7 +136,7 @@ class HabitsServicer(Servicer):
             payment_id = await asyncio.to_thread(self._returns.numbered, currency, msisdn, request.number)
         else:
             payment_id = request.payment_id or await self._id_of_receipt(request.receipt)
-        stored = self._view.past.named(payment_id)
+        stored = self._view.history.named(payment_id)
         if stored is None or int(stored.record["status"]) != PaymentStatus.REVERSAL_IS_RESERVED:
             return None
         return stored if int(stored.record["payer_account"]) == self._view.parties.customer(currency, msisdn) else None
@@ -197,7 +197,7 @@ def _disputed(status: PaymentStatus, reversal: p.Returnable | None = None) -> p.
     return p.DisputeReversalResponse(status=status, status_name=status.name.lower(), reversal=reversal)
 
 
-class ChecksServicer(Servicer, HabitsServicer):
+class ChecksServicer(HabitsServicer):
     @leader_only
     async def CheckIdentity(self, request: p.CheckIdentityRequest, context: Any) -> p.CheckIdentityResponse:
         id_from_bytes(request.request_id, "request_id")

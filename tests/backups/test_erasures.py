@@ -45,7 +45,7 @@ async def test_a_new_host_erases_again_whom_a_newer_copy_has_erased(tmp_path, mo
         assert data.store.profile(erased).name == NAME  # The copy itself still has the customer's key.
     reopen(counter, new.data_folder / "ledger")
     keep_erasure_lists(counter.store, [new.data_folder / ERASURES])
-    await PersonalDataJob(counter.store, counter.leader.admission).look()
+    await PersonalDataJob(counter.store, counter.leader.admission).poll()
     reopen(counter)  # Without the list, so that only the ledger's own erasure can hide the name.
     with closing(counter.store):
         assert (counter.store.profile(erased).name, counter.store.profile(other).name) == ("", "Baraka Otieno")

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from fraud.drift import ROWS_MIN, SAMPLED_ROWS_MAX, WINDOW_ROWS, Drift, reference
-from fraud.reasons import WORDS, in_words
+from fraud.words import WORDS
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.fraud_costs import Costs, CostsError, costs_from, decisions, hold_probability
 from node.ledger.statuses import FraudDecision
@@ -68,7 +68,6 @@ def test_a_wrong_cost_is_named(table: Any, complaint: str) -> None:
 def test_every_feature_has_words() -> None:
     rules = {f"rule_{rule.name.lower()}" for rule in Rule}
     assert set(WORDS) == set(FEATURE_NAMES) | rules
-    assert in_words((FEATURE_NAMES.index("payee_is_new") + 1, 0, 255)) == [WORDS["payee_is_new"]]
 
 
 def drift(rows: np.ndarray) -> Drift:

@@ -63,7 +63,7 @@ async def measure(folder, sizes):
     bank, store, view = platform.bank, platform.bank.store, platform.lending.view
     savings, phone = daily_run(view, bank.leader.admission), Person(currency="KES", msisdn=bank.me.phone)
     observe = partial(observe_on, store)
-    await savings.look()
+    await savings.poll()
     for accounts in (WALLETS, *sizes):  # The first round loads the kernels.
         tuning.freeze_startup_objects()
         grow(platform.town, accounts)
@@ -80,7 +80,7 @@ async def measure(folder, sizes):
         await observe("checkpoint that closes the day", asyncio.to_thread(store.checkpoint, wait=True))
         await observe("overdraft's daily run", platform.lending.collect())
         transfers = store.transfers_total
-        await observe("savings' daily run", savings.look(), ticks=True)
+        await observe("savings' daily run", savings.poll(), ticks=True)
         assert store.transfers_total - transfers >= accounts // 5, "interest was not posted"
     bank.close()
 

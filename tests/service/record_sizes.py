@@ -22,8 +22,8 @@ async def measure(kind, folder):
     store, writing = platform.bank.store, asyncio.create_task(platform.callbacks.writer.run())
     batches = [[await platform.prepare(kind) for _ in range(COUNT)] for _ in range(BATCHES)]
     for _ in range(BATCHES):  # Each look reads a part of the log.
-        await platform.engine.look()
-        platform.callbacks.look()
+        await platform.engine.poll()
+        platform.callbacks.poll()
     move(store)
     first = sizes(store)
     for payments in batches:

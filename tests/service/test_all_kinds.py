@@ -93,7 +93,7 @@ class Life:
             self.node.account("msisdn", who, pin=PIN)
             await self.pay(number, _P.PAYMENT_KIND_REDEEM_VOUCHER, who, "", 0, before)
         elif kind == -3:
-            await self.airtime.look()
+            await self.airtime.poll()
         elif kind == -4:
             self.decide(before, who)
         elif kind == -5 and before in self.asked and self.told[before].position:
@@ -132,7 +132,7 @@ class Life:
             fields["payer_msisdn"] = asked["payee"] if before % 2 else asked["payer_msisdn"]
             fields["payer"] = "" if before % 2 else asked.get("payer", "")
             if asked["kind"] == _P.PAYMENT_KIND_REVERSAL:  # whose money is reserved agrees
-                stored = self.leader.view.past.payment(original)
+                stored = self.leader.view.history.payment(original)
                 payer = int(stored.record["payer_account"]) if stored is not None else 0
                 fields["payer_msisdn"], fields["payer"] = self.leader.view.parties.handle_of(payer, "msisdn"), ""
 
@@ -150,11 +150,11 @@ class Life:
         return asked
 
     def decide(self, before: int, end: str) -> None:
-        stored = self.leader.view.past.payment(before)
+        stored = self.leader.view.history.payment(before)
         if stored is None or before not in self.told or self.told[before].status_name != "reversal_is_reserved":
             return
         flag = TransferFlag.POST if end == "post" else TransferFlag.VOID
-        packed = self.leader.view.past.pack_end(stored, b"approve:amina", flag, TransferCode.REVERSAL_END)
+        packed = self.leader.view.history.pack_end(stored, b"approve:amina", flag, TransferCode.REVERSAL_END)
         self.node.write(encode_entry(self.leader.now_ns, transfers=packed))
 
     def check(self) -> None:
@@ -163,13 +163,13 @@ class Life:
     def check_reversals(self) -> None:
         """Of no payment more came back than it was."""
         for number in self.told:
-            stored = self.leader.view.past.payment(number)
+            stored = self.leader.view.history.payment(number)
             if stored is not None:
-                reversals, taken_minor = self.leader.view.past.reversals(number)
+                reversals, taken_minor = self.leader.view.history.reversals(number)
                 amount_minor = int(stored.record["amount_minor"])
                 assert taken_minor <= amount_minor
                 paid_minor = self.told[number].commission_minor
-                back_minor = self.leader.view.past.commissions_returned_minor(number, reversals)
+                back_minor = self.leader.view.history.commissions_returned_minor(number, reversals)
                 # In proportion: parts whose reservation has ended leave at most a cent each behind.
                 assert paid_minor * taken_minor <= (back_minor + reversals) * amount_minor
                 assert back_minor <= paid_minor

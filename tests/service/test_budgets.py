@@ -107,7 +107,7 @@ class Platform:
 
     async def call_back(self):
         await self.bank.business.operations.rounds.settle()
-        self.callbacks.look()
+        self.callbacks.poll()
         await self.callbacks.writer.flush()
         delivered = 0
         while parcels := self.callbacks.parcels(COUNT, COUNT):
@@ -137,8 +137,8 @@ async def test_payment_stays_within_its_entries_records_and_calls(tmp_path, kind
     store, writing = platform.bank.store, asyncio.create_task(platform.callbacks.writer.run())
     for _ in ("warm-up", "counted"):
         payments = [await platform.prepare(kind) for _ in range(COUNT)]
-        await platform.engine.look()
-        platform.callbacks.look()
+        await platform.engine.poll()
+        platform.callbacks.poll()
         first = store.applied_position + 1
         with counting() as on_leader:
             await platform.pay(kind, payments)

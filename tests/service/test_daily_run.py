@@ -19,7 +19,7 @@ async def test_each_day_is_done_in_order_after_its_midnight_and_a_failed_one_is_
 
     async def look_at(time_ns: int) -> list[int]:
         leader.now_ns = time_ns
-        await DailyRun("test", leader.view, leader.admission, lambda: ["KES"], work).look()
+        await DailyRun("test", leader.view, leader.admission, lambda: ["KES"], work).poll()
         return done
 
     assert await look_at(leader.now_ns) == []

@@ -127,7 +127,7 @@ async def test_pause_that_would_have_no_effect_is_refused(tmp_path, monkeypatch,
 async def test_bad_savings_page_delays_no_other_and_loses_no_interest(tmp_path, monkeypatch, clock, spoil):
     async def balances_after(days):
         bank.go_to(bank.today + days, hour=23)
-        await bank.daily.look()
+        await bank.daily.poll()
         return [store.newest_move(one)[0] for one in accounts]
 
     monkeypatch.setattr(jobs, "PAGE_ACCOUNTS", 2)
@@ -161,9 +161,9 @@ async def test_accounts_that_open_during_the_scan_do_not_spoil_a_page(tmp_path, 
     monkeypatch.setattr(SubAccounts, "all_of", all_of)
     with closing(bank.store) as store:
         (saver,) = town.parties([AccountKind.CUSTOMER])
-        await bank.daily.look()
+        await bank.daily.poll()
         bank.go_to(bank.today + 2)
-        await bank.daily.look()
+        await bank.daily.poll()
         assert (bank.daily.job.failures, len(jobs.PAGE.read(store, "KES/0").accounts)) == (0, 2)
 
 
@@ -177,7 +177,7 @@ async def test_item_that_keeps_failing_repeats_only_its_first_day_and_a_pause_en
     leader, days = Leader(node), []
     run = DailyRun("savings", leader.view, leader.admission, lambda: ["KES"], work)
     for _ in range(3):
-        await run.look()
+        await run.poll()
         leader.now_ns += 3 * 86_400 * 10**9
         clock.now += SET_ASIDE_S
     assert days == [1, 2, 3, 1, 4, 5]
@@ -224,7 +224,7 @@ async def test_paused_partner_payments_book_a_resolution_but_do_not_time_out(nod
     running = asyncio.create_task(Jobs(node.store)["partner-payments"].run(lambda: job))
     await asyncio.sleep(0)
     running.cancel()
-    engine.look.assert_awaited_once()
+    engine.poll.assert_awaited_once()
     await exchange.approve(await exchange.propose(1, rails_pb2.RESOLUTION_REFUND))
     await exchange.wait(901)
     assert exchange.money() == (PRICE_MINOR, 0)

@@ -69,7 +69,7 @@ async def test_leader_runs_its_jobs_after_every_kind_flag_tier_and_transfer_code
     leader = bank.leader
     collector = Collector(leader.view, leader.admission, leader.pipeline)
     for _ in range(3):
-        await collector.look()
+        await collector.poll()
         await bank.pass_days(1)
 
     assert {account: owner_of(store, account) for account in owners} == owners

@@ -101,7 +101,7 @@ class Town:
 
     async def end(self, leader: Leader, payment_id: int, end: TransferFlag) -> bool:
         """What a payment has reserved is posted or voided, as operators and analysts do it; False = it had ended."""
-        stored = leader.view.past.payment(payment_id)
+        stored = leader.view.history.payment(payment_id)
         assert stored is not None
         reserved = zip(stored.transfers["id_hi"].tolist(), stored.transfers["id_lo"].tolist(), strict=True)
         legs = [

@@ -119,7 +119,9 @@ class Simulation:
     async def spend(self):
         hub = self.hub
         for prime, phone in self.credits.items():
-            if (account := self.phones.get(phone)) and hub.leader.view.past.available_minor(account) == prime * UNITS:
+            if (account := self.phones.get(phone)) and hub.leader.view.history.available_minor(
+                account
+            ) == prime * UNITS:
                 hub.node.fund(hub.accounts["till"], prime * 7, account)
 
     async def review(self):
@@ -225,7 +227,7 @@ class Simulation:
 
     async def check(self):
         hub, expected = self.hub, self.their_books()
-        for one in hub.leader.view.past.transfers(account := hub.accounts["hub"]):
+        for one in hub.leader.view.history.transfers(account := hub.accounts["hub"]):
             if not int(one.record["flags"]) & (TransferFlag.PENDING | TransferFlag.VOID):
                 minor = int(one.record["amount_minor"])
                 (prime,) = (each for each in PRIMES if not minor % each)

@@ -162,7 +162,7 @@ class Country(Town):
     async def pay_orders(self) -> None:
         """Pay everybody's standing orders that are due."""
         async with self._is_running:
-            await self._order_run.look()
+            await self._order_run.poll()
 
     def leave(self) -> None:
         """One life less that others must wait for."""

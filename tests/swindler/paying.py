@@ -201,8 +201,8 @@ class Paying(Bookkeeping):
                 payment.is_void = self._end(payment) in (layout.EXPIRED, layout.VOIDED)
 
     def _end(self, payment: Payment) -> int:
-        stored = self.leader.view.past.payment(payment.number)
-        return self.leader.view.past.end(stored) if stored is not None else 0
+        stored = self.leader.view.history.payment(payment.number)
+        return self.leader.view.history.end(stored) if stored is not None else 0
 
     @staticmethod
     def _nth(found: Sequence[Any], number: int) -> Any:

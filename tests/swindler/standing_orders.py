@@ -103,7 +103,8 @@ class Ordering(Paying):
         view, today, made = self.leader.view, self._today, []
         for order in self.orders:
             number = orders.payment_id(order.stored, today)
-            stored, is_due = view.past.payment(number), 0 < order.pays_from_day <= today <= order.stored.terms.last_day
+            stored = view.history.payment(number)
+            is_due = 0 < order.pays_from_day <= today <= order.stored.terms.last_day
             if is_due != (stored is not None):
                 words = "a due instalment is missing" if is_due else "an instalment that is not due is attempted"
                 self.faults.append(Fault("cheated", f"{words} for '{order.act}'"))

@@ -34,7 +34,7 @@ class Streets:
     async def wait_s(self, seconds: float) -> None:
         """Time passes, and the sends that nobody stopped are posted."""
         self.pass_s(seconds)
-        await self.town.stops.look()
+        await self.town.stops.poll()
 
     @asynccontextmanager
     async def edge(

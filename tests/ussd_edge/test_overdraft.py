@@ -57,7 +57,7 @@ async def test_customer_opts_in_borrows_repays_and_opts_out(streets: Streets, ed
     assert "Borrowed 600.00." in await dial("d", *SHOPPING, PIN)
     leader, people = streets.town.leader, streets.town.people
     streets.town.node.fund(people["wanjiku"], 10_000, people["issuance"])
-    await Collector(leader.view, leader.admission, leader.pipeline).look()
+    await Collector(leader.view, leader.admission, leader.pipeline).poll()
     assert await dial("e", *OPT_OUT, PIN) == "You owe 506.00, due 24/12. Overdraft is off."
     assert "-100.00" in await dial("f", "9", "1", PIN)
     opted_in, drawn, repaid, _ = (text for text in texts_of(streets, 2) if "verdraft" in text)

@@ -42,7 +42,7 @@ async def test_customer_saves_locks_and_withdraws(streets):
     town.connect_partner()
     offer(town.node)
     first, run = town.node.store.applied_position + 1, daily_run(town.leader.view, town.leader.admission)
-    await run.look()
+    await run.poll()
     async with streets.edge() as edge:
         for keys, text in (
             ("21", "1 Savings\n0 Back"),
@@ -67,7 +67,7 @@ async def test_customer_saves_locks_and_withdraws(streets):
             town.leader.now_ns += 3_600 * 10**9 // 6
             assert text in await dial(edge, keys), keys
     town.leader.now_ns = HOME.midnight_ns(town.leader.now_ns, 3)
-    await run.look()
+    await run.poll()
     store, writers = town.node.store, SmsFormatters(WORDS_OF, STYLE)
     page = FeedReader(store, town.leader.view).read(
         first, 0, store.applied_position, payments=True, transfers=False, notices=True

@@ -55,7 +55,7 @@ from ussd_edge.store import Records
 #
 # asyncio.timeout() sets and cancels a timer for each call, which costs more than building a screen.
 
-CallResult = TypeVar("Result")
+CallResult = TypeVar("CallResult")
 CHECK_EVERY_S = 0.02  # so a call may end this much later than its deadline
 
 

@@ -77,7 +77,7 @@ class Causes:
         for at in np.flatnonzero(_RELEASES[transfers["code"]]).tolist():
             if transfers["flags"][at] & TransferFlag.POST and is_applied(outcomes[at]):
                 pending = self._store.transfer_at(int(outcomes[at, O_ORIGINAL]))
-                stored = self._view.past.payment_of(pending)
+                stored = self._view.history.payment_of(pending)
                 if stored is not None and stored.record["first_transfer"] == pending.offset:
                     yield from self._confirmation(len(opened.entry.payments) + at, stored, opened, at)
 
@@ -102,7 +102,9 @@ class Causes:
 
     def _incoming(self, stored: StoredPayment, account: int) -> Incoming:
         kind = int(stored.record["kind"])
-        incoming = incoming_between(self._view, int(self._view.past.paid_by(stored).record["payer_account"]), account)
+        incoming = incoming_between(
+            self._view, int(self._view.history.paid_by(stored).record["payer_account"]), account
+        )
         incoming.payment_id = asked_id(stored.record).to_bytes(16, "big")
         incoming.receipt = receipt_text(self._view.store, stored)
         incoming.amount_minor = int((stored.transfers[-1] if kind == _ABROAD else stored.record)["amount_minor"])

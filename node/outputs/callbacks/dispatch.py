@@ -120,7 +120,7 @@ class Dispatcher:
 
     async def _follow(self) -> None:
         while self.leads():
-            self.look()
+            self.poll()
             if not self._intake.position:
                 await asyncio.sleep(IDLE_S)
                 continue
@@ -130,8 +130,8 @@ class Dispatcher:
                 await self._shared.applied.wait(self._intake.position, IDLE_S)
         raise NotAppliedError("this node's term as leader has ended")
 
-    def look(self) -> None:
-        self._intake.look()
+    def poll(self) -> None:
+        self._intake.poll()
         self.schedule.pass_time(self._view.time_ns())
         self._announce()
 
@@ -221,7 +221,7 @@ class Intake:
         self.position, self._offset = mark.position, mark.offset  # where to read next; 0 until a business exists
         self._unmarked = 0
 
-    def look(self) -> None:
+    def poll(self) -> None:
         self.position = self.position or self._first_position()
         if not self.position:
             return

@@ -272,7 +272,7 @@ class SingleEvents:
         if not int(stored.outcome["flags"]) & OutcomeFlag.DUPLICATE:
             stored = self._store.filled(stored)
             if int(stored.record["flags"]) & _ENDS and (pending := int(stored.outcome["original"])):
-                reserver = self._view.past.payment_of(self._store.transfer_at(pending))
+                reserver = self._view.history.payment_of(self._store.transfer_at(pending))
                 kind = int(reserver.record["kind"]) if reserver is not None else 0
         return stored_message(stored), kind
 
@@ -298,7 +298,9 @@ class SingleEvents:
                 legs = (one for one in stored.transfers if owner_of(self._store, int(one["debit_account"])))
                 event.from_savings_minor = sum(int(one["amount_minor"]) for one in legs)
             if event.payer_account not in stored.transfers["debit_account"]:  # The money came only from savings.
-                _, event.payer_available_minor = self._view.past.balances_at(event.payer_account, opened.batch.position)
+                _, event.payer_available_minor = self._view.history.balances_at(
+                    event.payer_account, opened.batch.position
+                )
         return _event(opened.batch, offset, payment=event)
 
     def notices(self, opened: OpenBatch, base: int, first: int, *, all_brief: bool) -> Iterator[feed_pb2.Event]:

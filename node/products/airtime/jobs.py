@@ -117,13 +117,13 @@ class AirtimeRunner:
         )
         self._waiting: list[_Waiting] = []  # a heap
 
-    async def look(self) -> int:
+    async def poll(self) -> int:
         """Call the provider for the purchases that are due, and return how many of them ended."""
         if not self._consensus.status().ready:
             self._log.forget()
             self._waiting.clear()
             return 0
-        for one in await self._log.look():
+        for one in await self._log.poll():
             heapq.heappush(self._waiting, _Waiting(0.0, one.reference, one.payment_id))
         due: list[_Waiting] = []
         while self._waiting and self._waiting[0].due_at <= self._monotonic() and len(due) < CALLS_AT_ONCE_MAX:
@@ -131,8 +131,8 @@ class AirtimeRunner:
         return sum(await asyncio.gather(*map(self._settle, due)))
 
     async def _settle(self, one: _Waiting) -> int:
-        stored = self._view.past.payment(one.payment_id)
-        if stored is None or self._view.past.end(stored) != layout.ACTIVE:
+        stored = self._view.history.payment(one.payment_id)
+        if stored is None or self._view.history.end(stored) != layout.ACTIVE:
             return 0  # The reservation has already ended.
         if self._view.time_ns() >= stored.timestamp_ns + (int(stored.transfers["timeout_s"][0]) - ANSWER_S) * 1e9:
             return 0  # The reservation would expire before the answer, and the airtime would then be free.
@@ -144,7 +144,7 @@ class AirtimeRunner:
             return 0
         try:
             narrative = b"provider:" + answer.name.lower().encode()
-            packed = self._view.past.pack_end(stored, narrative, end, TransferCode.PROVIDER_END)
+            packed = self._view.history.pack_end(stored, narrative, end, TransferCode.PROVIDER_END)
             applied = await self._admission.submit(transfers=packed)
         except ServiceError as error:
             _log.warning(
@@ -153,7 +153,7 @@ class AirtimeRunner:
             heapq.heappush(self._waiting, one)
             return 0
         if int(applied.replies["status"][0]):
-            if self._view.past.end(stored) == layout.ACTIVE:
+            if self._view.history.end(stored) == layout.ACTIVE:
                 heapq.heappush(self._waiting, one)  # The ledger refused for another reason, so retry with a new ID.
                 return 0
             _log.error(

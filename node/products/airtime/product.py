@@ -13,7 +13,7 @@ from node.service.supervision import Job
 def _job(parts: NodeParts, consensus: Consensus, config: NodeConfig) -> Job | None:
     if (provider := PROVIDERS.get(config.airtime_provider)) is None:
         return None
-    return Job(AirtimeRunner(consensus, parts.view.store, parts.view, parts.admission, provider()).look, POLL_S)
+    return Job(AirtimeRunner(consensus, parts.view.store, parts.view, parts.admission, provider()).poll, POLL_S)
 
 
 PRODUCT = Product(holdings=Holdings(none_because="it keeps only reserved payments"), jobs={"simulated-airtime": _job})

@@ -139,7 +139,7 @@ class Bills:
         return add_names(self._view, bill)
 
     def _paid_minor(self, payment: StoredPayment) -> int:
-        past = self._view.past
+        past = self._view.history
         return int(payment.record["amount_minor"]) - past.returned_minor(id_of(payment)) if past.moved(payment) else 0
 
     def _bills(self, key: Key, request: pb.ListBillsRequest, window: pb.Window) -> Iterator[pb.Bill | None]:
@@ -169,7 +169,7 @@ class Bills:
         biller = bill.biller.account_number
         key = bill_key(biller, bill.reference.encode())
         for noted in paging.appended(self._store, PAYMENTS, key, window):
-            payment = self._view.past.named(noted.value)
+            payment = self._view.history.named(noted.value)
             if payment is not None and bill_key(biller, whole_reference(self._store, payment).encode()) == key:
                 yield payment
 

@@ -116,7 +116,7 @@ class PartPayer:
         for at, row in enumerate(part.rows):
             if row.end_time_ns or (held := store.lookup_payment(row_payment_id(key, at))) is None:
                 continue
-            if (end := self._view.past.end(held)) == layout.ACTIVE:
+            if (end := self._view.history.end(held)) == layout.ACTIVE:
                 reserved.append(reference_of(held.position, int(held.record["first_transfer"])))
                 continue
             row.end_time_ns = draft.now_ns

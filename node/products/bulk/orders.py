@@ -56,7 +56,7 @@ class BatchPayer:
         payer, rows = self._bulk.payer_account(stored.batch), self._bulk.rows(stored)
         amounts_minor = [rows[number - 1].amount_minor for number in numbers]
         fees_minor = len(numbers) * self._fee_minor_max(stored, max(amounts_minor, default=0))
-        if sum(amounts_minor) + fees_minor <= self._view.past.available_minor(payer):
+        if sum(amounts_minor) + fees_minor <= self._view.history.available_minor(payer):
             return True
         cost_minor = 0
         async for some in self._engine.turns.slices(numbers, BULK_SLICE_ROWS_MAX):
@@ -64,7 +64,7 @@ class BatchPayer:
             orders = self._bulk.orders(stored, {number: one for number, one in tries.items() if not one.is_paid})
             payable = (one for one in self._judged(orders).values() if one.refusal in _PAYABLE)
             cost_minor += sum(one.order.amount_minor + one.fee.fee_minor for one in payable)
-        return cost_minor <= max(self._view.past.available_minor(payer), 0)
+        return cost_minor <= max(self._view.history.available_minor(payer), 0)
 
     def _fee_minor_max(self, stored: BatchHeader, amount_minor_max: int) -> int:
         tariffs = self._view.tariffs

@@ -305,7 +305,7 @@ class Batches:
         return {number: untried.get(number) or self.tries(stored, number) for number in numbers}
 
     def tries(self, stored: BatchHeader, number: int) -> RowAttempts:
-        batch_id, past = stored.batch.batch_id, self._view.past
+        batch_id, past = stored.batch.batch_id, self._view.history
         if (paid := self._paid_at_first_try(stored, number)) is not None:
             return paid
         first_id = self._first_id(self.origin(stored, number))
@@ -325,8 +325,8 @@ class Batches:
     def _paid_at_first_try(self, stored: BatchHeader, number: int) -> RowAttempts | None:
         """Return the row's state if its first attempt paid it, else None. This common case needs only one record."""
         own_id = row_id(stored.batch.batch_id, number)
-        found = None if self.rows(stored)[number - 1].corrects else self._view.past.payment(own_id)
-        if found is None or int(found.record["kind"]) != TERMS.kind or not self._view.past.moved(found):
+        found = None if self.rows(stored)[number - 1].corrects else self._view.history.payment(own_id)
+        if found is None or int(found.record["kind"]) != TERMS.kind or not self._view.history.moved(found):
             return None
         first_leg = int(found.transfers["id_lo"][0]), int(found.transfers["id_hi"][0])
         return RowAttempts(own_id, own_id, None, is_paid=True, payment=found) if first_leg == split_id(own_id) else None
@@ -334,12 +334,14 @@ class Batches:
     def _first_id(self, origin: str) -> int:
         batch_id, _, place = origin.partition("/")
         row = place.removeprefix("row-")
-        return row_id(batch_id, row, self._view.past.tries(lambda refused: row_id(batch_id, row, refused), TERMS.kind))
+        return row_id(
+            batch_id, row, self._view.history.tries(lambda refused: row_id(batch_id, row, refused), TERMS.kind)
+        )
 
     def shown(self, stored: BatchHeader, number: int, tries: RowAttempts | None = None) -> bulk_pb2.RowOutcome:
         """Return a row with its payment or its last refusal. `decided` is false if it has not been attempted."""
         tries = tries or self.tries(stored, number)
-        paid = (tries.payment or self._view.past.payment(tries.payment_id)) if tries.is_paid else None
+        paid = (tries.payment or self._view.history.payment(tries.payment_id)) if tries.is_paid else None
         outcome = self._payments.described(paid).outcome if paid is not None else tries.refused
         return bulk_pb2.RowOutcome(
             row=self.message(stored, number), decided=outcome is not None, outcome=outcome,

@@ -226,7 +226,7 @@ class PayKind(OrderKind):
     def _answered(self, draft: Draft, operation: pb.Operation) -> Next | None:
         leg = self._view.store.lookup_transfer(stored.number_of(operation.operation_id))
         if leg is not None:
-            return self._paying.settle(operation, self._view.past.payment_of(leg))
+            return self._paying.settle(operation, self._view.history.payment_of(leg))
         if status := self._requests.refusal(operation.operation_id):
             raise refused_by(status)
         if draft.now_ns >= operation.expire_time_ns:
@@ -314,9 +314,9 @@ class ReverseKind(OrderKind):
 
     def _left_minor(self, payment_id: bytes, amount_minor: int = 0) -> int:
         """Return how much of a payment can still be reversed. `amount_minor` is needed only if it may be pending."""
-        if (payment := self._view.past.named(payment_id)) is None:
+        if (payment := self._view.history.named(payment_id)) is None:
             return amount_minor
-        return (amount_minor or int(payment.record["amount_minor"])) - self._view.past.reversals(id_of(payment))[1]
+        return (amount_minor or int(payment.record["amount_minor"])) - self._view.history.reversals(id_of(payment))[1]
 
     def advance(self, draft: Draft, operation: pb.Operation) -> Next | None:
         transaction = operation.transaction

@@ -209,7 +209,7 @@ class OperationPayer:
 
         Payments with the same `turn_account` are made one at a time.
         """
-        payment = self._view.past.payment(stored.number_of(operation.operation_id))
+        payment = self._view.history.payment(stored.number_of(operation.operation_id))
         if payment is None or not len(payment.legs):
             parties.require_still_allowed(self._keys, operation)
         if payment is not None:
@@ -255,12 +255,12 @@ class OperationPayer:
                 turn.callback(lock.release)
             order = order_of(self._view, operation, number)
             if isinstance(order, Order):
-                last_look = partial(self._last_look, operation, check)
-                signing = Signing(is_authorised=True, alone_on=number, last_look=last_look, on_validation=turn.close)
+                recheck = partial(self._recheck, operation, check)
+                signing = Signing(is_authorised=True, alone_on=number, recheck=recheck, on_validation=turn.close)
                 origins = _origins(operation.operation_id) if TRACER.is_on else None
                 await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "", origins)
 
-    def _last_look(self, operation: Operation, check: Check) -> PaymentStatus:
+    def _recheck(self, operation: Operation, check: Check) -> PaymentStatus:
         """Check the operation again just before its payment is logged.
 
         While the payment was queued, another leader may have ended the operation, or its key may have been revoked.

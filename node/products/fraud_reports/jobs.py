@@ -24,7 +24,7 @@ class HoldRenewals:
         self._parts, self._view, self._store, self._consensus = parts, parts.view, parts.view.store, consensus
         self._version, self._watching = -1, list[FraudReport]()
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         if not self._consensus.status().ready or not REGISTER.version(self._store, REGISTER_KEY):
             return
         attempt = self._view.cached(Jobs)[JOB].attempt

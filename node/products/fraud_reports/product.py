@@ -17,7 +17,7 @@ PRODUCT = Product(
     holdings=Holdings(items=holds.listed_holds, export=cases.export_reports, check_closing=payouts.check_closing),
     services=[Service(add_FraudReportsServiceServicer_to_server, FraudReportsServicer)],
     notifications=[Notification(notices.NOTICE.name, notices.event_of)],
-    jobs={jobs.JOB: lambda parts, consensus, _: Job(jobs.HoldRenewals(parts, consensus).look, jobs.POLL_S)},
+    jobs={jobs.JOB: lambda parts, consensus, _: Job(jobs.HoldRenewals(parts, consensus).poll, jobs.POLL_S)},
     approval_policies=[payouts.POLICY],
     permissions={
         "kibubu.fraud_reports.v1.FraudReportsService": {

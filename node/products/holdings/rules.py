@@ -177,7 +177,7 @@ def wait_release_command(view: LedgerView, request: pb.ProposeWaitReleaseRequest
     request_id, reason = id_from_bytes(request.request_id, "request_id"), request.reason.strip()
     if not 0 < len(reason) <= REASON_LENGTH_MAX or not reason.isprintable():
         raise InvalidRequestError(f"reason: must have 1 to {REASON_LENGTH_MAX} printable characters")
-    stored = view.past.payment(id_from_bytes(request.payment_id, "payment_id"))
+    stored = view.history.payment(id_from_bytes(request.payment_id, "payment_id"))
     if stored is None or not waits.ends_ns(view.store, stored, view.time_ns()):
         raise InvalidRequestError("payment_id: must name a payment whose money is waiting")
     return waits.RELEASE.put(id_of(stored), reason, request_id=request_id, author=maker, replaces_version=0)

@@ -72,8 +72,8 @@ class Collector:
         self._after_wallet: dict[str, int] = {}  # by currency: where this round continues
         self._waiting, self._retry_ns = set[int](), 0  # the debt accounts that are left alone until that time
 
-    async def look(self) -> None:
-        await self._daily.look()
+    async def poll(self) -> None:
+        await self._daily.poll()
         for currency in self._timeline.currencies if self._admission.ready_term else ():
             try:
                 await self._collect(currency)
@@ -164,7 +164,7 @@ class Collector:
     def _repayment(self, currency: str, account: int, debt: Debt, lender: int) -> Order | None:
         """Return the order that repays as much as the wallet holds. The ledger refuses to repay more than is owed."""
         store, ledger, wallet = self._store, CURRENCIES[currency].number, owner_of(self._store, account)
-        amount_minor = min(debt.owed_minor, self._view.past.available_minor(wallet))
+        amount_minor = min(debt.owed_minor, self._view.history.available_minor(wallet))
         today = clock_of(currency).day_number(self._view.time_ns())
         if amount_minor <= 0 or (debt.is_full and amount_minor < debt.owed_minor and debt.was_repaid_on(today)):
             return None
@@ -199,7 +199,7 @@ class Reminders:
     def __init__(self, view: LedgerView, admission: Admission) -> None:
         self._view, self._store, self._admission = view, view.store, admission
         self._daily = DailyRun(REMINDER_JOB, view, admission, self._currencies, self._remind, hour=REMINDER_HOUR)
-        self.look = self._daily.look
+        self.poll = self._daily.poll
 
     def _currencies(self) -> set[str]:
         """Return those whose fees are up to date, and none while the feed of a 0.3.0 node would omit the reminders."""

@@ -104,7 +104,7 @@ def _offers(view: LedgerView, ledger: int, shortfalls: Sequence[_Shortfall], now
     terms, lender = overdrafts[0].terms, overdrafts[0].lender
     if terms is None or not lender or view.store.columns.item(lender, Column.FLAGS) & FROZEN_OR_CLOSED:
         return offers
-    kinds, funds_minor = {PaymentKind[name.upper()] for name in terms.kinds}, view.past.available_minor(lender)
+    kinds, funds_minor = {PaymentKind[name.upper()] for name in terms.kinds}, view.history.available_minor(lender)
     control, needs_notice = view.parties.system(ledger, CONTROL), view.store.rules < ATOMIC_GROUPS
     for at, (one, own) in enumerate(zip(shortfalls, overdrafts, strict=True)):
         draw_minor, owed, (number, price) = one.amount_minor, own.debt.owed_minor if own.debt.entries else 0, own.agreed

@@ -52,8 +52,8 @@ PRODUCT = Product(
     },
     paused_by_restore={COLLECTION_JOB: terms.TERMS.record.name},
     jobs={
-        COLLECTION_JOB: lambda parts, *_: Job(Collector(parts.view, parts.admission, parts.pipeline).look, POLL_S),
-        jobs.REMINDER_JOB: lambda parts, *_: Job(jobs.Reminders(parts.view, parts.admission).look, daily_run.POLL_S),
+        COLLECTION_JOB: lambda parts, *_: Job(Collector(parts.view, parts.admission, parts.pipeline).poll, POLL_S),
+        jobs.REMINDER_JOB: lambda parts, *_: Job(jobs.Reminders(parts.view, parts.admission).poll, daily_run.POLL_S),
     },
     transfer_texts={
         TransferCode.OVERDRAFT_DRAW: ("Overdraft lent", "Overdraft used"),

@@ -351,7 +351,7 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
                 terms.limit_max_minor,
                 self._view.parties.name_of(lender),
             )
-            response.lender_available_minor = self._view.past.available_minor(lender)
+            response.lender_available_minor = self._view.history.available_minor(lender)
         return response
 
     async def _page(self, request: pb.ListOverdraftsRequest, only_lender: int) -> pb.ListOverdraftsResponse:

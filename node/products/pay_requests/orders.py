@@ -56,7 +56,7 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
         reference=pay_request.reference.encode(),
         refusal=problem_of(requests.state(pay_request)) or OK,
         # The request may end while the payee validates the payment.
-        signing=Signing(last_look=lambda: problem_of(requests.state(pay_request)) or OK),
+        signing=Signing(recheck=lambda: problem_of(requests.state(pay_request)) or OK),
         posting=Posting(first_id=requests.paid_id(pay_request)),
     )
     if payment.amount_minor not in (0, pay_request.amount_minor):
@@ -81,7 +81,7 @@ def _of_operation(
         promise = replace(order.promise, requester=(requester.name, requester.number))
         return replace(order, promise=promise).refused(problem())
     number = stored.number_of(due.pay_request_id)
-    return replace(order, signing=Signing(alone_on=number, last_look=problem, if_refused=partial(_ending, number)))
+    return replace(order, signing=Signing(alone_on=number, recheck=problem, if_refused=partial(_ending, number)))
 
 
 def _ending(number: int, status: PaymentStatus) -> raft_pb2.Command | None:

@@ -54,7 +54,7 @@ _State = payments_pb2.PayRequestState
 class PayRequests:
     def __init__(self, view: LedgerView) -> None:
         self._store = view.store
-        self._past = view.past
+        self._past = view.history
         self._parties = view.parties
         self._tariffs = view.tariffs
         self._time_ns = view.time_ns

@@ -173,7 +173,7 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         reserved = partial(self._store.waiting_references, (TransferCode.REVERSAL,))
         references = [one for own in fund_accounts(self._view.store, account) for one in reserved(debit_account=own)]
         for leg in map(self._store.transfer_at, sorted(references)):
-            stored = self._view.past.payment_of(leg)
+            stored = self._view.history.payment_of(leg)
             if stored is None or leg.offset != int(stored.record["first_transfer"]):
                 continue
             reversal = payments_pb2.WaitingReversal(

@@ -83,8 +83,8 @@ PRODUCT = Product(
     },
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.
     jobs={
-        JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).look, POLL_S, looks_while_paused=True),
-        INCOMING_JOB: lambda parts, *_: Job(parts.shared(IncomingPayments).look, INCOMING_POLL_S),
+        JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).poll, POLL_S, looks_while_paused=True),
+        INCOMING_JOB: lambda parts, *_: Job(parts.shared(IncomingPayments).poll, INCOMING_POLL_S),
     },
     paused_by_restore={JOB: terms.RAILS.name},
     collectors=lambda parts: [RailsMetrics(parts)],

@@ -119,7 +119,7 @@ def _converted(view: LedgerView, order: Order, payment: payments_pb2.Payment, qu
     liquidity, minor = _liquidity(view, payment.payee_currency), quote.payee_amount_minor
     if minor <= 0:
         order = order.refused(PaymentStatus.AMOUNT_TOO_SMALL_TO_CONVERT)
-    if view.past.available_minor(liquidity) < minor:
+    if view.history.available_minor(liquidity) < minor:
         order = order.refused(PaymentStatus.RATE_MISSING)
     leg = Leg(liquidity, quote.payee_account, minor, TransferCode.CONVERTED, quote.to_ledger)
     return replace(order, promise=Promise(quote=quote, rate=rate), posting=Posting(more_legs=[leg]))

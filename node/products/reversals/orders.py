@@ -48,7 +48,7 @@ _REFUNDS = (
 
 
 def _fee_setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
-    record = view.past.paid_by(original).record
+    record = view.history.paid_by(original).record
     document = view.store.document(REVERSAL_FEES_KIND, view.tariffs.currency_of(int(record["ledger"])))
     settings = parse_reversal_fees(document.body, is_stored=True) if document is not None else {}
     return settings.get(int(record["kind"]), FeeReturn.ON_REQUEST)
@@ -58,7 +58,7 @@ def _returned_fee_legs(
     view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int
 ) -> list[Leg]:
     """Return the legs that refund the payer's fee and taxes from where they went. `number` is the reversal's number."""
-    paid = view.past.paid_by(original)
+    paid = view.history.paid_by(original)
     # The record caps each refund, because release 0.1.0 put the payee's duty into the payer's excise leg.
     return [
         Leg(int(leg["credit_account"]), order.payee_account, minor, returned_as, int(leg["ledger"]),
@@ -84,13 +84,13 @@ def _returned_fee_legs_unasked(
         or _fee_setting(view, original) is not FeeReturn.ALWAYS
     ):
         return []
-    whole_minor = view.past.received(original).amount_minor
-    is_whole = view.past.returned_minor(id_of(original)) + order.amount_minor == whole_minor
-    if not is_whole or view.past.was_fee_returned(id_of(original), number):
+    whole_minor = view.history.received(original).amount_minor
+    is_whole = view.history.returned_minor(id_of(original)) + order.amount_minor == whole_minor
+    if not is_whole or view.history.was_fee_returned(id_of(original), number):
         return []
     due = _returned_fee_legs(view, order, original, number, reserved_s)
     needed = {leg.debit: sum(one.amount_minor for one in due if one.debit == leg.debit) for leg in due}
-    return due if all(view.past.available_minor(account) >= minor for account, minor in needed.items()) else []
+    return due if all(view.history.available_minor(account) >= minor for account, minor in needed.items()) else []
 
 
 WINDOW_S = 24 * 3_600  # the time in which the payer may request a reversal without an operator
@@ -132,11 +132,11 @@ def decide_by_ns(stored: StoredPayment) -> int:
 def reverse(view: LedgerView, request: Request) -> Order | PaymentStatus:
     """Build the order for a reversal or refund that the original's payer or payee requests with a PIN."""
     payment_id, terms, payment = request.payment_id, request.terms, request.payment
-    original = view.past.named(payment.original_payment_id)
+    original = view.history.named(payment.original_payment_id)
     if original is None:
         return PaymentStatus.ORIGINAL_NOT_FOUND
-    original = view.past.paid_out(original)
-    ledger, received = view.tariffs.ledger_of(payment.currency), view.past.received(original)
+    original = view.history.paid_out(original)
+    ledger, received = view.tariffs.ledger_of(payment.currency), view.history.received(original)
     if ledger not in (int(original.record["ledger"]), received.ledger):
         return PaymentStatus.CURRENCY_DIFFERS
     who, account = view.parties.caller(ledger, terms.payer_keys, payment, request.first_caller)
@@ -158,14 +158,14 @@ def reverse(view: LedgerView, request: Request) -> Order | PaymentStatus:
 
 
 def _payer_of(view: LedgerView, original: StoredPayment) -> int:
-    return int(view.past.paid_by(original).record["payer_account"])
+    return int(view.history.paid_by(original).record["payer_account"])
 
 
 def _ask(view: LedgerView, payment_id: int, original: StoredPayment, amount_minor: int, content: int) -> Order:
     order, taken = _order(view, payment_id, REVERSAL_BY_PAYER, original, amount_minor, content, BY_PAYER_MAX)
     if _is_over(view, original):
         order = order.refused(PaymentStatus.REVERSAL_WINDOW_IS_OVER)
-    elif view.past.was_left_with_receiver(original):
+    elif view.history.was_left_with_receiver(original):
         order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
     if not payer_may_ask(original):
         order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
@@ -192,10 +192,10 @@ def _without_sent_back(
     view: LedgerView, order: Order, original: StoredPayment, taken: EarlierReversals, *, is_open: bool
 ) -> Order:
     """Limit a payer's request to what has not been sent back. `is_open` means that the payer named no amount."""
-    found = sent_back(view.past, original)
+    found = sent_back(view.history, original)
     if found is None:
         return order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
-    left_minor = view.past.received(original).amount_minor - taken.sum_minor - found.amount_minor
+    left_minor = view.history.received(original).amount_minor - taken.sum_minor - found.amount_minor
     if order.amount_minor <= left_minor:
         return order
     if is_open and left_minor > 0:
@@ -234,10 +234,10 @@ def propose_reversal(
 
     Raises InvalidRequestError if `return_fee` is set but the settings forbid returning the fee.
     """
-    original = view.past.payment(original_id)
+    original = view.history.payment(original_id)
     if original is None:
         return PaymentStatus.ORIGINAL_NOT_FOUND
-    original = view.past.paid_out(original)
+    original = view.history.paid_out(original)
     who = f"{maker.hex()}{'+fee' if return_fee else ''}"
     content = content_hash(PaymentKind.REVERSAL, who, f"{original_id:032x}", amount_minor, "", "operator")
     order, taken = _order(
@@ -245,11 +245,11 @@ def propose_reversal(
     )
     legs = _legs(view, order, original, taken, b"maker:" + maker, RESERVED_S)
     if return_fee:
-        if _fee_setting(view, original) is FeeReturn.NEVER and view.past.payment(payment_id) is None:
+        if _fee_setting(view, original) is FeeReturn.NEVER and view.history.payment(payment_id) is None:
             raise InvalidRequestError(
                 "return_fee: the reversal_fees setting does not allow returning the fee for this kind of payment"
             )
-        if taken.sum_minor or amount_minor not in (0, view.past.received(original).amount_minor):
+        if taken.sum_minor or amount_minor not in (0, view.history.received(original).amount_minor):
             order = order.refused(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
         legs += _returned_fee_legs(view, order, original, taken.number, RESERVED_S)
     else:
@@ -268,8 +268,8 @@ def _beyond_available(
     view: LedgerView, payment_id: int, original: StoredPayment, amount_minor: int
 ) -> tuple[dict[int, int], bytes]:
     """Return the `recovery_of` a staff reversal, or nothing if it needs neither savings nor waiting money."""
-    wallet = view.past.received(original).account
-    if view.store.rules < ATOMIC_GROUPS or view.past.available_minor(wallet) >= amount_minor:
+    wallet = view.history.received(original).account
+    if view.store.rules < ATOMIC_GROUPS or view.history.available_minor(wallet) >= amount_minor:
         return {}, b""  # An older node would count only the first part.
     parts, freeing = recovery_of(view, payment_id, wallet, amount_minor, id_of(original))
     return parts if freeing or parts.keys() - {wallet} else {}, freeing
@@ -282,7 +282,7 @@ def _legs(
     principal = Leg(
         order.payer_account, order.payee_account, order.amount_minor, TransferCode.REVERSAL, order.ledger,
         reserved_s, transfer_id=derived_id(id_of(original), "reversal", taken.number), narrative=narrative,
-        reference=view.past.counted_day(view.past.paid_by(original)),
+        reference=view.history.counted_day(view.history.paid_by(original)),
     )  # fmt: skip
     if _of_original(original).ends_abroad and not order.refusal:
         return _through_liquidity(view, principal, original, taken)
@@ -294,7 +294,7 @@ def _legs(
     (paid,) = commissions
     taken_minor, whole_minor = taken.sum_minor + order.amount_minor, int(original.record["amount_minor"])
     due_minor = -(-int(paid["amount_minor"]) * taken_minor // whole_minor)
-    due_minor -= view.past.commissions_returned_minor(id_of(original), taken.number)
+    due_minor -= view.history.commissions_returned_minor(id_of(original), taken.number)
     agent = int(paid["credit_account"])
     commission = Leg(
         agent, int(paid["debit_account"]), due_minor, TransferCode.COMMISSION, order.ledger, reserved_s,
@@ -326,9 +326,9 @@ def _converted_back_minor(view: LedgerView, original: StoredPayment, taken: Earl
 
     The running total is converted and rounded down, so the parts add up to exactly what was sent.
     """
-    sent_minor, received_minor = int(original.record["amount_minor"]), view.past.received(original).amount_minor
+    sent_minor, received_minor = int(original.record["amount_minor"]), view.history.received(original).amount_minor
     due_minor = sent_minor * (taken.sum_minor + amount_minor) // received_minor
-    return due_minor - view.past.converted_back_minor(id_of(original), taken.number)
+    return due_minor - view.history.converted_back_minor(id_of(original), taken.number)
 
 
 def _order(
@@ -340,11 +340,11 @@ def _order(
     An amount of 0 means the whole remainder. A reversal that reserves money then takes only as much as the receiver
     has, and another reversal can reserve the rest later.
     """
-    taken, received = EarlierReversals(*view.past.reversals(id_of(original))), view.past.received(original)
+    taken, received = EarlierReversals(*view.history.reversals(id_of(original))), view.history.received(original)
     left_minor = possible_minor = received.amount_minor - taken.sum_minor
     payer, payee = received.account, _payer_of(view, original)
     if terms in (REVERSAL_BY_PAYER, REVERSAL_BY_OPERATOR):
-        available_minor = view.past.available_minor(payer)
+        available_minor = view.history.available_minor(payer)
         available_minor += sum(one.amount_minor for one in waits.of_payment(view.store, original))
         if terms is REVERSAL_BY_OPERATOR:
             parts, _ = _beyond_available(view, payment_id, original, left_minor)
@@ -366,11 +366,11 @@ def _order(
     )
     if amount_minor < 0:
         order = order.refused(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
-    if not _of_original(original).is_reversible or not view.past.moved(original):
+    if not _of_original(original).is_reversible or not view.history.moved(original):
         order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
-        if int(original.record["stop_s"]) and view.past.end(original) == layout.ACTIVE:
+        if int(original.record["stop_s"]) and view.history.end(original) == layout.ACTIVE:
             order = replace(order, refusal=PaymentStatus.ORIGINAL_MAY_STILL_BE_STOPPED)
-    if int(view.past.row_of(payee)[Column.FLAGS]) & AccountFlag.CLOSED:
+    if int(view.history.row_of(payee)[Column.FLAGS]) & AccountFlag.CLOSED:
         order = order.refused(PaymentStatus.PAYEE_CLOSED)
     if order.amount_minor > left_minor or left_minor <= 0 or taken.number >= numbers_max:
         order = order.refused(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
@@ -388,9 +388,9 @@ def _cancel(
     order = replace(order, shown_as=PaymentKind.SEND_TO_UNREGISTERED)
     if amount_minor not in (0, order.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
-    if view.past.end(voucher) != layout.ACTIVE:
+    if view.history.end(voucher) != layout.ACTIVE:
         order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
-    legs = view.past.ending_legs(voucher, b"sender", TransferFlag.VOID, TransferCode.REVERSAL_END)
+    legs = view.history.ending_legs(voucher, b"sender", TransferFlag.VOID, TransferCode.REVERSAL_END)
     return replace(order, posting=Posting(legs=legs, is_covered=True))
 
 
@@ -402,9 +402,9 @@ def _consent(
     order = _whole(payment_id, terms, reserved, content, payee_name=payee_name)
     if amount_minor not in (0, order.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
-    if view.past.end(reserved) != layout.ACTIVE:
+    if view.history.end(reserved) != layout.ACTIVE:
         order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
-    legs = view.past.ending_legs(reserved, b"payee", TransferFlag.POST, TransferCode.REVERSAL_END)
+    legs = view.history.ending_legs(reserved, b"payee", TransferFlag.POST, TransferCode.REVERSAL_END)
     return replace(order, posting=Posting(legs=legs, is_covered=True))
 
 
@@ -431,6 +431,6 @@ def _reserved(view: LedgerView, order: Order, legs: list[Leg]) -> Order:
     The principal does not reach an agent's float yet, so the float must already cover the commission.
     """
     for leg in legs:
-        if leg.code is TransferCode.COMMISSION and view.past.available_minor(leg.debit) < leg.amount_minor:
+        if leg.code is TransferCode.COMMISSION and view.history.available_minor(leg.debit) < leg.amount_minor:
             order = order.refused(PaymentStatus.AGENT_HAS_NOT_ENOUGH_FLOAT)
     return replace(order, posting=Posting(legs, waits_s=RESERVED_S, waits_as=PaymentStatus.REVERSAL_IS_RESERVED))

@@ -104,7 +104,7 @@ class ReversalDecisions:
         """
         if (stored := _reversal(self._store, payment_id)) is not None:
             return stored
-        past = self._view.past
+        past = self._view.history
         original = past.payment(payment_id)
         reserved = (
             [one for one in past.reversals_of(past.paid_out(original)) if past.end(one)] if original is not None else []
@@ -140,7 +140,7 @@ class ReversalDecisions:
                 return None
             return await self.decide(stored, decision)  # another first approval was written at the same time
         verb, end = (b"approve:", TransferFlag.POST) if decision.approve else (b"refuse:", TransferFlag.VOID)
-        packed = self._view.past.pack_end(stored, verb + decision.person.encode(), end, TransferCode.REVERSAL_END)
+        packed = self._view.history.pack_end(stored, verb + decision.person.encode(), end, TransferCode.REVERSAL_END)
         if not decision.approve:
             packed = waits.with_waits_resumed(self._store, id_of(stored), packed, self._view.time_ns())
         return await end_reservation(self._store, self._admission, packed)
@@ -252,7 +252,7 @@ _OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)
 class PaymentReturns:
     def __init__(self, view: LedgerView) -> None:
         self._store = view.store
-        self._past = view.past
+        self._past = view.history
         self._parties = view.parties
         self._time_ns = view.time_ns
 

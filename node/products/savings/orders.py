@@ -100,7 +100,7 @@ def _account_states(view: LedgerView, payment: StagedPayment, context: Context) 
 def _balances(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
     order = payment.order
     if order.terms.moves_to_payer:
-        if view.past.available_minor(order.payee_account) < order.amount_minor:
+        if view.history.available_minor(order.payee_account) < order.amount_minor:
             return PaymentStatus.INSUFFICIENT_FUNDS
         return _limit_broken(view, context, context.at + 1, context.at, order.amount_minor)
     if order.payer_account in context.blocked_accounts:  # Only staff can recover money from savings.

@@ -46,7 +46,7 @@ PRODUCT = Product(
         }
     },
     paused_by_restore={jobs.JOB: terms.SAVINGS.name},
-    jobs={jobs.JOB: lambda parts, *_: Job(jobs.daily_run(parts.view, parts.admission).look, POLL_S)},
+    jobs={jobs.JOB: lambda parts, *_: Job(jobs.daily_run(parts.view, parts.admission).poll, POLL_S)},
     transfer_texts={
         TransferCode.INTEREST: ("Interest paid", "Interest"),
         TransferCode.WITHHOLDING_TAX: ("Withholding tax", "Withholding tax"),

@@ -43,7 +43,7 @@ class OrderRun:
         self._job = parts.view.cached(Jobs)[JOB]
         self._turns = TimeSlicer(lambda: parts.pipeline.queue_length)
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         for currency in sorted(self._view.cached(SETTINGS).currencies) if self._admission.ready_term else ():
             try:
                 await self._catch_up(currency, self._admission.ready_term)

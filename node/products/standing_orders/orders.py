@@ -73,7 +73,7 @@ def instalment(view: LedgerView, stored: pb.StoredOrder, day: int, *, is_too_lat
         return order
     signing = Signing(
         is_authorised=True,
-        last_look=partial(_obstacle, view, stored, is_too_late),
+        recheck=partial(_obstacle, view, stored, is_too_late),
         if_refused=partial(_not_paid, view, stored, day),
     )
     return replace(order, signing=signing)

@@ -73,7 +73,7 @@ PRODUCT = Product(
         }
     },
     api_orders=lambda parts: {"ask_standing_order": AskStandingOrderKind(parts.view)},
-    jobs={JOB: lambda parts, *_: Job(OrderRun(parts).look, POLL_S)},
+    jobs={JOB: lambda parts, *_: Job(OrderRun(parts).poll, POLL_S)},
     paused_by_restore={JOB: SETTINGS.record.name},
     is_offered=lambda view, currency: settings_now(view, currency) is not None,
     is_closed=lambda view, currency: (now := settings_now(view, currency)) is not None and not now.orders_max,

@@ -195,7 +195,7 @@ class StandingOrdersServicer(Servicer, standing_orders_pb2_grpc.StandingOrdersSe
         first = max(terms.first_day, last - INSTALMENTS_LISTED_MAX * rules.interval_days_max(terms))
         for day in (day for day in range(last, first - 1, -1) if rules.is_due(terms, day)):
             number = orders.payment_id(stored, day)
-            if (payment := self._view.past.payment(number)) is not None:
+            if (payment := self._view.history.payment(number)) is not None:
                 outcome = payments.outcome_in(payment)
                 yield pb.Instalment(
                     due_day=day, payment_id=number.to_bytes(16, "big"), status_name=outcome.status_name,

@@ -139,7 +139,7 @@ def issue(view: LedgerView, request: Request) -> Order | PaymentStatus:
 def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
     """Return the sender's unredeemed vouchers with their secrets, newest first. Call this only after a PIN check."""
     references = view.store.waiting_references((TransferCode.VOUCHER,), debit_account=sender)[-VOUCHERS_SHOWN_MAX:]
-    payments = (view.past.payment_of(view.store.transfer_at(one)) for one in reversed(references))
+    payments = (view.history.payment_of(view.store.transfer_at(one)) for one in reversed(references))
     return [
         payments_pb2.WaitingVoucher(
             receipt=receipt_text(view.store, stored),
@@ -162,10 +162,10 @@ def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
     )
     is_agent = view.parties.kind_of(account) in terms.payer_kinds
     # A retry gets its first outcome, even if the setting was switched on in between.
-    is_new_at_agent = is_agent and (request.is_quote or not view.past.payment(payment_id))
+    is_new_at_agent = is_agent and (request.is_quote or not view.history.payment(payment_id))
     if is_new_at_agent and view.voucher_needs_number and not payment.payee:
         return PaymentStatus.PAYEE_NOT_FOUND
-    voucher = view.past.named(payment.original_payment_id)
+    voucher = view.history.named(payment.original_payment_id)
     if voucher is None or not _is_voucher(voucher):
         return PaymentStatus.VOUCHER_NOT_FOUND
     lacks_number = is_agent and normalised(payment.payee, payment.currency) != reference_text(voucher)
@@ -214,7 +214,7 @@ def _order(
         payee_name=view.parties.name_of(payee),
     )
     out = Leg(order.payer_account, payee, order.amount_minor, TransferCode.PRINCIPAL, order.ledger)
-    ends = view.past.ending_legs(voucher, b"redeemed", TransferFlag.POST, TransferCode.VOUCHER_END)
+    ends = view.history.ending_legs(voucher, b"redeemed", TransferFlag.POST, TransferCode.VOUCHER_END)
     order = replace(order, posting=Posting([*ends, out], is_covered=True), signing=Signing(alone_on=id_of(voucher)))
     if int(view.store.columns[int(record["payer_account"]), Column.FLAGS]) & AccountFlag.FROZEN:
         # A frozen sender's vouchers cannot be redeemed. Their money stays reserved or returns to the sender.
@@ -225,9 +225,9 @@ def _order(
         order = order.refused(PaymentStatus.PAYER_FROZEN)
     if waits.waits_with_payer(voucher) and is_blocked(view.store, int(record["payer_account"])):
         order = order.refused(PaymentStatus.PAYER_FROZEN)
-    if view.time_ns() < waits.due_ns(view.store, voucher) and view.past.end(voucher) == layout.ACTIVE:
+    if view.time_ns() < waits.due_ns(view.store, voucher) and view.history.end(voucher) == layout.ACTIVE:
         order = order.refused(PaymentStatus.ORIGINAL_MAY_STILL_BE_STOPPED)
-    return order.refused(_ENDED.get(view.past.end(voucher), OK))
+    return order.refused(_ENDED.get(view.history.end(voucher), OK))
 
 
 def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret: str, first_try: int) -> Order:
@@ -244,7 +244,7 @@ def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret:
     if order.refusal:
         return order.refused(lock())
     # The account's other attempts may be counted while this one is queued.
-    signing = replace(order.signing, last_look=lock)
+    signing = replace(order.signing, recheck=lock)
     if not any(hmac.compare_digest(one.encode(), secret.encode()) for one in _secrets(view, voucher_id)):
         number = first_try + _tries(view, voucher_id, first_try)
         counting = partial(_counting, view, voucher, order.signer_account, number)

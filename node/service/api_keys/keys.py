@@ -62,7 +62,7 @@ class StoredKey(JsonRecord, frozen=True):
     # The version of this record that introduced the current secret. The previous secret's lifetime starts there.
     secret_version: int = 1
     withdrawn: bool = False
-    secret_makers: tuple[str, ...] = ()  # everyone who has seen one of its secrets; see `Keys.hands_on`
+    secret_makers: tuple[str, ...] = ()  # everyone who has seen one of its secrets; see `Keys.secret_holders`
     # These defaults are the behaviour of keys that release 0.2.0 stored. New keys get those of `changes.key_after`.
     repeats: str = "REPEATS_RETRY"  # a name of the enum Repeats in keys.proto
     collects_from_own_accounts: bool = True
@@ -160,7 +160,7 @@ class Keys:
         stored = API_KEY.read(self._store, key_id)
         return stored.secret_makers if stored is not None else ()
 
-    def hands_on(self, key_id: str) -> set[str]:
+    def secret_holders(self, key_id: str) -> set[str]:
         """Return the identities of this key and of the API keys that generated one of its secrets.
 
         If these sets overlap for two keys, one person can use both keys, whoever their named holders are.

@@ -141,6 +141,6 @@ def _is_in_one_hand(keys: Keys, operation: Operation, key: Key) -> bool:
     Operators do not count, because they often create both keys. The maker's name counts, because a person who is
     invited again gets a new key.
     """
-    hands = keys.hands_on(key.key_id)
+    hands = keys.secret_holders(key.key_id)
     is_of_maker = len(hands) > 1 and any(is_same_person(operation.maker, one) for one in keys.secret_makers(key.key_id))
-    return is_of_maker or not hands.isdisjoint(keys.hands_on(operation.key_id))
+    return is_of_maker or not hands.isdisjoint(keys.secret_holders(operation.key_id))

@@ -81,8 +81,8 @@ def add_payer_name(view: LedgerView, event: Event) -> None:
     """Put the paying customer's current name into a stored callback."""
     incoming = event.validation if event.HasField("validation") else event.confirmation
     account = incoming.payer_account
-    if not account and incoming.payer_name and (paid := view.past.named(incoming.payment_id)) is not None:
-        account = int(view.past.paid_by(paid).record["payer_account"])  # An earlier release stored the callback.
+    if not account and incoming.payer_name and (paid := view.history.named(incoming.payment_id)) is not None:
+        account = int(view.history.paid_by(paid).record["payer_account"])  # An earlier release stored the callback.
     if is_looked_up(view.store, account):
         incoming.payer_name = view.parties.name_of(account) or incoming.payer
 

@@ -47,7 +47,7 @@ class Transactions:
         """Complete the operation from its payment, or mark it as reserved. Raise RefusedError if the payment failed."""
         transaction = operation.transaction
         transaction.payment_id = asked_id(payment.record).to_bytes(16, "big")
-        outcome, end = self._payments.outcome_in(payment), self._view.past.end(payment)
+        outcome, end = self._payments.outcome_in(payment), self._view.history.end(payment)
         if outcome.gsma_code:
             raise refused_by(outcome.status)
         transaction.receipt, transaction.pay_time_ns = outcome.receipt, outcome.timestamp_ns
@@ -80,10 +80,10 @@ class Transactions:
     def balance_minor(self, payment: StoredPayment, account: int) -> int:
         """Return the account's available balance after the payment, or the current one if it was reserved first."""
         if int(payment.record["status"]) == PaymentStatus.OK:
-            for at, sides in reversed([*enumerate(self._view.past.accounts(payment.transfers))]):
+            for at, sides in reversed([*enumerate(self._view.history.accounts(payment.transfers))]):
                 if account in sides:
                     return int(payment.legs[f"{'debit' if account == sides[0] else 'credit'}_available_minor"][at])
-        return self._view.past.available_minor(account)
+        return self._view.history.available_minor(account)
 
     def as_operation(self, payment: StoredPayment) -> pb.Operation:
         """Present a payment as an operation, for a payment that none of the reader's operations made."""
@@ -127,7 +127,7 @@ class OperationReader:
             parties.require(key, RIGHT_READ)
         if operation.state == pb.STATE_COMPLETED and (number := stored.number_of(operation.transaction.payment_id)):
             ids = number, answered_id(number)  # after a step-up challenge, the ledger uses the second ID
-            operation.transaction.returned_minor = sum(map(self._view.past.returned_minor, ids))
+            operation.transaction.returned_minor = sum(map(self._view.history.returned_minor, ids))
         return operation
 
     def find(self, key: Key, lookup: pb.Lookup) -> pb.Operation | None:

@@ -179,13 +179,13 @@ class OperationWriter(Writer[OperationBatch]):
 
     async def run(self) -> None:
         try:
-            await background.repeat(self.look, LOOK_S)
+            await background.repeat(self.poll, LOOK_S)
         finally:
             self._forget()
             if self._task is not None:
                 self._task.cancel()
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         self.agenda.check_conditions()
         self._look_ns = self._view.time_ns()
         if self._admission.ready_term != self._term or self.agenda.has_due(self._look_ns):
@@ -193,7 +193,7 @@ class OperationWriter(Writer[OperationBatch]):
 
     async def settle(self) -> None:
         """Check for due operations, and wait until all work that is possible now has finished."""
-        await self.look()
+        await self.poll()
         while tasks := [*self.agenda.working.values(), *filter(None, [self._task])]:
             await asyncio.wait(tasks)
 

@@ -165,7 +165,7 @@ def payee_endings(view: LedgerView, order: Order, now_ns: int) -> Endings:
     shown += [_receiver(view, order)] if order.terms.reference_is_payee else []
     if view.store.columns[account, Column.CREATED_NS] > old_ns:
         return Endings([], set())
-    for transfer in islice(view.past.transfers(account), RECENT_WALK_MAX):
+    for transfer in islice(view.history.transfers(account), RECENT_WALK_MAX):
         if int(transfer.record["debit_account"]) == account and (number := _number_paid(view, transfer)):
             if transfer.timestamp_ns > old_ns or not _is_shown_by_name(view, transfer):
                 shown.append(number)
@@ -183,7 +183,7 @@ def payee_endings(view: LedgerView, order: Order, now_ns: int) -> Endings:
 def _number_paid(view: LedgerView, transfer: StoredTransfer) -> str:
     code, payee = int(transfer.record["code"]), int(transfer.record["credit_account"])
     if code == TransferCode.VOUCHER or view.parties.kind_of(payee) in PARTNER_KINDS:
-        stored = view.past.payment_of(transfer)
+        stored = view.history.payment_of(transfer)
         return reference_text(stored) if stored is not None else ""
     return view.parties.handle_of(payee, "msisdn") if code == TransferCode.PRINCIPAL else ""
 
@@ -196,8 +196,8 @@ def _is_shown_by_name(view: LedgerView, transfer: StoredTransfer) -> bool:
 
 
 def _has_moved(view: LedgerView, transfer: StoredTransfer) -> bool:
-    stored = view.past.payment_of(transfer)
-    return stored is not None and view.past.moved(stored)
+    stored = view.history.payment_of(transfer)
+    return stored is not None and view.history.moved(stored)
 
 
 class ChallengePolicy:

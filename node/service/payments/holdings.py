@@ -139,7 +139,7 @@ def _reserved_payments(view: LedgerView, accounts: Iterable[int]) -> Iterator[pb
     store, sums_minor, payments = view.store, Counter[str](), {}
     for account in accounts:
         for reference in store.waiting_references([*TransferCode], debit_account=account)[:RESERVATIONS_READ_MAX]:
-            if (payment := view.past.payment_of(leg := store.transfer_at(reference))) is not None:
+            if (payment := view.history.payment_of(leg := store.transfer_at(reference))) is not None:
                 payments[receipt := receipt_text(store, payment)] = payment
                 sums_minor[receipt] += int(leg.record["amount_minor"])
     for receipt, payment in payments.items():
@@ -153,7 +153,7 @@ def _reserved_payments(view: LedgerView, accounts: Iterable[int]) -> Iterator[pb
 
 def _waiting_money(view: LedgerView, holder: int) -> Iterator[pb.Holding]:
     for one in waits.of_account(view.store, holder)[:RESERVATIONS_READ_MAX]:
-        if (payment := view.past.payment(one.payment_id)) is not None:
+        if (payment := view.history.payment(one.payment_id)) is not None:
             payer = view.parties.name_of(int(payment.record["payer_account"]))
             yield _reserved(view.store, "waiting_money", payment, one.amount_minor, payer, one.until_ns)
 

@@ -53,7 +53,7 @@ class LogFollower:
         """Reset the follower. Call this when the node is not the leader."""
         self._read_to, self._older, self._waiting = -1, [], ()
 
-    async def look(self) -> list[Reserved]:
+    async def poll(self) -> list[Reserved]:
         """Return all newly reserved payments, and the next part of those from before this node became the leader."""
         if self._read_to < 0:
             await self._begin()

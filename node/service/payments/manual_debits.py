@@ -134,7 +134,7 @@ def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
     from_owner, to_owner = (owner_of(view.store, account) or account for account in (payer, payee))
     available_minor = int(stored.outcome["debit_available_minor"])
     if saved_minor:
-        _, available_minor = view.past.balances_at(from_owner, stored.position)
+        _, available_minor = view.history.balances_at(from_owner, stored.position)
     if debit.earlier_parts or record["code"] == TransferCode.COURT_HOLD:
         payer = from_owner
     payment = payments_pb2.Payment(

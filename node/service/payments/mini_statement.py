@@ -54,7 +54,7 @@ def _line_key(move: _Move) -> int | tuple[int, int]:
 
 def _moves(view: LedgerView, account: int, since_ns: int, *, with_reserved: bool) -> Iterator[_Move]:
     """Yield the transfers to show. Incoming money that is only reserved is left out."""
-    for transfer in islice(view.past.transfers(account), RECENT_WALK_MAX):
+    for transfer in islice(view.history.transfers(account), RECENT_WALK_MAX):
         if transfer.timestamp_ns < since_ns:
             return
         flags = int(transfer.record["flags"])
@@ -70,7 +70,7 @@ def _moves(view: LedgerView, account: int, since_ns: int, *, with_reserved: bool
 
 def _line(view: LedgerView, holder: int, account: int, moves: list[_Move]) -> payments_pb2.RecentPayment:
     """Build one line from a payment's legs. They come in reverse order, so the principal is the last."""
-    principal, stored = moves[-1].transfer.record, view.past.payment_of(moves[-1].leg)
+    principal, stored = moves[-1].transfer.record, view.history.payment_of(moves[-1].leg)
     waits = bool(int(principal["flags"]) & _PENDING)
     line = payments_pb2.RecentPayment(
         timestamp_ns=moves[0].transfer.timestamp_ns, waits=waits, is_from_savings=account != holder
@@ -93,7 +93,7 @@ def _line(view: LedgerView, holder: int, account: int, moves: list[_Move]) -> pa
 
 def counterparty(view: LedgerView, account: int, stored: StoredPayment) -> tuple[str, str]:
     """Return the counterparty's name and number, also for a payment that passes through an operator's account."""
-    terms, sent = terms_of(int(stored.record["kind"]), int(stored.record["signer"])), view.past.paid_by(stored)
+    terms, sent = terms_of(int(stored.record["kind"]), int(stored.record["signer"])), view.history.paid_by(stored)
     if (outside := outside_party(view.store, stored)) is not None:
         return outside.name or outside.number, outside.number
     if sent is not stored and terms.hands_over_at_once:  # An agent redeemed a voucher.

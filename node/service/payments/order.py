@@ -67,7 +67,7 @@ class Signing(Struct, frozen=True, gc=False):
     question: Question = Question.NONE
     answer: Answer = Answer.NONE  # It replaces the PIN, which was right when the challenge was asked.
     is_authorised: bool = False  # An API key or a customer's consent replaces the PIN and any challenge.
-    last_look: Callable[[], PaymentStatus] | None = None  # A check that runs under the account lock.
+    recheck: Callable[[], PaymentStatus] | None = None  # A check that runs under the account lock.
     # Builds a command to log with a refusal.
     if_refused: Callable[[PaymentStatus], raft_pb2.Command | None] | None = None
     on_validation: Callable[[], None] | None = None  # Called when the order releases its lock to ask the payee.

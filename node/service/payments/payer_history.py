@@ -78,7 +78,7 @@ def is_known_destination(
             return False
         amount_minor = int(stored.record["amount_minor"])
         if stored.timestamp_ns > now_ns - _YOUNG_NS:
-            recent_minor += 0 if view.past.end(stored) in (layout.VOIDED, layout.EXPIRED) else amount_minor
+            recent_minor += 0 if view.history.end(stored) in (layout.VOIDED, layout.EXPIRED) else amount_minor
         elif amount_minor > largest_minor and was_delivered(view, stored):
             largest_minor = amount_minor
     return bool(recent_minor <= 2 * largest_minor)
@@ -91,7 +91,7 @@ def _earlier_payments(view: LedgerView, order: Order) -> Iterator[StoredPayment]
     for debit in store.debits(payer, store.newest_move(payer)[1], RECENT_WALK_MAX):
         if debit.code != order.terms.code or view.parties.kind_of(debit.payee) not in PARTNER_KINDS:
             continue
-        stored = view.past.payment_of(store.transfer_at(debit.reference))
+        stored = view.history.payment_of(store.transfer_at(debit.reference))
         if stored is None or int(stored.record["kind"]) != order.terms.kind:
             continue
         if destination_identity(outside_party(store, stored), reference_text(stored)) == wanted:
@@ -104,8 +104,8 @@ def destination_identity(party: OutsideParty | None, reference: str) -> tuple[st
 
 
 def was_delivered(view: LedgerView, stored: StoredPayment) -> bool:
-    is_reversed = view.past.asked_back_ns(stored) or any(find(view, stored) for find in REVERSAL_FINDERS)
-    return view.past.moved(stored) and not is_reversed
+    is_reversed = view.history.asked_back_ns(stored) or any(find(view, stored) for find in REVERSAL_FINDERS)
+    return view.history.moved(stored) and not is_reversed
 
 
 READS_MAX = 40  # for one decision
@@ -173,7 +173,7 @@ class PayerHistory:
             by_payee = defaultdict(list)
             for one in young[:count] + [one for one in made if one.timestamp_ns <= self._old_ns][:count]:
                 self._reads_left -= 1
-                if (stored := self._view.past.payment(one.payment_id)) is not None:
+                if (stored := self._view.history.payment(one.payment_id)) is not None:
                     order = self.order(one, stored)
                     by_payee[self._payee(order)].append((order, stored))
             self._read[route] = Read(by_payee, sum(one.amount_minor for one in young[count:]))

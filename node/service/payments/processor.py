@@ -235,7 +235,7 @@ class PaymentProcessor:
                 staged = _merged(staged, [self._as_logged(fast, row, numbers.item(row), proposal) for row in refused])
                 counts = fast.counts(but=refused)
             if staged:
-                legs = Legs.of(applied.replies, np.frombuffer(proposal.transfers, TRANSFER), self._view.past)
+                legs = Legs.of(applied.replies, np.frombuffer(proposal.transfers, TRANSFER), self._view.history)
         for one in staged:
             outcome = self._outcome(one, applied, legs) if one.record_number >= 0 else refusal(one.refusal)
             outcomes[one.place] = outcome

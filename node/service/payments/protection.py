@@ -136,7 +136,7 @@ def keep_earlier_stops(view: LedgerView, payment: StagedPayment, now_ns: int) ->
     if order.signing.question in fraud_stops.PROOFS:
         return
     has_others = fraud_stops.stops(view.store.columns[order.payer_account], now_ns) > 1
-    asked = view.past.payment(answered_id(order.payment_id)) if has_others else None
+    asked = view.history.payment(answered_id(order.payment_id)) if has_others else None
     if asked is not None and warning_in(int(asked.record[f"reason_{at}"]) for at in (1, 2, 3)):
         payment.risk = replace(payment.risk, decision=FraudDecision.ALLOW)
 

@@ -104,7 +104,7 @@ def _possible_minor(view: LedgerView, order: Order, status: PaymentStatus, now_n
     refusals.
     """
     if status is PaymentStatus.AGENT_HAS_NOT_ENOUGH_FLOAT:
-        return max(view.past.available_minor(order.payer_account), 0)
+        return max(view.history.available_minor(order.payer_account), 0)
     if status is not PaymentStatus.AMOUNT_OUTSIDE_TARIFF:
         return 0
     tariff = view.tariffs.in_force(order.ledger, now_ns)

@@ -78,8 +78,8 @@ def forget_biller_command(
 
 def _was_paid(view: LedgerView, biller: Biller) -> bool:
     """Return whether the biller's payment stands. If not, the biller is not offered until it is paid again."""
-    stored = view.past.named(biller.payment_id)
-    return stored is not None and view.past.moved(stored) and not view.past.asked_back_ns(stored)
+    stored = view.history.named(biller.payment_id)
+    return stored is not None and view.history.moved(stored) and not view.history.asked_back_ns(stored)
 
 
 def _is_biller(biller: Biller, account: int, reference: str) -> bool:
@@ -107,7 +107,7 @@ class RecentPayees:
 
     def _newest_then(self) -> int:
         """Return the reference of the account's last transfer up to `as_of_ns`."""
-        for transfer in islice(self._view.past.transfers(self._account), RECENT_WALK_MAX):
+        for transfer in islice(self._view.history.transfers(self._account), RECENT_WALK_MAX):
             if transfer.timestamp_ns <= self._as_of_ns:
                 return reference_of(transfer.position, transfer.offset)
             if int(transfer.record["flags"]) & TransferFlag.VOID:
@@ -139,7 +139,7 @@ class RecentPayees:
 
     def _billers(self) -> list[payments_pb2.PastPayment]:
         saved = saved_billers(self._view, self._account, self._as_of_ns)
-        payments = filter(None, (self._view.past.named(one.payment_id) for one in saved))
+        payments = filter(None, (self._view.history.named(one.payment_id) for one in saved))
         return list(filter(None, map(self._offered, payments)))
 
     def _newest_to_each(self, wanted: set[int], trails: HistoryCache) -> Iterator[StoredPayment]:
@@ -153,7 +153,7 @@ class RecentPayees:
                 continue
             if not any(self._may_be(kind, debit.code, debit.payee) for kind in wanted):
                 continue  # Reading the payment would be costly.
-            stored = view.past.payment_of(view.store.transfer_at(debit.reference))
+            stored = view.history.payment_of(view.store.transfer_at(debit.reference))
             if stored is not None and int(stored.record["kind"]) in REPEATABLE:
                 seen[debit.payee] = debit
                 yield stored
@@ -188,7 +188,7 @@ class RecentPayees:
         """Return whether, at `as_of_ns`, the payment was neither refused, stopped, expired nor subject to a
         reversal.
         """
-        past = self._view.past
+        past = self._view.history
         end = past.end(stored)
         if end == layout.VOIDED:
             return id_of(stored) in self._voided_since

@@ -50,7 +50,7 @@ class PartnerStops:
 class PaymentStops:
     def __init__(self, view: LedgerView) -> None:
         self._store = view.store
-        self._past = view.past
+        self._past = view.history
         self._parties = view.parties
         self._time_ns = view.time_ns
         self._partners = view.cached(PartnerStops)
@@ -214,13 +214,13 @@ class StopWindowJob:
         self._monotonic_ns = monotonic_ns
         self._due: list[_Due] = []  # A heap.
 
-    async def look(self) -> int:
+    async def poll(self) -> int:
         """Post the sends that are due, and return how many were posted."""
         if not self._consensus.status().ready:
             self._log.forget()
             self._due.clear()
             return 0
-        for sent in await self._log.look():
+        for sent in await self._log.poll():
             due_ns = self._due_ns(sent.timestamp_ns, sent.record)
             heapq.heappush(self._due, (due_ns, sent.payment_id, int(sent.record["legs"]), 0, sent.has_wait))
         posted = 0

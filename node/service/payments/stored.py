@@ -58,7 +58,7 @@ _VOID = int(TransferFlag.VOID)
 class StoredPayments:
     def __init__(self, view: LedgerView) -> None:
         self._store = view.store
-        self._past = view.past
+        self._past = view.history
         self._parties = view.parties
         self._tariffs = view.tariffs
         self._repeats = view.repeats

@@ -40,11 +40,11 @@ class LedgerView:
         self.order_makers: dict[int, Callable[[LedgerView, Request], Order | PaymentStatus]] = {}
         self.voucher_needs_number = voucher_needs_number  # An agent must enter the recipient's phone number.
         self.parties = PaymentParties(store, tariffs)
-        self.past = PaymentHistory(store)
+        self.history = PaymentHistory(store)
         self.name_lookups = NameLookups(store, tariffs, self.parties, time_ns)
         self.protection = ProtectionInForce(store)
         self.cap_probes = CapProbes()
-        self.repeats = Repeats(store, self.past)
+        self.repeats = Repeats(store, self.history)
         self.customer_settings = {
             letters: InForce(store, KIND, letters, lambda one: settings_from(one.body), NOTHING_OFFERED)
             for letters in CURRENCIES

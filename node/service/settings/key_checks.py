@@ -133,9 +133,9 @@ class PinKeyRunner:
         self._all_same, self._is_proved = all_same, is_proved
 
     async def run(self) -> None:
-        await repeat(self.look, PIN_KEY_POLL_S)
+        await repeat(self.poll, PIN_KEY_POLL_S)
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         """Record the newest key's fingerprint if that is due and safe. Return True if it was submitted."""
         before, own = PIN_KEY_FINGERPRINT.newest(self._store, KEY), self._watch.own
         if before is not None and before.value == own:
@@ -194,9 +194,9 @@ class MasterKeyRunner:
         self._consensus, self._store, self._admission, self._all_have_it = consensus, store, admission, all_have_it
 
     async def run(self) -> None:
-        await repeat(self.look, MASTER_KEY_POLL_S)
+        await repeat(self.poll, MASTER_KEY_POLL_S)
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         """Record this node's newest master key if that is due and safe. Return True if it was submitted."""
         store, own = self._store, self._store.personal.own_fingerprint
         if own in ("", store.personal.ledger_fingerprint) or store.rules < ruleset.SAFEGUARDS:

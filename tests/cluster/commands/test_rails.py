@@ -101,7 +101,7 @@ def test_recovery_asks_for_statements_and_approvals_before_it_resumes(caller, tm
     step = recover("--statement", f"hub={file}", "--write-off")
     assert "has only KES 0.00" in step["refusals"][0]
     caller.run(hub.approve(*step["proposal_ids"]))
-    caller.run(hub.parts.shared(IncomingPayments).look())
+    caller.run(hub.parts.shared(IncomingPayments).poll())
     assert (hub.available("otieno"), recover()["next_step"]) == (FUNDS_MINOR + 700, "settle")
     job = hub.leader.view.cached(Jobs)["partner-payments"]
     assert (job.is_paused(), recover("--leave-open")["next_step"], job.is_paused()) == (True, "", False)

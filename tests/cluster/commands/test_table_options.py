@@ -76,7 +76,8 @@ async def pay(file: Path, batch_id: str, *more: object, fails: bool = False) -> 
 def got(books: Books) -> list[int]:
     """Shillings, of the numbers that end in 1, 2 and 3."""
     return [
-        books.view.past.available_minor(books.people[one]) // 100 - 10_000 for one in ("wanjiku", "otieno", "achieng")
+        books.view.history.available_minor(books.people[one]) // 100 - 10_000
+        for one in ("wanjiku", "otieno", "achieng")
     ]
 
 
@@ -132,7 +133,7 @@ async def test_a_refused_row_and_its_correction_are_paid_once(books: Books, tmp_
     await pay(mended(copy, "000009", "000002"), "b")
     stranger = books.node.account("msisdn", "254712000009")
     assert "1 paid in another batch" in await kibubu("bulk", "resume", "a", "--all")
-    assert (got(books), books.view.past.available_minor(stranger)) == ([0, 500, 0], 0)
+    assert (got(books), books.view.history.available_minor(stranger)) == ([0, 500, 0], 0)
 
 
 async def test_what_the_approver_sees(books: Books, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

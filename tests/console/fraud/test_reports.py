@@ -41,7 +41,7 @@ def report(care, victim, **fields):
 
 
 def available(office, *parties):
-    return [office.bank.leader.view.past.available_minor(one.account) for one in parties]
+    return [office.bank.leader.view.history.available_minor(one.account) for one in parties]
 
 
 @pytest.fixture

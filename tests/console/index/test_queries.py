@@ -30,7 +30,7 @@ async def _history(town):
         await case.pay(number, payer_msisdn=case.payer.phone, payee=case.payee.phone, amount_minor=amount_minor)
     town.pass_time(case.leader, 1)
     await reverse(case, case.payee, 2_000, raw(FIRST), 200)
-    town.document("text_copy", f"{case.leader.view.past.payment(FIRST).position}.0.payee", b"")
+    town.document("text_copy", f"{case.leader.view.history.payment(FIRST).position}.0.payee", b"")
     return case, await town.accounts(), town.events()
 
 
@@ -87,7 +87,7 @@ def test_what_was_refused_is_told_to_the_payer_alone(history):
 @pytest.mark.parametrize("was_asked", [False, True])
 def test_a_payment_s_story_has_its_reversal_and_its_copies(history, was_asked):
     db, case = history
-    position = case.leader.view.past.payment(FIRST).position
+    position = case.leader.view.history.payment(FIRST).position
     (row,) = queries.events_of(db, raw(FIRST), position, was_asked=was_asked)
     assert (row["state"], position_and_offset(row["place"])) == (feed.PAYMENT_STATE_DONE, (position, 0))
     assert numbers(queries.payments_about(db, raw(FIRST))) == [2_000]

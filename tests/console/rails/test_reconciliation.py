@@ -52,7 +52,7 @@ def test_a_part_of_one_difference_goes_to_a_named_customer(send, amina, hub_ledg
     for ticked, said in (({}, "at least one"), (both, "only one"), (one, "pending approval")):
         assert said in amina.post(f"{PAGE}/settle", **form, **ticked)
     hub_ledger.run(hub_ledger.hub.approve(amina.last.url.path.removeprefix("/proposals/")))
-    hub_ledger.run(hub_ledger.hub.parts.shared(IncomingPayments).look())
+    hub_ledger.run(hub_ledger.hub.parts.shared(IncomingPayments).poll())
     assert hub_ledger.hub.available("otieno") == FUNDS_MINOR + 2_000
     said = amina.post(f"{PAGE}/settle", **form, **one)
     assert ("has changed" in said, "KES 30.00 to credit" in said) == (True, True)

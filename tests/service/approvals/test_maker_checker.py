@@ -248,7 +248,7 @@ class Bank(Desk):
         await self._answer(who, approve=approve)
         write_for(None)
         await self.business.operations.rounds.settle()
-        await self.business.parts.shared(OutgoingEngine).look()
+        await self.business.parts.shared(OutgoingEngine).poll()
 
     async def _answer(self, who: str, *, approve: bool) -> None:
         policy, request_id = self.policy, self.request_id

@@ -31,7 +31,7 @@ def job_of(counter) -> PersonalDataJob:
 
 
 async def start(counter, *, all_have_it: bool = True) -> bool:
-    return await MasterKeyRunner(counter.node, counter.store, counter.leader.admission, lambda: all_have_it).look()
+    return await MasterKeyRunner(counter.node, counter.store, counter.leader.admission, lambda: all_have_it).poll()
 
 
 def plain_names(counter) -> list[str]:
@@ -54,7 +54,7 @@ async def test_a_master_key_that_an_earlier_leader_has_just_recorded_keeps_its_s
 
     assert not await MasterKeyRunner(
         counter.node, counter.store, counter.leader.admission, apply_the_earlier_entry
-    ).look()
+    ).poll()
     assert ENCRYPTION.version(counter.store, "master-key") == 1
 
 
@@ -90,7 +90,7 @@ async def test_migration_encrypts_names_and_records_and_changes_no_answer(counte
     counter.node.set_flags(closed, AccountFlag.CLOSED)
     before = CUSTOMER.read(counter.store, account)
     await start(counter)
-    await job_of(counter).look()
+    await job_of(counter).poll()
     assert job_of(counter).is_migrated
     assert plain_names(counter) == []
     for kind, key in ((CUSTOMER.name, str(account)), (REGISTRATION.name, f"KES/{OTHER_PHONE}")):
@@ -108,7 +108,7 @@ async def test_a_new_leader_finishes_an_interrupted_migration(counter, monkeypat
     account = await counter.join()
     await start(counter)
     counter.node.immediate = False
-    first = asyncio.create_task(job_of(counter).look())
+    first = asyncio.create_task(job_of(counter).poll())
     for _ in range(2):
         await counter.node.until_waiting()
         counter.node.apply_next()
@@ -119,7 +119,7 @@ async def test_a_new_leader_finishes_an_interrupted_migration(counter, monkeypat
     assert not job_of(counter).is_migrated
     counter.node.immediate = True
     reopen(counter)
-    await job_of(counter).look()
+    await job_of(counter).poll()
     assert (plain_names(counter), counter.store.profile(account).name, problems(counter)) == ([], NAME, [])
 
 
@@ -137,9 +137,9 @@ async def test_no_version_from_before_encryption_is_returned_after_an_erasure(co
     account = await counter.join()
     await start(counter)
     if is_migrated:
-        await job_of(counter).look()
+        await job_of(counter).poll()
     await erase(counter, account)
-    await job_of(counter).look()
+    await job_of(counter).poll()
     versions = [*CUSTOMER.versions(counter.store, account), *REGISTRATION.versions(counter.store, f"KES/{PHONE}")]
     assert len(versions) > 2
     assert not any(detail in one.body for one in versions for detail in (b"Zawadi", ID_NUMBER.encode(), b"1990-"))
@@ -158,7 +158,7 @@ async def test_an_old_registration_that_opened_no_account_is_erased_also_after_a
     await counter.register()
     await start(counter)
     if is_migrated:
-        await job_of(counter).look()
+        await job_of(counter).poll()
     backup = copy_of(counter, tmp_path / "backup")
     person = find_person(counter.store, Person(currency="KES", msisdn=PHONE))
     for one in erasure_commands(counter.store, person, person.attempts[0].expire_time_ns + 1):
@@ -168,7 +168,7 @@ async def test_an_old_registration_that_opened_no_account_is_erased_also_after_a
     assert versions_with_name() > 0
     keep_erasure_lists(counter.store, lists)
     assert versions_with_name() == 0
-    await job_of(counter).look()
+    await job_of(counter).poll()
     reopen(counter)
     assert (versions_with_name(), problems(counter)) == (0, [])
 
@@ -190,7 +190,7 @@ async def test_a_restored_ledger_hides_an_erased_person_at_once_and_erases_again
     keep_erasure_lists(counter.store, lists)
     assert ((await counter.registration()).name, counter.leader.view.parties.name_of(account)) == ("", "")
     await start(counter)
-    await job_of(counter).look()
+    await job_of(counter).poll()
     assert counter.store.personal.undone == ([], [])
     reopen(counter)
     assert ((await counter.registration()).name, counter.leader.view.parties.name_of(account)) == ("", "")
@@ -208,7 +208,7 @@ async def test_an_account_number_that_a_restore_gave_to_another_person_is_not_er
     counter.wait(60)
     assert await counter.join("34567890", OTHER_PHONE, name="Baraka Otieno") == account
     keep_erasure_lists(counter.store, lists)
-    await job_of(counter).look()
+    await job_of(counter).poll()
     assert counter.store.profile(account).name == "Baraka Otieno"
 
 

@@ -24,7 +24,7 @@ BOTH = MASTER_KEY, b"n" * 32
 async def account(counter) -> int:
     """A customer in an encrypted ledger, whose node has restarted with a new master key."""
     await start(counter)
-    await job_of(counter).look()
+    await job_of(counter).poll()
     number = await counter.join()
     reopen(counter, master_keys=BOTH)
     return number
@@ -49,7 +49,7 @@ async def test_the_old_key_opens_nothing_afterwards_and_no_answer_changes(counte
     assert not await start(counter, all_have_it=False)
     assert await start(counter)
     assert counter.store.personal.is_rotating()
-    await job_of(counter).look()
+    await job_of(counter).poll()
     reopen(counter, master_keys=BOTH[1:])
     assert (opened_by(counter, old), names(counter), counter.store.personal.is_rotating()) == (0, before, False)
     assert CustomerStates(counter.leader.view).holders_of(ID_NUMBER) == [account]
@@ -66,7 +66,7 @@ async def test_a_new_leader_finishes_an_interrupted_rotation(counter, account, m
     old, before = counter.store.personal.keys, names(counter)
     await start(counter)
     counter.node.immediate = False
-    first = asyncio.create_task(job_of(counter).look())
+    first = asyncio.create_task(job_of(counter).poll())
     for _ in range(2):
         await counter.node.until_waiting()
         counter.node.apply_next()
@@ -78,7 +78,7 @@ async def test_a_new_leader_finishes_an_interrupted_rotation(counter, account, m
     await start(counter)
     assert 0 < opened_by(counter, old) < len(before)
     assert names(counter) == before
-    await job_of(counter).look()
+    await job_of(counter).poll()
     reopen(counter, master_keys=keys)
     assert (opened_by(counter, old), names(counter), problems(counter)) == (0, before, [])
 
@@ -100,7 +100,7 @@ async def test_a_later_backup_has_no_remains_of_the_old_wrapped_keys(counter, ac
         store.checkpoint(wait=True)
     old = {store.customer_key(one) for page in store.customer_key_ids(100) for one in page}
     await start(counter)
-    await job_of(counter).look()
+    await job_of(counter).poll()
     store.close()
     copy_ledger(store.database.folder, tmp_path)
     content = (tmp_path / "data.mdb").read_bytes()
@@ -114,5 +114,5 @@ async def test_a_backup_from_before_the_rotation_is_restored_and_rotated_again(c
         MasterKeyCheck(counter.store, None).check()
         assert counter.store.profile(account).name == NAME
         assert await start(counter)
-        await job_of(counter).look()
+        await job_of(counter).poll()
         assert opened_by(counter, old) == 0

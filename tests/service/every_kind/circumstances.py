@@ -37,9 +37,9 @@ class Scene:
 
     async def set_up(self) -> None:
         await self.way.before(self.case)
-        self.look()
+        self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         self.before = {party.account: self.case.town.available(party.account) for party in self.parties()}
 
     def parties(self) -> list[Party]:
@@ -200,7 +200,7 @@ async def spent(scene: Scene) -> Outcome:
     case = scene.case
     gone_minor = case.town.available(case.payer.account) - LEFT * MINOR[case.ledger]
     case.town.fund([(case.payer.account, -gone_minor)], case.ledger)
-    scene.look()
+    scene.poll()
     return await paid(scene)
 
 
@@ -246,7 +246,7 @@ async def given(scene: Scene) -> Outcome:
         await scene.way.before(scene.case)
     elif scene.way.signer is Signer.PAYEE:
         scene.case.payee = new
-    scene.look()
+    scene.poll()
     return await paid(scene)
 
 

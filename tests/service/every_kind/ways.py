@@ -122,7 +122,7 @@ class Airtime(Way):
         if self.waits:
             leader, node = case.leader, case.town.node
             runner = AirtimeRunner(node, node.store, leader.view, leader.admission, SimulatedProvider())
-            while await runner.look():
+            while await runner.poll():
                 pass
         return None
 

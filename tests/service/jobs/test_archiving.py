@@ -46,13 +46,13 @@ async def archive(*arguments: str, exit_code: int = 0) -> str:
 @pytest.mark.parametrize(("after_days", "days"), [(0, set()), (2, set()), (1, {"2026-11-24"})])
 async def test_whole_days_move_once_they_are_old_enough(served: Served, after_days: int, days: set[str]) -> None:
     with closing(Archiver(served.node.store, after_days)) as archiver:
-        await archiver.look()
+        await archiver.poll()
     assert {name.partition("-")[2][:10] for name in files_of(served.node.store)} == days
 
 
 async def test_a_move_by_age_that_fails_is_a_problem(served: Served) -> None:
     with closing(Archiver(served.node.store, 1, reserve_bytes=1 << 60)) as archiver:
-        await archiver.look()
+        await archiver.poll()
         assert "too little free space" in archiver.state().problems[0]
         assert [metric.samples[0].value for metric in archiver.collect()] == [1]
 

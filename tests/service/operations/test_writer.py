@@ -147,7 +147,7 @@ class World:
         self.shop.town.now_ns += 10**9
         for member in self.members:
             member.shop.leader.now_ns = self.shop.town.now_ns
-        self._start(self.rng.choice(self.members).shop.business.operations.rounds.look())
+        self._start(self.rng.choice(self.members).shop.business.operations.rounds.poll())
 
     def check(self) -> Counter[str]:
         shop, operations, gains = self.shop, self.operations(), Counter[int]()
@@ -210,7 +210,7 @@ async def test_what_another_leader_has_refused_is_not_paid_from_an_old_queue(tmp
 
     world.term, world.leading, shop.node.immediate = 2, second, False
     shop.town.fund([(shop.paybill.account, -1_000_000)])
-    await second.shop.business.operations.rounds.look()
+    await second.shop.business.operations.rounds.poll()
     await shop.node.until_waiting()
     shop.node.lose_next(but_apply=True)  # the refusal is in the log, and the operation's end is not
 

@@ -270,10 +270,10 @@ async def test_simulated_providers_airtime_is_delivered_only_after_the_answer(cu
     customer.leader = leader = Leader(node, airtime_waits=True, fraud=customer.check)
     runner = AirtimeRunner(node, node.store, leader.view, leader.admission, provider)
     assert await customer.pay(AIRTIME) == CHALLENGED
-    await runner.look()
+    await runner.poll()
     assert (len(provider.topped_up), customer.reserved_minor()) == (0, 0)
     assert await customer.answer(AIRTIME, 50_000) == RESERVED
-    await runner.look()
+    await runner.poll()
     assert (len(provider.topped_up), customer.reserved_minor()) == (1, 0)
     assert available_minor(node, customer.accounts["airtime"]) == 50_000
 

@@ -196,7 +196,7 @@ async def test_large_call_does_not_wait_for_a_backlog_of_ready_orders(town):
     requests = [p.MakePaymentRequest(payment=one, pin=PIN) for one in backlog]
     orders = [order_or_result(leader.view, one, one.payment, {}) for one in requests]
     await asyncio.gather(*(leader.pipeline.decide(one, PIN) for one in orders), pay_together(leader, call))
-    first, last = (leader.view.past.payment(int.from_bytes(one["payment_id"])) for one in (call[0], backlog[-1]))
+    first, last = (leader.view.history.payment(int.from_bytes(one["payment_id"])) for one in (call[0], backlog[-1]))
     assert first.position < last.position
 
 

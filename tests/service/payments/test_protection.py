@@ -243,7 +243,7 @@ async def test_long_history_is_counted_exactly_with_few_reads(she, monkeypatch):
     for rail in [{}, AIRTIME] * 20:
         await she.pay(rail, 1_000)
     view = she.leader.view
-    monkeypatch.setattr(view.past, "payment", read := Mock(wraps=view.past.payment))
+    monkeypatch.setattr(view.history, "payment", read := Mock(wraps=view.history.payment))
     assert protection.allowance_of(view, 404, she.account, view.time_ns()).left_minor == 60_000
     assert read.call_count == payer_history.SHARED_ROUTE_READS_MAX
 

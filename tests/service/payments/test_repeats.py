@@ -74,7 +74,7 @@ async def test_the_refusal_holds_for_ever_and_is_recorded_as_older_nodes_can_rea
         second = await street.pay(payment_id=raw(2), amount_minor=9_000_000, refuse_repeat=True)
         assert (second.status_name, second.earlier.receipt) == (REPEATED, first.receipt)
         street.wait(2 * 86_400)
-    stored = street.leader.view.past.payment(2)
+    stored = street.leader.view.history.payment(2)
     assert stored is not None
     assert int(stored.record["status"]) == 2
 

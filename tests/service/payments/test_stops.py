@@ -100,12 +100,12 @@ async def test_a_send_waits_and_is_posted_when_its_time_is_over(phones: Phones) 
     assert (phones.has(), phones.end(1)) == ([949_300, 1_000_000], END.PAYMENT_END_WAITS)
     assert StoredPayments(phones.leader.view).lookup(1).stop_left_ms == 15_000
     phones.pass_s(STOP_S - 0.001)
-    assert await phones.runner.look() == 0
+    assert await phones.runner.poll() == 0
     assert StoredPayments(phones.leader.view).lookup(1).stop_left_ms == 1
     phones.pass_s(0.002)
-    assert await phones.runner.look() == 1
+    assert await phones.runner.poll() == 1
     assert (phones.has(), phones.end(1)) == ([949_300, 1_050_000], END.PAYMENT_END_POSTED)
-    assert (await phones.runner.look(), phones.reserved()) == (0, 0)
+    assert (await phones.runner.poll(), phones.reserved()) == (0, 0)
     again = await phones.send(1)
     assert (again.duplicate, again.status_name, again.receipt) == (True, "may_still_be_stopped", told.receipt)
     assert again.stop_until_ns == told.stop_until_ns
@@ -120,7 +120,7 @@ async def test_a_stop_gives_all_of_it_back_the_fee_as_well(phones: Phones) -> No
     assert (payment.receipt, payment.left_ms) == (told.receipt, 0)
     assert (phones.has(), phones.end(1), phones.reserved()) == ([1_000_000, 1_000_000], END.PAYMENT_END_VOIDED, 0)
     phones.pass_s(STOP_S + 1)
-    assert (await phones.runner.look(), phones.has()) == (0, [1_000_000, 1_000_000])
+    assert (await phones.runner.poll(), phones.has()) == (0, [1_000_000, 1_000_000])
     assert phones.node.store.verify().problems == []
 
 
@@ -146,7 +146,7 @@ async def test_five_stops_at_once_and_one_an_hour_later_are_one(phones: Phones) 
 async def test_a_stop_that_comes_too_late_says_so_and_changes_nothing(phones: Phones) -> None:
     await phones.send(1)
     phones.pass_s(STOP_S + 1)
-    await phones.runner.look()
+    await phones.runner.poll()
     position = phones.node.store.applied_position
     told = await phones.stop(1)
     assert (told.status_name, told.gsma_code) == ("too_late_to_stop", "incorrectState")
@@ -158,10 +158,10 @@ async def test_a_stop_at_the_last_moment_and_the_post_race_and_the_log_decides(
     phones: Phones, *, stop_first: bool
 ) -> None:
     await phones.send(1)
-    await phones.runner.look()
+    await phones.runner.poll()
     phones.pass_s(STOP_S + 1)
     phones.node.immediate = False
-    calls = [lambda: phones.stop(1), lambda: phones.runner.look()]
+    calls = [lambda: phones.stop(1), lambda: phones.runner.poll()]
     racing = []
     for call in calls if stop_first else calls[::-1]:
         proposed = phones.node.proposed
@@ -186,15 +186,15 @@ async def test_a_stop_is_taken_as_long_as_nothing_is_posted(phones: Phones) -> N
 async def test_a_leader_that_takes_over_posts_what_waits_and_nothing_twice(phones: Phones) -> None:
     for number in (1, 2, 3):
         await phones.send(number)
-    await phones.runner.look()
+    await phones.runner.poll()
     await phones.stop(2)
     phones.node.store.checkpoint(wait=True)
     phones.node.is_leader = False
     phones.pass_s(STOP_S + 1)
-    assert await phones.runner.look() == 0
+    assert await phones.runner.poll() == 0
     phones.node.is_leader = True
-    assert await phones.successor().look() == 2
-    assert await phones.runner.look() == 0  # the old one, which leads again and finds nothing
+    assert await phones.successor().poll() == 2
+    assert await phones.runner.poll() == 0  # the old one, which leads again and finds nothing
     assert [phones.end(number) for number in (1, 2, 3)] == [3 - 1, 3, 3 - 1]
     assert phones.has() == [1_000_000 - 2 * 50_700, 1_100_000]
 
@@ -204,7 +204,7 @@ async def test_two_leaders_post_once(phones: Phones) -> None:
     other = phones.successor()
     phones.pass_s(STOP_S + 1)
     phones.node.immediate = False
-    looks = [asyncio.ensure_future(runner.look()) for runner in (phones.runner, other)]
+    looks = [asyncio.ensure_future(runner.poll()) for runner in (phones.runner, other)]
     while not all(look.done() for look in looks):
         await asyncio.sleep(0)
         while phones.node.waiting:
@@ -217,13 +217,13 @@ async def test_a_post_whose_outcome_is_unknown_is_asked_again(phones: Phones, *,
     await phones.send(1)
     phones.pass_s(STOP_S + 1)
     phones.node.immediate = False
-    look = asyncio.ensure_future(phones.runner.look())
+    look = asyncio.ensure_future(phones.runner.poll())
     while not phones.node.waiting:
         await asyncio.sleep(0)
     phones.node.lose_next(but_apply=but_apply)
     assert await look == 0
     phones.node.immediate = True
-    assert await phones.runner.look() == 1
+    assert await phones.runner.poll() == 1
     assert (phones.has(), phones.reserved()) == ([949_300, 1_050_000], 0)
 
 
@@ -235,36 +235,36 @@ async def test_a_restart_with_many_that_wait_posts_each_once_when_it_is_due(phon
         if number == 200:
             phones.node.store.checkpoint(wait=True)
     phones.pass_s(STOP_S - 0.0005 * count)
-    early = await phones.successor().look()
+    early = await phones.successor().poll()
     assert 0 < early < count
     phones.pass_s(1)
     runner = phones.successor()
-    assert (await runner.look(), await runner.look()) == (count - early, 0)
+    assert (await runner.poll(), await runner.poll()) == (count - early, 0)
     assert phones.has() == [1_000_000 - 100 * count, 1_000_000 + 100 * count]
 
 
 async def test_a_clock_that_was_an_hour_ahead_leaves_no_send_waiting_for_an_hour(phones: Phones) -> None:
-    await phones.runner.look()
+    await phones.runner.poll()
     phones.jump_s(3_600)
     await phones.send(1)
-    await phones.runner.look()
+    await phones.runner.poll()
     phones.jump_s(-3_600)
     assert StoredPayments(phones.leader.view).lookup(1).stop_left_ms == STOP_S * 1_000
     await phones.send(2)  # the log's own clock stays an hour ahead
     after = phones.successor()
-    assert (await phones.runner.look(), await after.look()) == (0, 0)
+    assert (await phones.runner.poll(), await after.poll()) == (0, 0)
     phones.pass_s(STOP_S - 1)
-    assert (await phones.runner.look(), await after.look()) == (0, 0)
+    assert (await phones.runner.poll(), await after.poll()) == (0, 0)
     phones.pass_s(2)
-    assert await phones.runner.look() == 2
+    assert await phones.runner.poll() == 2
     assert (phones.has(), phones.reserved()) == ([1_000_000 - 2 * 50_700, 1_100_000], 0)
 
 
 async def test_a_clock_that_jumps_ahead_shortens_nobodys_time(phones: Phones) -> None:
     await phones.send(1)
-    await phones.runner.look()
+    await phones.runner.poll()
     phones.jump_s(7_200)
-    assert await phones.runner.look() == 0
+    assert await phones.runner.poll() == 0
     phones.jump_s(-10_800)
     assert (await phones.stop(1)).status_name == "ok"
 
@@ -324,9 +324,9 @@ async def test_a_stop_by_number_whose_answer_was_lost_hears_it_again(phones: Pho
     assert (again.status_name, again.duplicate, again.payment.payment_id) == ("ok", True, listed.payment_id)
     await phones.send(2)
     (listed,) = PaymentStops(phones.leader.view).of_customer("KES", WANJIKU)
-    await phones.runner.look()
+    await phones.runner.poll()
     phones.pass_s(STOP_S + 1)
-    await phones.runner.look()
+    await phones.runner.poll()
     assert (await phones.stop(number=listed.number)).status_name == "too_late_to_stop"
     other = next(number for number in range(100, 1_000) if number % 900 not in (1, 2, 101, 102))
     assert (await phones.stop(number=other)).status_name == "original_not_found"
@@ -343,7 +343,7 @@ async def test_what_is_not_posted_cannot_be_reversed_and_then_can(phones: Phones
     back = await phones.send(3, **reverse, payer_msisdn=OTIENO)
     assert back.status_name == "original_may_still_be_stopped"
     phones.pass_s(STOP_S + 1)
-    await phones.runner.look()
+    await phones.runner.poll()
     assert (await phones.send(4, **reverse)).status_name == "reversal_is_reserved"
     await phones.send(5)
     await phones.stop(5)
@@ -358,7 +358,7 @@ async def test_a_stopped_send_gives_the_limit_back_and_a_posted_one_counts_once(
     await phones.stop(1)
     assert (await phones.send(3, amount_minor=60_000)).status_name == "may_still_be_stopped"
     phones.pass_s(STOP_S + 1)
-    await phones.runner.look()
+    await phones.runner.poll()
     assert (await phones.send(4, amount_minor=40_001)).status_name == "day_limit_exceeded"
     assert (await phones.send(5, amount_minor=40_000)).status_name == "may_still_be_stopped"
 
@@ -378,7 +378,7 @@ async def test_a_frozen_or_blocked_payer_may_still_stop_and_a_frozen_payee_still
     phones.node.set_flags(phones.people["otieno"], AccountFlag.FROZEN | AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
     assert (await phones.stop(1)).status_name == "ok"
     phones.pass_s(STOP_S + 1)
-    assert await phones.runner.look() == 1
+    assert await phones.runner.poll() == 1
     assert phones.has() == [949_300, 1_050_000]
 
 
@@ -410,7 +410,7 @@ async def test_whoever_has_used_the_ids_of_its_end_cannot_keep_it_waiting(phones
     assert (await phones.stop(1)).status_name == "ok"
     assert (await phones.stop(1)).duplicate
     phones.pass_s(STOP_S + 1)
-    assert [await phones.runner.look(), await phones.successor().look()] == [1, 0]
+    assert [await phones.runner.poll(), await phones.successor().poll()] == [1, 0]
     assert (phones.end(1), phones.end(2)) == (END.PAYMENT_END_VOIDED, END.PAYMENT_END_POSTED)
     assert phones.reserved() == 0
     assert (await phones.stop(2)).status_name == "too_late_to_stop"

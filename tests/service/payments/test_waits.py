@@ -192,7 +192,7 @@ async def test_send_starts_to_wait_when_its_stop_window_ends(node):
     sent = [await leader.pay(number, amount_minor=minor) for number, minor in ((1, 100), (2, 50_000), (3, 700))]
     assert sent[1].wait_until_ns == sent[1].stop_until_ns + WAIT_NS
     leader.now_ns += 20 * 10**9
-    assert await StopWindowJob(node, node.store, leader.admission, leader.view.time_ns).look() == 3
+    assert await StopWindowJob(node, node.store, leader.admission, leader.view.time_ns).poll() == 3
     assert available_minor(node, people["otieno"]) == before_minor + 100
 
 

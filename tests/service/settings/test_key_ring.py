@@ -78,11 +78,11 @@ async def test_a_successor_waits_for_all_nodes_and_then_ends_one_without_it(
     bring_into_force(node, PIN_KEY)  # as in a backup of before, too
     leader = Leader(node)
     ahead, behind = (PinKeyCheck(node.store, keys, tmp_path / "pin.key") for keys in (key_file, PIN_KEY))
-    assert not await runner(node, ahead, leader, all_same=False).look()
+    assert not await runner(node, ahead, leader, all_same=False).poll()
     ahead.check()
     behind.check()
     assert leader.view.pin_key == PIN_KEY
-    assert await runner(node, ahead, leader).look()
+    assert await runner(node, ahead, leader).poll()
     assert leader.view.pin_key == THIRD
     ahead.check()
     with pytest.raises(KeyFileError, match="Copy that key"):

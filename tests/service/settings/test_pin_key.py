@@ -71,10 +71,10 @@ def written(node: OneNode) -> list[bytes]:
 
 async def test_a_new_cluster_writes_down_its_key_and_knows_another_one(node: OneNode, tmp_path: Path) -> None:
     right, wrong, leader = watch(node, PIN_KEY, tmp_path), watch(node, OTHER_KEY, tmp_path), Leader(node)
-    assert not await runner(node, right, leader, all_same=False).look()
+    assert not await runner(node, right, leader, all_same=False).poll()
     wrong.check()  # nothing is known yet
-    assert await runner(node, right, leader).look()
-    assert not await runner(node, right, leader).look()
+    assert await runner(node, right, leader).poll()
+    assert not await runner(node, right, leader).poll()
     assert written(node) == [fingerprint_of(PIN_KEY).encode()]
     right.check()
     with pytest.raises(KeyFileError, match=f"set with the key {fingerprint_of(PIN_KEY)}. Copy that key"):
@@ -86,18 +86,18 @@ async def test_an_older_ledger_is_tied_to_a_key_only_once_a_pin_was_right_by_it(
     leader = Leader(node)
     looking = runner(node, watch(node, PIN_KEY, tmp_path), leader)
     assert (await leader.pay(1, pin="9999")).status_name == "pin_wrong"
-    assert not await looking.look()
+    assert not await looking.poll()
     assert (await leader.pay(2)).status_name == "ok"
-    assert await looking.look()
+    assert await looking.poll()
 
 
 async def test_a_key_that_is_lost_is_replaced_by_who_says_so(node: OneNode, tmp_path: Path) -> None:
     leader = Leader(node)
-    assert await runner(node, watch(node, PIN_KEY, tmp_path), leader).look()
+    assert await runner(node, watch(node, PIN_KEY, tmp_path), leader).poll()
     (tmp_path / f"pin.key{REPLACES_LOST}").write_text(fingerprint_of(OTHER_KEY) + "\n")
     after = watch(node, OTHER_KEY, tmp_path)
     after.check()
-    assert await runner(node, after, leader).look()
+    assert await runner(node, after, leader).poll()
     assert written(node) == [fingerprint_of(key).encode() for key in (OTHER_KEY, PIN_KEY)]
     with pytest.raises(KeyFileError):
         watch(node, b"t" * 32, tmp_path).check()  # what was said is good for that key alone

@@ -47,7 +47,7 @@ async def live(town: Town, people: list[Party], draw: random.Random) -> dict[int
             await WAYS[way].pay(case, number)
             town.check.decision = FraudDecision.ALLOW
             made.append((number, case))
-        if (stored := leader.view.past.payment(number)) is not None and leader.view.past.end(stored):
+        if (stored := leader.view.history.payment(number)) is not None and leader.view.history.end(stored):
             reserved.append(number)
     return balances
 

@@ -50,7 +50,7 @@ class Bank:
         return transfer(number, self.people["wanjiku"], self.people["otieno"], amount, **fields)
 
     def legs(self, number: int) -> list[int]:
-        stored = self.leader.view.past.payment(number)
+        stored = self.leader.view.history.payment(number)
         assert stored is not None
         ids = stored.transfers
         return [high << 64 | low for high, low in zip(ids["id_hi"].tolist(), ids["id_lo"].tolist(), strict=True)]
@@ -106,10 +106,10 @@ async def test_what_the_platform_reserved_has_a_door_of_its_own(
     ends = [end(900 + number, leg, end_with) for number, leg in enumerate(legs)]
     assert await bank.create(*ends) == [told] * len(legs)
     assert node.proposed == proposed
-    stored = bank.leader.view.past.payment(1)
+    stored = bank.leader.view.history.payment(1)
     assert stored is not None
     assert id_of(stored) == 1
-    assert bank.leader.view.past.end(stored) == 1, "it still waits"
+    assert bank.leader.view.history.end(stored) == 1, "it still waits"
 
 
 async def test_clients_end_what_they_reserved_themselves(node: OneNode, monkeypatch: pytest.MonkeyPatch) -> None:

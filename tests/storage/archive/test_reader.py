@@ -125,7 +125,7 @@ async def test_twins_give_the_same_answers_and_hashes(tmp_path: Path, seed: int)
     expected = plain.answers()
     assert moving.answers() == expected
     assert len(expected["receipts"]) > 3
-    assert any(moving.leader.view.past.returned_minor(number) for number in range(1, 13))
+    assert any(moving.leader.view.history.returned_minor(number) for number in range(1, 13))
     assert in_lmdb(moving.node.store) < in_lmdb(plain.node.store) / 3
     assert_proven(moving.node.store)
     for twin in twins:

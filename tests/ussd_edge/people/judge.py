@@ -48,7 +48,7 @@ class Judge:
 
     def __init__(self, town: Town, who: Circumstances, words: Words) -> None:
         self._town, self._who, self._words = town, who, words
-        self._store, self._past = town.node.store, town.leader.view.past
+        self._store, self._past = town.node.store, town.leader.view.history
         self._numbers = {town.people[name]: number for name, number in _NUMBERS.items()}
         self._position = self._store.applied_position
         self._made: dict[int, StoredPayment] = {}

@@ -145,7 +145,9 @@ def decide(
     )  # fmt: skip
     report = HoldPlan(view, transaction, report).place(EXPIRY_DAYS * DAY_NS * upholds)
     for stored in (payment_at(view.store, key) for key in report.payments):
-        is_fraud = upholds and view.past.received(view.past.paid_out(stored)).account not in request.spared_accounts
+        is_fraud = (
+            upholds and view.history.received(view.history.paid_out(stored)).account not in request.spared_accounts
+        )
         if is_fraud or before.state == pb.REPORT_STATE_UPHELD:
             label = f'label = "{"fraud" if is_fraud else "honest"}"\nsource = "confirmed"\n'
             transaction.put_if_changed(LABEL, asked_id(stored.record), label)
@@ -206,8 +208,9 @@ def full_report(view: LedgerView, report: FraudReport) -> pb.FraudReport:
             depth=depth, payment_id=asked_id(stored.record).to_bytes(16), receipt=receipt_text(view.store, stored),
             payment_kind=int(stored.record["kind"]), pay_time_ns=stored.timestamp_ns, amount_minor=amount_of(stored),
             from_account=payer, from_name=view.parties.name_of(payer), to_name=name, to_number=number,
-            to_account=view.past.received(view.past.paid_out(stored)).account, is_exit=not holder_of(view, stored),
-            is_cancelled=view.past.end(stored) in (layout.VOIDED, layout.EXPIRED), held_minor=held[key_of(stored)],
+            to_account=view.history.received(view.history.paid_out(stored)).account,
+            is_exit=not holder_of(view, stored),
+            is_cancelled=view.history.end(stored) in (layout.VOIDED, layout.EXPIRED), held_minor=held[key_of(stored)],
             returned_minor=returned.get(key_of(stored), 0),
         )  # fmt: skip
     return shown
@@ -221,7 +224,7 @@ def _path(view: LedgerView, report: FraudReport) -> Iterator[tuple[int, StoredPa
         later: list[StoredPayment] = []
         for stored in sorted((payment_at(view.store, key) for key in keys), key=lambda one: (one.position, one.offset)):
             yield depth, stored
-            if depth < DEPTH_MAX and view.past.moved(stored) and (holder := holder_of(view, stored)) not in followed:
+            if depth < DEPTH_MAX and view.history.moved(stored) and (holder := holder_of(view, stored)) not in followed:
                 followed.add(holder)
                 later += payments_after(view, holder, stored)
         keys, held = {*map(key_of, sorted(later, key=amount_of)[-LATER_STEPS_MAX:]), *held}, set()

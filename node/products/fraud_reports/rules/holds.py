@@ -93,7 +93,7 @@ def loss_of(store: LedgerStore, stored: StoredPayment) -> Loss:
 
 def holder_of(view: LedgerView, stored: StoredPayment) -> int:
     """Return the recipient, or 0 if the money went to an agent, to a partner or abroad."""
-    stored = view.past.paid_out(stored)
+    stored = view.history.paid_out(stored)
     terms, payee = _terms(stored), int(stored.record["payee_account"])
     return payee if terms.stays_as_money and not terms.ends_abroad and view.parties.kind_of(payee) in _HOLDERS else 0
 
@@ -102,7 +102,7 @@ def _payments_of(view: LedgerView, account: int, transfers_max: int) -> Iterator
     """Yield the account's payments that moved or reserved money, newest first."""
     store = view.store
     for debit in store.debits(account, store.newest_move(account)[1], transfers_max):
-        if debit.code in _PRINCIPALS and (stored := view.past.payment_of(store.transfer_at(debit.reference))):
+        if debit.code in _PRINCIPALS and (stored := view.history.payment_of(store.transfer_at(debit.reference))):
             yield stored
 
 
@@ -190,7 +190,7 @@ def listed_holds(view: LedgerView, holder: int) -> Iterator[holdings_pb2.Holding
 
 def cancel_payment(view: LedgerView, transaction: Transaction, stored: StoredPayment) -> bool:
     """Cancel a payment whose money has not left yet, and return whether it is one."""
-    past, number = view.past, id_of(stored)
+    past, number = view.history, id_of(stored)
     if past.end(stored) != layout.ACTIVE:
         return False
     if int(stored.record["status"]) == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED:

@@ -298,7 +298,7 @@ class WaitingPayments:
         self._view, self._store, self._queue = view, view.store, queue
 
     async def page(self, size: int, skip: int) -> review_pb2.ListWaitingPaymentsResponse:
-        store, past, found = self._store, self._view.past, dict[int, tuple[StoredPayment, int]]()
+        store, past, found = self._store, self._view.history, dict[int, tuple[StoredPayment, int]]()
         async for reference, code, expires_ns in paced(self._reservations()):
             if len(found) > skip + size:
                 break
@@ -313,7 +313,7 @@ class WaitingPayments:
         return review_pb2.ListWaitingPaymentsResponse(payments=payments, total=len(found))
 
     def find(self, payment_id: int) -> review_pb2.HeldPayment | None:
-        if (stored := self._view.past.payment(payment_id)) is None or not _can_be_stopped(stored):
+        if (stored := self._view.history.payment(payment_id)) is None or not _can_be_stopped(stored):
             return None
         until_ns = waits.ends_ns(self._store, stored, self._view.time_ns())
         return self._described(stored, until_ns) if until_ns else None

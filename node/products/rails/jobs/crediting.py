@@ -158,7 +158,7 @@ class IncomingPayments:
             time_ns=self._view.time_ns(),
         )  # fmt: skip
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Queue the provisional credits that are overdue, and finish one page of the payments in review."""
         if not self._admission.ready_term:
             return
@@ -307,7 +307,7 @@ class IncomingPayments:
     async def _credit(self, facts: Facts, standing: IncomingState) -> None:
         view, payer = self._view, terms.partner_account(self._store, facts.currency, facts.partner)
         if not facts.may_refuse and not (
-            self._is_open(payer) and view.past.available_minor(payer) >= facts.amount_minor
+            self._is_open(payer) and view.history.available_minor(payer) >= facts.amount_minor
         ):
             raise NotAppliedError("the partner's account is frozen, or its prefunding is used up")
         payee = (

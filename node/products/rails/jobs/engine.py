@@ -82,7 +82,7 @@ class OutgoingEngine:
 
     # --- following the log --------------------------------------------------------------------------------------------
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Do the leader's periodic work: end overdue payments or send them to review, and book what is outstanding."""
         await self.catch_up()
         if not self._term:
@@ -117,7 +117,7 @@ class OutgoingEngine:
 
     async def _read_news(self) -> None:
         """Add pending payments to the schedule in slices, because a new leader may find a long backlog."""
-        news = [(one.payment_id, one.payment_reference) for one in await self._follower.look()]
+        news = [(one.payment_id, one.payment_reference) for one in await self._follower.poll()]
         if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
             self._has_read_follow_ups = True
             news += [(one, 0) for one in await asyncio.to_thread(self._open_follow_ups)]

@@ -128,9 +128,9 @@ def key_of(stored: StoredPayment) -> str:
 
 def find_outgoing(view: LedgerView, payment_id: int) -> Outgoing | None:
     """Return the outgoing payment with this ID, or None if the ID belongs to no such payment."""
-    stored = view.past.payment(payment_id)
+    stored = view.history.payment(payment_id)
     if stored is not None and int(stored.record["status"]) == PaymentStatus.PAYMENT_CHALLENGED:
-        stored = view.past.payment(answered_id(payment_id))
+        stored = view.history.payment(answered_id(payment_id))
     return outgoing_of(view, stored) if stored is not None else None
 
 

@@ -52,7 +52,7 @@ _RETURNED_AS = {
 
 
 def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
-    stored = view.past.payment(payment.stored_id)
+    stored = view.history.payment(payment.stored_id)
     if stored is None:
         raise LookupError(f"the outgoing payment {payment.payment_id:032x} is not in the ledger")
     return stored
@@ -60,7 +60,9 @@ def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
 
 def pack_end(view: LedgerView, payment: Outgoing, final: Progress) -> bytes:
     """Return the transfers that post or void a payment's reservation, and that book its discount."""
-    ends = view.past.legs_that_end(payment.stored_id, payment.leg_ids, *_ENDS[final.state], TransferCode.PROVIDER_END)
+    ends = view.history.legs_that_end(
+        payment.stored_id, payment.leg_ids, *_ENDS[final.state], TransferCode.PROVIDER_END
+    )
     return pack_chain(payment.stored_id, ends) + _pack_discount(view, payment, final, is_taken_back=False)
 
 
@@ -78,7 +80,7 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
             int(leg["credit_account"]), payment.payer_account, int(leg["amount_minor"]), code, int(leg["ledger"]),
             transfer_id=_refund_id(payment.stored_id, attempt, number),
             narrative=tax_name(leg).encode() or b"%032x" % payment.stored_id,
-            reference=view.past.counted_day(stored) if code is TransferCode.REVERSAL else int(leg["reference"]),
+            reference=view.history.counted_day(stored) if code is TransferCode.REVERSAL else int(leg["reference"]),
         )
         for number, leg in enumerate(stored.transfers)
         if (code := _returned_as(view, leg)) is not None

@@ -202,7 +202,7 @@ def _outgoing_item(view: LedgerView, account: int, shown: pb.Difference) -> tupl
     shown.customer_account, shown.receipt = payment.payer_account, receipt_text(view.store, stored)
     shown.is_pending = standing.is_reserved or standing.is_refund_automatic
     booked = (
-        (view.past.ending(stored) if view.past.moved(stored) else None, 1),
+        (view.history.ending(stored) if view.history.moved(stored) else None, 1),
         (booking.find_refund(view, payment)[1], -1),
     )
     postings = [(one.timestamp_ns, sign * payment.amount_minor) for one, sign in booked if one is not None]

@@ -20,7 +20,7 @@ def waiting_payments(view: LedgerView, payer: int) -> list[StoredPayment]:
     """Return the reserved ones that were made with a wait, oldest first, even if it is over."""
     store = view.store
     references = store.waiting_references((TransferCode.PRINCIPAL,), debit_account=payer, timed=False)
-    stored = (view.past.payment_of(store.transfer_at(one)) for one in references)
+    stored = (view.history.payment_of(store.transfer_at(one)) for one in references)
     return [one for one in stored if one is not None and waits.waits_with_payer(one)]
 
 

@@ -53,10 +53,10 @@ class Legs:
     debit_available_minor: list[int]
     replies: Records
     transfers: Records
-    past: PaymentHistory
+    history: PaymentHistory
 
     @classmethod
-    def of(cls, replies: Records, transfers: Records, past: PaymentHistory) -> Legs:
+    def of(cls, replies: Records, transfers: Records, history: PaymentHistory) -> Legs:
         return cls(
             replies["status"].tolist(),
             replies["flags"].tolist(),
@@ -64,7 +64,7 @@ class Legs:
             replies["debit_available_minor"].tolist(),
             replies,
             transfers,
-            past,
+            history,
         )
 
 
@@ -173,7 +173,7 @@ def judge_by_legs(
         elif terms.signer is not Signer.NOBODY:
             _add_signer_balance(outcome, legs, part, signer)
             if terms.reference_is_payment and legs.transfers["code"][part.start] == TransferCode.REVERSAL_END:
-                outcome.ended_receipt = legs.past.ended_receipt(legs.transfers[part.start])
+                outcome.ended_receipt = legs.history.ended_receipt(legs.transfers[part.start])
     outcome.status, outcome.status_name = status, STATUS_NAMES[status]
     if status is not _STATUS_OK:
         outcome.gsma_category, outcome.gsma_code = gsma_error(status)
@@ -184,7 +184,7 @@ def _of_broken_leg(legs: Legs, part: slice, broken: int, terms: KindTerms, payer
         return _lacking(legs, part, terms, payer)
     if broken in _OF_SHUT_ACCOUNT:  # An account was frozen or closed after validation.
         at = legs.statuses.index(broken, part.start)
-        ((debit, _),) = legs.past.accounts(legs.transfers[at : at + 1])
+        ((debit, _),) = legs.history.accounts(legs.transfers[at : at + 1])
         if debit == payer and legs.transfers["code"][at] == terms.code:  # Otherwise it is a third party's account.
             return _OF_SHUT_ACCOUNT[broken]
     return _refused_by_ledger(broken, terms)
@@ -195,7 +195,7 @@ def _lacking(legs: Legs, part: slice, terms: KindTerms, payer: int) -> PaymentSt
     at = legs.statuses.index(_NO_FUNDS, part.start)
     leg, first = legs.transfers[at], legs.transfers[part.start]
     is_recovered = leg["code"] == TransferCode.REVERSAL and leg["ledger"] == first["ledger"]  # possibly from savings
-    if is_recovered or legs.past.accounts(legs.transfers[at : at + 1])[0][0] == payer:
+    if is_recovered or legs.history.accounts(legs.transfers[at : at + 1])[0][0] == payer:
         return terms.too_little
     return PaymentStatus.RATE_MISSING if terms.ends_abroad else PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY
 
@@ -208,14 +208,14 @@ def _refused_by_ledger(broken: int, terms: KindTerms) -> PaymentStatus:
 
 def _add_signer_balance(outcome: payments_pb2.Outcome, legs: Legs, part: slice, signer: int) -> None:
     """Add the balance of the account whose PIN was entered, after the last leg that touched it. Others stay private."""
-    for at, sides in reversed([*enumerate(legs.past.accounts(legs.transfers[part]), part.start)]):
+    for at, sides in reversed([*enumerate(legs.history.accounts(legs.transfers[part]), part.start)]):
         if signer in sides:
             side = "debit" if signer == sides[0] else "credit"
             outcome.payer_balance_minor = int(legs.replies[f"{side}_balance_minor"][at])
             outcome.payer_available_minor = int(legs.replies[f"{side}_available_minor"][at])
             return
     if legs.transfers["code"][part.start] == TransferCode.REVERSAL_END:  # The money came only from savings.
-        outcome.payer_balance_minor, outcome.payer_available_minor = legs.past.balances_at(signer, outcome.position)
+        outcome.payer_balance_minor, outcome.payer_available_minor = legs.history.balances_at(signer, outcome.position)
 
 
 def _broken(statuses: Sequence[int]) -> int:

@@ -67,7 +67,7 @@ def _largest_since(
     amount is assumed, because pieces could be hidden behind other transfers.
     """
     largest_minor = 0
-    for walked, transfer in enumerate(view.past.transfers(walked_account)):
+    for walked, transfer in enumerate(view.history.transfers(walked_account)):
         if transfer.timestamp_ns < since_ns or largest_minor >= order.amount_minor:
             break
         if walked == DEPOSITS_WALK_MAX:
@@ -75,7 +75,7 @@ def _largest_since(
         record, minor = transfer.record, int(transfer.record["amount_minor"])
         is_piece = int(record["debit_account"]) == order.payer_account and int(record["code"]) == TransferCode.PRINCIPAL
         is_larger = is_piece and minor > largest_minor and counts(int(record["credit_account"]))
-        if is_larger and view.past.returned_minor(payment_id_of(transfer)) < minor:
+        if is_larger and view.history.returned_minor(payment_id_of(transfer)) < minor:
             largest_minor = minor
     return min(largest_minor, order.amount_minor)
 

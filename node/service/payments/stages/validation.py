@@ -42,7 +42,7 @@ def _recheck(view: LedgerView, payment: StagedPayment, context: Context) -> Paym
     signing = payment.order.signing
     if signing.answer:
         payment.order = without_second_guess(view, payment.order, context.now_ns)
-    return OK if signing.last_look is None else signing.last_look()
+    return OK if signing.recheck is None else signing.recheck()
 
 
 def _order_and_price(view: LedgerView, payment: StagedPayment, context: Context) -> PaymentStatus:
@@ -170,7 +170,7 @@ def _operator_rules(view: LedgerView, payment: StagedPayment, context: Context) 
 _CHECKED = OnFastPath.CHECKED
 # The comment after each rule names the place where the fast path handles it.
 RULES = (
-    # Fast-path payments have no `last_look` and answer no challenge.
+    # Fast-path payments have no `recheck` and answer no challenge.
     PaymentRule("order still valid", _recheck, Phase.RECHECK, OnFastPath.NOT_APPLICABLE, EVERY_KIND),
     PaymentRule("order and price", _order_and_price, Phase.ORDER, _CHECKED, EVERY_KIND),  # find_parties, `clear`
     PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, _LISTED_WITHOUT_PIN),  # FastValidator.validate

@@ -239,7 +239,7 @@ async def callbacks(bank: Watched) -> None:
         await bank.pay(kind=PaymentKind.PAY_BILL, payee=bank.biller.number, reference="A1")
         dispatch = bank.business.callbacks.dispatch()
         for _ in range(2):
-            dispatch.look()
+            dispatch.poll()
             dispatch.parcels(10, 10)
             await dispatch.writer.flush()
         await bank.write("SwitchAddressOn", "business/duka", credential=own, url=URL)

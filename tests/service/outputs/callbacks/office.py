@@ -75,7 +75,7 @@ class Office:
         return [one.operation_id for one in operations]
 
     async def catch_up(self) -> None:
-        self.callbacks.dispatch().look()
+        self.callbacks.dispatch().poll()
         await self.callbacks.dispatch().writer.flush()
 
     async def claim(self, room: int = 1_000, room_for_slow: int = 1_000) -> list[pb.Parcel]:

@@ -43,7 +43,7 @@ async def test_a_payment_is_confirmed_and_a_refusal_a_retry_or_an_earlier_one_is
 async def test_a_held_payment_is_confirmed_when_it_is_released(office: Office, end: TransferFlag) -> None:
     await office.register()
     office.town.check.decision = FraudDecision.HOLD
-    held, past = await office.pay(), office.leader.view.past
+    held, past = await office.pay(), office.leader.view.history
     assert (held.status_name, await confirmations(office)) == ("held_for_review", [])
     stored = past.payment(1)
     assert stored is not None

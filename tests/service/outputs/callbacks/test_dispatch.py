@@ -56,7 +56,7 @@ async def test_a_leader_that_dies_in_the_middle_of_an_entry_loses_and_doubles_no
     monkeypatch.setattr(deliveries, "WRITE_BYTES_MAX", 2_000)
     ids = office.end_operations(20)
     office.node.immediate = False
-    office.callbacks.dispatch().look()
+    office.callbacks.dispatch().poll()
     await office.node.until_waiting()
     office.node.lose_next(but_apply=is_applied)
     assert (0 < records.OUTBOX.read_or_empty(office.store, "shop").deliveries < len(ids)) == is_applied

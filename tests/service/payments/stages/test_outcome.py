@@ -48,7 +48,7 @@ class Market:
 
     def check(self, number: int, told: payments_pb2.Outcome) -> None:
         """Against the row of the account, as it is right after the payment."""
-        stored = self.leader.view.past.payment(number)
+        stored = self.leader.view.history.payment(number)
         assert stored is not None
         kind, signer = int(stored.record["kind"]), int(stored.record["signer"])
         self.signed.add((kind, signer))

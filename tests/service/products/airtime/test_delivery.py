@@ -65,52 +65,52 @@ async def test_a_purchase_is_reserved_and_then_done(kiosk: Kiosk) -> None:
     assert (told.status_name, told.gsma_code, told.payee_name) == ("provider_has_not_answered", "", "254712000007")
     assert told.expire_time_ns == told.timestamp_ns + AIRTIME_WAITS_S * 10**9
     assert (kiosk.has(), kiosk.end(1)) == ([995_000, 0], payments_pb2.PAYMENT_END_WAITS)
-    assert await kiosk.runner.look() == 1
+    assert await kiosk.runner.poll() == 1
     assert (kiosk.has(), kiosk.end(1)) == ([995_000, 5_000], payments_pb2.PAYMENT_END_POSTED)
-    assert await kiosk.runner.look() == 0
+    assert await kiosk.runner.poll() == 0
     assert kiosk.provider.topped_up == {(1).to_bytes(16, "big"): 5_000}
     assert (await kiosk.buy(1)).duplicate
 
 
 async def test_what_the_provider_refuses_goes_back(kiosk: Kiosk) -> None:
     await kiosk.buy(1, REFUSED)
-    assert await kiosk.runner.look() == 1
+    assert await kiosk.runner.poll() == 1
     assert (kiosk.has(), kiosk.end(1)) == ([1_000_000, 0], payments_pb2.PAYMENT_END_VOIDED)
     assert not kiosk.provider.topped_up
 
 
 async def test_no_answer_is_asked_again_ever_more_slowly_and_topped_up_once(kiosk: Kiosk) -> None:
     await kiosk.buy(1, SILENT)
-    assert await kiosk.runner.look() == 0
-    assert await kiosk.runner.look() == 0  # not yet due
+    assert await kiosk.runner.poll() == 0
+    assert await kiosk.runner.poll() == 0  # not yet due
     kiosk.now_s += PAUSE_S_MIN
-    assert await kiosk.runner.look() == 0
+    assert await kiosk.runner.poll() == 0
     kiosk.now_s += PAUSE_S_MIN
-    assert await kiosk.runner.look() == 0  # twice as long by now
+    assert await kiosk.runner.poll() == 0  # twice as long by now
     kiosk.now_s += PAUSE_S_MIN
-    assert await kiosk.runner.look() == 1
+    assert await kiosk.runner.poll() == 1
     assert kiosk.provider.topped_up == {(1).to_bytes(16, "big"): 5_000}
     assert kiosk.has() == [995_000, 5_000]
 
 
 async def test_a_leader_that_takes_over_goes_on(kiosk: Kiosk) -> None:
     await kiosk.buy(1, SILENT)
-    await kiosk.runner.look()
+    await kiosk.runner.poll()
     kiosk.node.store.checkpoint(wait=True)
     kiosk.node.is_leader = False
-    assert await kiosk.runner.look() == 0
+    assert await kiosk.runner.poll() == 0
     kiosk.node.is_leader = True
     successor = kiosk.run_with(kiosk.provider)
-    assert await successor.look() == 0
+    assert await successor.poll() == 0
     kiosk.now_s += PAUSE_S_MIN
-    assert await successor.look() == 1
+    assert await successor.poll() == 1
     assert (kiosk.has(), len(kiosk.provider.topped_up)) == ([995_000, 5_000], 1)
 
 
 async def test_two_leaders_post_once(kiosk: Kiosk) -> None:
     await kiosk.buy(1)
     kiosk.node.immediate = False
-    looks = [asyncio.ensure_future(runner.look()) for runner in (kiosk.runner, kiosk.run_with(kiosk.provider))]
+    looks = [asyncio.ensure_future(runner.poll()) for runner in (kiosk.runner, kiosk.run_with(kiosk.provider))]
     while len(kiosk.node.waiting) < 1:
         await asyncio.sleep(0)
     while kiosk.node.waiting:
@@ -126,13 +126,13 @@ async def test_an_end_that_the_ledger_refused_is_tried_under_another_id(kiosk: K
     used = Leg(kiosk.people["wanjiku"], kiosk.people["otieno"], 10**9, TransferCode.PRINCIPAL, 404,
                transfer_id=derived_id(1, "end"))  # fmt: skip
     kiosk.node.immediate = False
-    look = asyncio.ensure_future(kiosk.runner.look())
+    look = asyncio.ensure_future(kiosk.runner.poll())
     await kiosk.node.until_waiting()
     kiosk.node.write(encode_entry(START_NS, transfers=pack_chain(9, [used])))
     kiosk.node.apply_next()
     kiosk.node.immediate = True
     assert (await look, kiosk.has()) == (0, [995_000, 0])
-    assert [await kiosk.runner.look(), await kiosk.runner.look()] == [1, 0]
+    assert [await kiosk.runner.poll(), await kiosk.runner.poll()] == [1, 0]
     assert (kiosk.has(), len(kiosk.provider.topped_up)) == ([995_000, 5_000], 1)
 
 
@@ -150,7 +150,7 @@ async def test_a_provider_that_fails_is_unknown_and_never_a_refusal(kiosk: Kiosk
     runner = kiosk.run_with(provider)
     await kiosk.buy(1)
     for _ in range(12):
-        assert await runner.look() == 0
+        assert await runner.poll() == 0
         kiosk.now_s += PAUSE_S_MAX
     assert (provider.asked, kiosk.end(1)) == (12, payments_pb2.PAYMENT_END_WAITS)
     assert kiosk.has() == [995_000, 0]
@@ -159,7 +159,7 @@ async def test_a_provider_that_fails_is_unknown_and_never_a_refusal(kiosk: Kiosk
 async def test_many_are_asked_for_a_few_at_a_time(kiosk: Kiosk) -> None:
     for number in range(1, 41):
         await kiosk.buy(number)
-    ended = [await kiosk.runner.look() for _ in range(3)]
+    ended = [await kiosk.runner.poll() for _ in range(3)]
     assert ended == [16, 16, 8]
     assert kiosk.has() == [800_000, 200_000]
 
@@ -167,7 +167,7 @@ async def test_many_are_asked_for_a_few_at_a_time(kiosk: Kiosk) -> None:
 async def test_the_operators_own_airtime_is_done_at_once(kiosk: Kiosk) -> None:
     told = await Leader(kiosk.node).pay(1, kind=AIRTIME, payee=DONE, amount_minor=5_000)
     assert (told.status_name, kiosk.has()) == ("ok", [995_000, 5_000])
-    assert await kiosk.runner.look() == 0
+    assert await kiosk.runner.poll() == 0
     assert PROVIDERS["instant"] is None
 
 
@@ -175,27 +175,27 @@ async def test_what_waits_for_its_provider_is_not_looked_through_again(
     kiosk: Kiosk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await kiosk.buy(1, SILENT)
-    assert await kiosk.runner.look() == 0
+    assert await kiosk.runner.poll() == 0
 
     def looked(*_: object, **__: object) -> None:
         raise AssertionError("what waits was looked through")
 
     for reader in ("waiting_references", "transfer_at", "lookup_payment"):
         monkeypatch.setattr(kiosk.node.store, reader, looked)
-    assert [await kiosk.runner.look() for _ in range(3)] == [0, 0, 0]
+    assert [await kiosk.runner.poll() for _ in range(3)] == [0, 0, 0]
 
 
 async def test_a_provider_is_not_asked_just_before_the_reservation_expires(kiosk: Kiosk) -> None:
     await kiosk.buy(1)
     kiosk.leader.now_ns = START_NS + (AIRTIME_WAITS_S - 1) * 10**9
-    await kiosk.run_with(provider := Broken()).look()
+    await kiosk.run_with(provider := Broken()).poll()
     assert provider.asked == 0
 
 
 async def test_a_provider_is_not_asked_for_a_purchase_whose_time_is_up(kiosk: Kiosk) -> None:
     await kiosk.buy(1, SILENT)
-    await kiosk.runner.look()
+    await kiosk.runner.poll()
     kiosk.node.write(encode_entry(START_NS + (AIRTIME_WAITS_S + 1) * 10**9))
     kiosk.now_s += PAUSE_S_MAX
-    assert await kiosk.runner.look() == 0
+    assert await kiosk.runner.poll() == 0
     assert (kiosk.has(), kiosk.runner._waiting) == ([1_000_000, 0], [])

@@ -69,7 +69,7 @@ class Firm:
 
     def logged(self, number: int):
         """But for where it stands in the log."""
-        stored = self.leader.view.past.payment(row_id("may", number))
+        stored = self.leader.view.history.payment(row_id("may", number))
         if stored is None:
             return None
         record = stored.record.copy()

@@ -119,7 +119,7 @@ async def test_a_partners_later_refund_repays_the_fund(bank, is_overtaken):
     async def partner_reports(outcome):
         reports = [{"payment_id": payment_id, "partner": "alpha", "outcome": outcome}]
         await ConnectorServicer(parts).ReportOutcomes(rails_pb2.ReportOutcomesRequest(reports=reports), Context())
-        await parts.shared(OutgoingEngine).look()
+        await parts.shared(OutgoingEngine).poll()
 
     await partner_reports(rails_pb2.OUTCOME_SETTLED)
     await bank.report()

@@ -19,10 +19,10 @@ from tests.service.products.rails.hub import BANK, PLAN
 
 
 async def renew(bank):
-    await (job := HoldRenewals(bank.business.parts, bank.node)).look()
-    await job.look()
+    await (job := HoldRenewals(bank.business.parts, bank.node)).poll()
+    await job.poll()
     position = bank.store.applied_position
-    await job.look()
+    await job.poll()
     assert bank.store.applied_position == position
 
 

@@ -101,10 +101,10 @@ class Saver:
 
     async def pass_days(self, days):
         run = daily_run(self.lending.view, self.bank.leader.admission)
-        await run.look()
+        await run.poll()
         for _ in range(days):
             self.bank.wait(DAY_S)
-            await run.look()
+            await run.poll()
 
     def texts(self, phone=None):
         events = self.bank.feed.read(

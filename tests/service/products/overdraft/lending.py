@@ -38,7 +38,7 @@ class Lending:
         self.bank, self.town, self.view = bank, bank.town, bank.leader.view
         (self.lender,) = self.town.parties([AccountKind.PAYBILL], shillings=100_000)
         self.put_terms()
-        self.collect = Collector(self.view, bank.leader.admission, bank.leader.pipeline).look
+        self.collect = Collector(self.view, bank.leader.admission, bank.leader.pipeline).poll
 
     @classmethod
     def begin(cls, folder: Path) -> Lending:

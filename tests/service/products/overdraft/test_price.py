@@ -72,9 +72,9 @@ async def test_quote_binds_the_terms_and_the_daily_fee_on_both_paths(world, coun
 async def reminders_at(world, first_day, day, hour):
     before, time_ns = len(world.events()), HOME.day_start_ns(first_day + day) + hour * 3_600 * 10**9
     world.town.pass_time(world.bank.leader, (time_ns - world.view.time_ns()) / 1e9)
-    await Reminders(world.view, world.bank.leader.admission).look()  # It must wait for the fees.
+    await Reminders(world.view, world.bank.leader.admission).poll()  # It must wait for the fees.
     await world.collect()
-    await Reminders(world.view, world.bank.leader.admission).look()
+    await Reminders(world.view, world.bank.leader.admission).poll()
     return [(one.overdraft.change, one.overdraft.fee_minor) for one in world.events()[before:]]
 
 

@@ -95,7 +95,7 @@ async def test_every_fee_and_debt_matches_a_plain_calculation(tmp_path: Path, co
         if day >= down_until or day == days - 1:
             if rng.random() < 0.2:  # The leader is lost during its first or second entry, which may be applied.
                 leader, node.immediate = town.leader(fraud=None), False
-                look = asyncio.ensure_future(Collector(leader.view, leader.admission, leader.pipeline).look())
+                look = asyncio.ensure_future(Collector(leader.view, leader.admission, leader.pipeline).poll())
                 for entry in range(2):
                     while not node.waiting and not look.done():
                         await asyncio.sleep(0)
@@ -107,7 +107,7 @@ async def test_every_fee_and_debt_matches_a_plain_calculation(tmp_path: Path, co
             collector = Collector(leader.view, leader.admission, leader.pipeline)
             incomes = {party: rng.randint(1, 500_000) for party in rng.sample([*people], active)}
             town.fund([(party.account, minor) for party, minor in incomes.items()])
-            await collector.look()
+            await collector.poll()
             for party, minor in incomes.items():
                 people[party].receive(minor)
             spent = {party: rng.randint(1, 3_500) * 100 for party in rng.sample([*people], active * 3 // 2)}

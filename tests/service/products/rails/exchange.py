@@ -54,7 +54,7 @@ async def purchase_in_review(street: Street, parts: NodeParts) -> bytes:
     payment_id = await street.id_of((await street.pay(kind=kind, payee=ALPHA)).receipt)
     await engine.claim([pb.Capacity(partner="alpha", sends_max=1)])
     street.wait(1_000)
-    await engine.look()
+    await engine.poll()
     return payment_id
 
 
@@ -124,7 +124,7 @@ class Exchange:
 
     async def wait(self, seconds: float) -> None:
         self.leader.now_ns += int(seconds * 10**9)
-        await self.engine.look()
+        await self.engine.poll()
 
     async def buy(self, number: int, msisdn: str = ALPHA, **changes: Any) -> payments_pb2.Outcome:
         usual = {"kind": payments_pb2.PAYMENT_KIND_BUY_AIRTIME, "payee": msisdn, "amount_minor": PRICE_MINOR}
@@ -154,7 +154,7 @@ class Exchange:
     async def approve(self, proposal_id: str, who: str = "operations/baraka") -> config_pb2.Proposal:
         digest = (await self.call("GetProposal", proposal_id=proposal_id)).proposal.digest
         decided = await self.call("DecideProposal", who, proposal_id=proposal_id, digest=digest, approve=True)
-        await self.engine.look()
+        await self.engine.poll()
         return decided.proposal
 
     def money(self) -> tuple[int, int]:

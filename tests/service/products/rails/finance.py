@@ -60,8 +60,8 @@ class Finance(Hub):
         self.node.command(put_document=put)
 
     async def run_jobs(self):
-        await self.engine.look()
-        await self.parts.shared(IncomingPayments).look()
+        await self.engine.poll()
+        await self.parts.shared(IncomingPayments).poll()
 
     async def as_staff(self, work, *arguments, before_call=lambda name: None, **named):
         """Runs a function of the administration library, which blocks."""

@@ -78,7 +78,7 @@ class Partner:
 
     async def claim(self) -> list[pb.Claim]:
         """Take the new payments, and return all that were ever sent."""
-        await self._engine.look()
+        await self._engine.poll()
         self.sent += (await self.call("ClaimPayments", capacities=[{"partner": "hub", "sends_max": 10}])).claims
         return self.sent
 
@@ -88,7 +88,7 @@ class Partner:
         tokens = {"tokens": TOKENS, "units": "79.9 kWh"} if last.HasField("bill") else {}
         report = {"payment_id": last.payment_id, "partner": "hub", "outcome": outcome, **tokens}
         await self.call("ReportOutcomes", reports=[report])
-        await self._engine.look()
+        await self._engine.poll()
 
     async def pay_in(self, phone: str, **changes: Any) -> pb.Received:
         usual = {

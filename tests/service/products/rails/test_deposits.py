@@ -156,7 +156,7 @@ async def test_staff_recover_a_debit_from_the_deposit_that_they_name(trust, more
     await trust.move("LINE2", -5_000, doubt=staff_pb2.DOUBT_REVERSAL)  # It waits for approval.
     assert "redeemed for it, under LINE2" in str(await trust.call("GetProposal", proposal_id=proposal_id))
     await trust.approve(proposal_id)
-    await trust.parts.shared(IncomingPayments).look()
+    await trust.parts.shared(IncomingPayments).poll()
     assert await trust.state() == (7_000, [], [0])
     await trust.notify(*entries)
     again = (await trust.move("LINE1", -5_000)).proposal_id

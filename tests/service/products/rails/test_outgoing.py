@@ -151,7 +151,7 @@ async def test_simulated_provider_and_connectors_leave_each_others_payments_alon
     other, provider = Leader(exchange.node, airtime_waits=True), SimulatedProvider()
     await other.pay(2, kind=AIRTIME, payee=ALPHA, amount_minor=1_000)
     assert await exchange.claim() == [(1, SEND)]
-    await AirtimeRunner(exchange.node, exchange.node.store, other.view, other.admission, provider).look()
+    await AirtimeRunner(exchange.node, exchange.node.store, other.view, other.admission, provider).poll()
     assert [*provider.topped_up] == [raw(2)]
 
 
@@ -412,7 +412,7 @@ async def test_report_and_metrics_show_one_partners_day(sent: Exchange, monkeypa
     sent.leader.now_ns += 86_400 * 10**9
     await sent.buy(5)
     await sent.claim()
-    await sent.engine.look()
+    await sent.engine.poll()
     await sent.report(2, pb.OUTCOME_SETTLED)
     monkeypatch.setattr(staff, "BATCH_MAX", 2)
     day = {"partner": "alpha", "currency": "KES", "day": f"{datetime.fromtimestamp(START_NS // 10**9, UTC):%F}"}

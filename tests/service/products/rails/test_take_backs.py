@@ -29,9 +29,9 @@ PART = {"amendment_id": "R1", "amount_minor": 100, "currency": "KES"}
 
 
 class Scheme(Hub):
-    async def look(self, later_ns=0):
+    async def poll(self, later_ns=0):
         self.leader.now_ns += later_ns
-        await self.parts.shared(IncomingPayments).look()
+        await self.parts.shared(IncomingPayments).poll()
 
     async def proposal(self, name):
         (one,) = (await self.call("ListIncomingPayments", currency="KES", only_review=True)).payments
@@ -40,7 +40,7 @@ class Scheme(Hub):
 
     async def settle(self, name):
         await self.approve(await self.proposal(name))
-        await self.look()
+        await self.poll()
 
     async def move(self, debit, credit, minor):
         leg = Leg(self.accounts[debit], self.accounts[credit], minor, 2_000, 404)
@@ -49,7 +49,7 @@ class Scheme(Hub):
     def sent_minor(self):
         """Returns what the partner has sent, after checking that reconciliation can explain each transfer."""
         view = self.leader.view
-        posted = [one for one in view.past.transfers(self.accounts["hub"]) if not one.outcome["status"]]
+        posted = [one for one in view.history.transfers(self.accounts["hub"]) if not one.outcome["status"]]
         payments = {incoming.incoming_of(view, one) for one in posted}
         sent_minor = sum(minor for one in payments for _, minor in incoming.postings_of(view, one))
         assert sent_minor == -self.available("hub")
@@ -69,7 +69,7 @@ async def test_provisional_credit_is_spendable_only_after_its_commit(hub):
     assert hub.available("otieno") == FUNDS_MINOR
     hub.new_leader()
     assert await asyncio.gather(hub.amend(is_commit=True), hub.amend(is_commit=True)) == [CREDITED] * 2
-    await hub.look(COMMIT_WAIT_NS)
+    await hub.poll(COMMIT_WAIT_NS)
     assert (hub.available("otieno"), await hub.reviews()) == (FUNDS_MINOR + AMOUNT_MINOR, [])
 
 
@@ -81,9 +81,9 @@ async def test_commit_for_a_payee_who_was_frozen_meanwhile_goes_to_suspense(hub)
 
 async def test_overdue_credit_goes_to_staff_and_a_late_commit_reopens_it(hub):
     await hub.receive(**PROVISIONAL)
-    await hub.look(COMMIT_WAIT_NS - 1)
+    await hub.poll(COMMIT_WAIT_NS - 1)
     assert not await hub.reviews()
-    await hub.look(1)
+    await hub.poll(1)
     assert await hub.reviews() == [("overdue", 0)]
     (gauge,) = (one for one in RailsMetrics(hub.parts).collect() if one.name == "kibubu_incoming_review_payments")
     assert [one.value for one in gauge.samples] == [1]

@@ -41,7 +41,7 @@ async def buy_together(exchange, first, purchases):
         for at, (payee, amount_minor) in enumerate(purchases)
     ]  # fmt: skip
     replies = await exchange.leader.pipeline.answer_all([(one, one.payment) for one in requests])
-    await exchange.engine.look()
+    await exchange.engine.poll()
     return [*map(unpacked, replies)]
 
 

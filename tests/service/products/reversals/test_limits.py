@@ -46,7 +46,7 @@ async def test_payer_cannot_ask_again_after_a_refusal(office: Office, amount_min
     await office.send(1)
     first = await office.take_back(2, 1, WANJIKU, amount_minor)
     view = office.leader.view
-    await office.leader.admission.submit(commands=[records.dispute_command(view.past.payment(2), view.pin_key)])
+    await office.leader.admission.submit(commands=[records.dispute_command(view.history.payment(2), view.pin_key)])
     await office.decide(2, REFUSE)
     assert (await office.take_back(3, 1, WANJIKU)).status_name == "original_is_not_reversible"
     assert (await office.take_back(2, 1, WANJIKU, amount_minor)).receipt == first.receipt

@@ -75,10 +75,10 @@ class Bank:
         self.leader.now_ns = self.town.now_ns = HOME.day_start_ns(day) + int(hour * 3_600 * 10**9)
 
     async def pass_days(self, days: int) -> None:
-        await self.daily.look()
+        await self.daily.poll()
         for _ in range(days):
             self.go_to(self.today + 1)
-            await self.daily.look()
+            await self.daily.poll()
 
     async def manage(self, who: Party, action: str, pin: str = PIN, **fields: Any) -> pb.ManageSavingsResponse:
         fields = {"request_id": raw(self.town.new_id()), "action": f"SAVINGS_ACTION_{action}"} | fields

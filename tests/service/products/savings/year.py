@@ -64,7 +64,7 @@ class Year:
         for number in range(len(self.runs())):
             if self.draw.random() < 0.3:  # The leader fails in the middle, and its last entry may or may not survive.
                 node.immediate, survivors = False, self.draw.randrange(5)
-                looking = asyncio.ensure_future(self.runs()[number].look())
+                looking = asyncio.ensure_future(self.runs()[number].poll())
                 while not looking.done():
                     await asyncio.sleep(0)
                     if node.waiting and survivors:
@@ -76,7 +76,7 @@ class Year:
                 node.immediate = True
                 await looking
                 self.bank.change_leader()
-            await self.runs()[number].look()
+            await self.runs()[number].poll()
 
     async def act(self, who: Party) -> None:
         saver, today = self.savers[who], self.bank.today

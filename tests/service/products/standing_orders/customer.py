@@ -70,7 +70,7 @@ class Customer:
 
     async def run(self) -> None:
         leader, unused = self.shop.leader, [Any] * 4
-        await OrderRun(NodeParts(leader.view, leader.pipeline, leader.admission, *unused, {})).look()  # type: ignore[arg-type, call-arg]
+        await OrderRun(NodeParts(leader.view, leader.pipeline, leader.admission, *unused, {})).poll()  # type: ignore[arg-type, call-arg]
 
     async def next_day(self, days: int = 1) -> None:
         self.move_to(self.today + days)

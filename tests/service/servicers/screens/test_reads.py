@@ -122,7 +122,7 @@ async def test_dials_and_quotes_equal_the_leaders_after_any_history(town, seed, 
                 p.StopPaymentRequest(payer_msisdn=payer, currency="KES", payment_id=payment_id)
             )
         town.leader.now_ns += chance.choice([1, 40, 400]) * 10**9
-        await town.stops.look()
+        await town.stops.poll()
         if outcome.receipt and chance.random() < 0.1:
             back = {"kind": p.PAYMENT_KIND_REVERSAL, "payee": "", "amount_minor": 0, "original_payment_id": payment_id}
             await town.leader.pay(number + 1_000, payer_msisdn=payer, **back)
