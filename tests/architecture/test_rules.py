@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -113,11 +114,11 @@ def test_a_planted_import_cycle_is_found_in_every_package(tmp_path: Path) -> Non
 
 
 def repeated_class_names(files: dict[str, str]) -> dict[str, list[str]]:
-    """The classes whose name occurs more than once in a package. Each folder of `node` counts as a package."""
+    """The classes whose name occurs more than once in a package. A folder of `node` or `kibubu_shared` is one too."""
     defined = defaultdict(list)
     for path, source in files.items():
         folders = Path(path).parent.parts
-        package = ".".join(folders[: 2 if folders[0] == "node" else 1])
+        package = ".".join(folders[: 2 if folders[0] in ("node", "kibubu_shared") else 1])
         for node in ast.parse(source).body:
             if isinstance(node, ast.ClassDef):
                 defined[f"{package}: {node.name}"].append(path)
@@ -175,3 +176,10 @@ def test_every_dependency_is_pinned_with_hashes() -> None:
         name, version = line.split(" ")[0].split(";")[0].split("==")
         if f'"{name}==' in project:
             assert f'"{name}=={version}"' in project, f"requirements.lock has {line}; run `make lock`"
+
+
+def test_every_product_uses_the_same_file_names() -> None:
+    """The manual's table gives each name's role. A role that outgrows one file becomes a folder of that name."""
+    manual = (ROOT / "docs" / "internals" / "adding-a-product.md").read_text(encoding="utf-8")
+    roles = {*re.findall(r"^\| `(\w+)\.py` \|", manual, re.MULTILINE), "__init__", "__pycache__"}
+    assert [path for path in (ROOT / "node" / "products").glob("[!_]*/*") if path.stem not in roles] == []

@@ -20,6 +20,7 @@ from node.service.records.codecs import NUMBER_KEY, TEXT
 from node.service.records.record_type import RecordType
 from node.service.rpc.auth import person_of
 from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Servicer, leader_only
 from node.service.rpc.roles import FINANCE
 from node.storage.books.ledger_store import LedgerStore
 
@@ -49,25 +50,25 @@ NEW_CHARITY = ProposalPolicy("new-charity", summarise, roles=frozenset({FINANCE}
 
 
 # 4. The service. A real product generates its messages and `add_to_server` from a .proto file.
-class DonationsServicer:
+class DonationsServicer(Servicer):
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._guard = parts.view, parts.guard
         self._proposals = Proposals(parts.view.store, parts.admission, parts.view.time_ns)
 
-    async def propose_charity(self, paybill: StringValue, context: Any) -> StringValue:
+    @leader_only
+    async def ProposeCharity(self, paybill: StringValue, context: Any) -> StringValue:  # noqa: N802
         """Proposes a Kenyan paybill as a charity, and returns the proposal's ID."""
-        async with self._guard.call("ProposeCharity", context, leader_only=True):
-            parties, maker = self._view.parties, person_of(context.auth_context())
-            account = parties.account(self._view.tariffs.ledger_of("KES"), "paybill", paybill.value)
-            if not account:
-                raise InvalidRequestError("paybill: no account has this number")
-            command = CHARITY.put(account, parties.name_of(account), author=maker)
-            return StringValue(value=(await self._proposals.propose(NEW_CHARITY, maker, [command])).request_id)
+        parties, maker = self._view.parties, person_of(context.auth_context())
+        account = parties.account(self._view.tariffs.ledger_of("KES"), "paybill", paybill.value)
+        if not account:
+            raise InvalidRequestError("paybill: no account has this number")
+        command = CHARITY.put(account, parties.name_of(account), author=maker)
+        return StringValue(value=(await self._proposals.propose(NEW_CHARITY, maker, [command])).request_id)
 
 
 def add_to_server(servicer: DonationsServicer, server: Any) -> None:
     method = grpc.unary_unary_rpc_method_handler(
-        servicer.propose_charity, StringValue.FromString, StringValue.SerializeToString
+        servicer.ProposeCharity, StringValue.FromString, StringValue.SerializeToString
     )
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(SERVICE, {"ProposeCharity": method})])
 

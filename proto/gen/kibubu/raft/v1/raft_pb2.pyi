@@ -79,7 +79,7 @@ Global___Commands: _TypeAlias = Commands  # noqa: Y015
 
 @_typing.final
 class Group(_message.Message):
-    """Document writes and transfers of one entry that all take effect, or none does (node/ledger/groups.py)."""
+    """Document writes and transfers of one entry that all take effect, or none does (node/ledger/entry_commands.py)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

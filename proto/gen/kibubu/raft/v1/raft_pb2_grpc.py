@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class RaftServiceStub:
     """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
-    packed binary (node/consensus/frames.py).
+    packed binary (node/consensus/messages.py).
     """
 
     def __init__(self, channel):
@@ -45,7 +45,7 @@ class RaftServiceStub:
 
 class RaftServiceServicer:
     """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
-    packed binary (node/consensus/frames.py).
+    packed binary (node/consensus/messages.py).
     """
 
     def Link(self, request_iterator, context):
@@ -73,7 +73,7 @@ def add_RaftServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class RaftService:
     """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
-    packed binary (node/consensus/frames.py).
+    packed binary (node/consensus/messages.py).
     """
 
     @staticmethod

@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class RaftServiceStub:
     """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
-    packed binary (node/consensus/frames.py).
+    packed binary (node/consensus/messages.py).
     """
 
     @_typing.overload
@@ -41,7 +41,7 @@ class RaftServiceStub:
 @_typing.type_check_only
 class RaftServiceAsyncStub(RaftServiceStub):
     """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
-    packed binary (node/consensus/frames.py).
+    packed binary (node/consensus/messages.py).
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -50,7 +50,7 @@ class RaftServiceAsyncStub(RaftServiceStub):
 
 class RaftServiceServicer(metaclass=_abc_1.ABCMeta):
     """Carries Raft messages between nodes. Each pair of nodes has one ordered stream in each direction, and frames are
-    packed binary (node/consensus/frames.py).
+    packed binary (node/consensus/messages.py).
     """
 
     @_abc_1.abstractmethod
