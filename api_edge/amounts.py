@@ -15,7 +15,7 @@ _TEXT = re.compile(r"[0-9]{1,20}(?:\.[0-9]{1,20})?")
 _NUMBER = re.compile(_TEXT.pattern + r"(?:E[+-][0-9]{1,2})?")
 
 
-def amount_minor(value: object, currency: str, field: str, *, may_be_zero: bool = False) -> int:
+def amount_minor(value: object, currency: str, field: str) -> int:
     """Parse an amount into minor units, without rounding. Raises RefusedError if the amount is invalid."""
     text = str(value) if type(value) in (str, int, Decimal) else ""
     if usual_minor := currency_of(currency).minor_of(text):  # handles most amounts without the cost of a Decimal
@@ -28,7 +28,7 @@ def amount_minor(value: object, currency: str, field: str, *, may_be_zero: bool 
         raise invalid(field, f"must have {f'at most {exponent}' if exponent else 'no'} decimals in {currency}")
     if minor > AMOUNT_MINOR_MAX:
         raise invalid(field, f"must be at most {amount_text(AMOUNT_MINOR_MAX, currency)}")
-    if not (minor or may_be_zero):
+    if not minor:
         raise invalid(field, "must be more than 0")
     return minor
 

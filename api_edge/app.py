@@ -19,11 +19,12 @@ from api_edge.dialect_interface import Dialect, Response
 from api_edge.dialects import discover
 from api_edge.own import own_dialect
 from api_edge.pages import add_pages
-from api_edge.pipeline import EdgeMetrics, RequestPipeline, add_routes, write_response
+from api_edge.pipeline import RequestPipeline, add_routes, write_response
 from api_edge.request import Edge, EdgeSettings
 from kibubu_client import Client
 from kibubu_client.errors import InvalidRequestError, KibubuError, OlderReleaseError
 from kibubu_shared.process.readiness import NO_LEADER, Readiness
+from kibubu_shared.process.tasks import cancel_all
 
 Worker = Callable[[Edge], Coroutine[Any, Any, None]]  # a background task that runs until it is cancelled
 _log = logging.getLogger("kibubu.api")
@@ -43,7 +44,7 @@ class ApiApp:
         self._make_client, self._settings, self._workers = make_client, settings, workers
         self._tasks: list[asyncio.Task[None]] = []
         self._fault = ""
-        self.pipeline = RequestPipeline(EdgeMetrics(registry))
+        self.pipeline = RequestPipeline(registry)
         self.asgi = falcon.asgi.App(middleware=[self], sink_before_static_route=False)
         self.asgi.req_options.strip_url_path_trailing_slash = True
         self.asgi.add_route("/livez", self, suffix="live")
@@ -58,9 +59,7 @@ class ApiApp:
         self._tasks = [asyncio.create_task(self._work(worker)) for worker in self._workers]
 
     async def process_shutdown(self, scope: object = None, event: object = None) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
         await self.pipeline.edge.callers.close()
         await self.pipeline.edge.client.close()
 

@@ -40,7 +40,7 @@ class AddressRules(Struct, frozen=True, forbid_unknown_fields=True):
             return "must be a URL in ASCII, such as https://shop.example/paid"
         if "@" in parts.netloc:
             return "must not contain a user name or password"
-        address = _literal("127.0.0.1" if host == "localhost" else host)
+        address = ip_literal("127.0.0.1" if host == "localhost" else host)
         if not (self._allows(address) if address is not None else _is_public_name(host)):
             return NOT_PUBLIC
         schemes = ("https", "http") if address is not None and address.is_loopback else ("https",)
@@ -50,7 +50,7 @@ class AddressRules(Struct, frozen=True, forbid_unknown_fields=True):
         return not self.only_hosts or _plain(host) in map(_plain, self.only_hosts)
 
     def may_connect(self, ip: str) -> bool:
-        address = _literal(ip)
+        address = ip_literal(ip)
         return address is not None and self._allows(address)
 
     def _allows(self, address: IPv4Address | IPv6Address) -> bool:
@@ -61,7 +61,7 @@ class AddressRules(Struct, frozen=True, forbid_unknown_fields=True):
         return address.is_global and not address.is_multicast and not any(address in one for one in _SPECIAL)
 
 
-def _literal(host: str) -> IPv4Address | IPv6Address | None:
+def ip_literal(host: str) -> IPv4Address | IPv6Address | None:
     try:
         return ip_address(host)
     except ValueError:

@@ -21,7 +21,6 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key
 
 from api_edge import limits
-from api_edge.limits import AUTHORIZATIONS_REMEMBERED_MAX, CREDENTIAL_CHARACTERS_MAX
 from api_edge.refusals import rate_limited, unauthenticated
 from kibubu_client import Client, NotAppliedError, UnknownOutcomeError
 from kibubu_shared.process.rates import RateLimit
@@ -39,23 +38,23 @@ class Callers:
     def __init__(self, client: Client, clock_s: Callable[[], float] = time.monotonic) -> None:
         self._client, self._clock_s = client, clock_s
         # Valid and invalid credentials are cached separately, so that guesses cannot evict a business's entry.
-        self._right: OrderedDict[bytes, tuple[Key, float]] = OrderedDict()  # with the time of the check
-        self._wrong: OrderedDict[bytes, float] = OrderedDict()
+        self._valid: OrderedDict[bytes, tuple[Key, float]] = OrderedDict()  # with the time of the check
+        self._invalid: OrderedDict[bytes, float] = OrderedDict()
         self._checks: dict[bytes, asyncio.Task[CheckCredentialResponse]] = {}
         self._rates: dict[int, RateLimit] = {}  # keyed by the allowed requests per second
         self._guesses = RateLimit(limits.GUESSES_PER_MINUTE_MAX, 60.0, keys_max=limits.ADDRESSES_MAX)
 
     async def admit(self, credential: Credential, address: Callable[[], str]) -> Key:
         """Return the API key that the credential belongs to, and count this request against the key's rate limit."""
-        shown, now_s = credential.SerializeToString(), self._clock_s()
-        key, check_time_s = self._right.get(shown, (None, 0.0))
+        encoded, now_s = credential.SerializeToString(), self._clock_s()
+        key, check_time_s = self._valid.get(encoded, (None, 0.0))
         if key is None or now_s - check_time_s >= limits.KEY_STALE_S:
             if key is None:
-                self._slow_guessing(shown, address(), now_s)
-            key = _proven(await asyncio.shield(self._shared_check(shown, credential, address))).key
+                self._slow_guessing(encoded, address(), now_s)
+            key = _proven(await asyncio.shield(self._shared_check(encoded, credential, address))).key
             now_s = self._clock_s()
         elif now_s - check_time_s >= limits.KEY_FRESH_S:
-            self._shared_check(shown, credential, address)
+            self._shared_check(encoded, credential, address)
         self._count(key, now_s)
         return key
 
@@ -65,7 +64,7 @@ class Callers:
         await self.admit(credential, address)
         now_s = self._clock_s()
         grant = _proven(await self._ask(credential, issue_token=True))
-        _remember(self._right, Credential(token=grant.token).SerializeToString(), (grant.key, now_s))
+        _remember(self._valid, Credential(token=grant.token).SerializeToString(), (grant.key, now_s))
         return grant
 
     async def close(self) -> None:
@@ -81,39 +80,39 @@ class Callers:
         if not rate.allows(key.key_id, now_s):
             raise rate_limited(f"This key may make {per_s} requests a second.", rate.wait_s(key.key_id, now_s))
 
-    def _slow_guessing(self, shown: bytes, address: str, now_s: float) -> None:
+    def _slow_guessing(self, encoded: bytes, address: str, now_s: float) -> None:
         """Refuse a credential that was just found invalid, or an address that has tried too many.
 
         Repeating the same invalid credential does not count as a guess: it is usually a program with an old secret or
         an expired token.
         """
-        if shown in self._wrong and now_s - self._wrong[shown] < limits.KEY_FRESH_S:
+        if encoded in self._invalid and now_s - self._invalid[encoded] < limits.KEY_FRESH_S:
             raise unauthenticated()
         if wait_s := self._guesses.wait_s(_network_of(address), now_s):
             raise rate_limited("Too many wrong credentials came from this address.", wait_s)
 
     def _shared_check(
-        self, shown: bytes, credential: Credential, address: Callable[[], str]
+        self, encoded: bytes, credential: Credential, address: Callable[[], str]
     ) -> asyncio.Task[CheckCredentialResponse]:
         def finished(task: asyncio.Task[CheckCredentialResponse]) -> None:
-            del self._checks[shown]
+            del self._checks[encoded]
             if not task.cancelled():
                 task.exception()  # a check in the background may fail with nobody waiting for it
 
-        if shown not in self._checks:
-            self._checks[shown] = asyncio.create_task(self._check(shown, credential, address()))
-            self._checks[shown].add_done_callback(finished)
-        return self._checks[shown]
+        if encoded not in self._checks:
+            self._checks[encoded] = asyncio.create_task(self._check(encoded, credential, address()))
+            self._checks[encoded].add_done_callback(finished)
+        return self._checks[encoded]
 
-    async def _check(self, shown: bytes, credential: Credential, address: str) -> CheckCredentialResponse:
+    async def _check(self, encoded: bytes, credential: Credential, address: str) -> CheckCredentialResponse:
         response = await self._ask(credential)
         now_s = self._clock_s()
         if response.HasField("key"):
-            _remember(self._right, shown, (response.key, now_s))
+            _remember(self._valid, encoded, (response.key, now_s))
             return response
-        if self._right.pop(shown, None) is None and shown not in self._wrong:
+        if self._valid.pop(encoded, None) is None and encoded not in self._invalid:
             self._guesses.charge(_network_of(address), now_s)
-        _remember(self._wrong, shown, now_s)
+        _remember(self._invalid, encoded, now_s)
         return response
 
     async def _ask(self, credential: Credential, *, issue_token: bool = False) -> CheckCredentialResponse:
@@ -129,9 +128,9 @@ def _proven(response: CheckCredentialResponse) -> CheckCredentialResponse:
     return response
 
 
-def _remember(cache: OrderedDict[bytes, Value], shown: bytes, value: Value) -> None:
-    cache[shown] = value
-    cache.move_to_end(shown)
+def _remember(cache: OrderedDict[bytes, Value], encoded: bytes, value: Value) -> None:
+    cache[encoded] = value
+    cache.move_to_end(encoded)
     if len(cache) > limits.CREDENTIALS_MAX:
         cache.popitem(last=False)
 
@@ -161,10 +160,10 @@ def standard_credential(request: Headers) -> Credential | None:
     authorization = request.header("authorization")
     if not authorization:
         return secret_credential(request.header("x-api-key"))
-    return _of_authorization(authorization) if len(authorization) <= CREDENTIAL_CHARACTERS_MAX else None
+    return _of_authorization(authorization) if len(authorization) <= limits.CREDENTIAL_CHARACTERS_MAX else None
 
 
-@lru_cache(AUTHORIZATIONS_REMEMBERED_MAX)
+@lru_cache(limits.AUTHORIZATIONS_REMEMBERED_MAX)
 def _of_authorization(authorization: str) -> Credential | None:
     """Parse an Authorization header.
 
@@ -178,7 +177,7 @@ def _of_authorization(authorization: str) -> Credential | None:
 
 
 def secret_credential(secret: str, key_id: str = "") -> Credential | None:
-    is_possible = secret and len(secret) + len(key_id) <= CREDENTIAL_CHARACTERS_MAX
+    is_possible = secret and len(secret) + len(key_id) <= limits.CREDENTIAL_CHARACTERS_MAX
     return Credential(key_id=key_id, secret=secret) if is_possible else None
 
 

@@ -36,7 +36,7 @@ ReadValidation = Callable[[bytes], callbacks_pb2.Verdict | None]
 """Parses the response to a validation request. None means that it is unreadable, and the registered default applies."""
 
 JSON = "application/json"
-_encode = msgspec.json.Encoder(decimal_format="number").encode
+json_bytes = msgspec.json.Encoder(decimal_format="number").encode  # writes a Decimal with exactly its digits
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -46,13 +46,13 @@ class Response(msgspec.Struct, frozen=True):
     content_type: str = JSON
 
 
-def json_bytes(value: object) -> bytes:
-    """Encode a value as JSON. A Decimal is written as a number with exactly its digits."""
-    return _encode(value)
-
-
 def json_response(status: int, value: object, headers: Mapping[str, str] | None = None) -> Response:
-    return Response(status, _encode(value), headers)
+    return Response(status, json_bytes(value), headers)
+
+
+def non_empty(**members: object) -> dict[str, Any]:
+    """Return the members whose values are not empty. Responses omit such members, and GSMA does not allow null."""
+    return {name: value for name, value in members.items() if value}
 
 
 Handler = Callable[[Request], Awaitable[Response]]

@@ -12,9 +12,11 @@ import re
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, NoReturn
 
 from api_edge.amounts import amount_minor
+from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.limits import JSON_DEPTH_MAX, JSON_VALUES_MAX, LIST_ITEMS_MAX, TEXT_CHARACTERS_MAX
 from api_edge.refusals import RefusedError, invalid, missing
 from kibubu_client.currencies import CURRENCIES
@@ -23,7 +25,10 @@ from kibubu_client.phones import MsisdnError, read_phone
 
 _INTEGER = re.compile(r"-?[0-9]{1,19}")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_SECONDS_REMEMBERED_MAX = 512  # a callback usually follows its request within minutes
 _YEARS = range(1970, 2262)  # the range of a 64-bit count of nanoseconds
+
+_TOO_DEEP = f"must be nested at most {JSON_DEPTH_MAX} deep"
 
 
 class Fields:
@@ -43,9 +48,6 @@ class Fields:
 
     def __contains__(self, name: str) -> bool:
         return self.values.get(name) not in (None, "")
-
-    def path(self, name: str) -> str:
-        return self._prefix + name
 
     def invalid(self, name: str, rule: str) -> RefusedError:
         return invalid(self._prefix + name, rule)
@@ -73,6 +75,9 @@ class Fields:
         if len(value) > length_max:
             raise self.invalid(name, f"must have at most {length_max} characters")
         return value
+
+    def url(self, name: str, default: str | None = None) -> str:
+        return self.text(name, default, length_max=URL_CHARACTERS_MAX)
 
     def choice(self, name: str, choices: Collection[str], default: str | None = None) -> str:
         value = self.text(name, default, or_number=True)
@@ -127,8 +132,8 @@ class Fields:
             raise self.invalid(name, f"must be in the years {_YEARS[0]} to {_YEARS[-1]}")
         return (moment.replace(tzinfo=moment.tzinfo or UTC) - _EPOCH) // timedelta(microseconds=1) * 1_000
 
-    def object(self, name: str, *, is_optional: bool = False) -> Fields:
-        return Fields(self.value(name, {} if is_optional else None), self._prefix + name)
+    def object(self, name: str) -> Fields:
+        return Fields(self.value(name), self._prefix + name)
 
 
 def objects_in(value: Any, path: str = "body", count_max: int = LIST_ITEMS_MAX) -> list[Fields]:
@@ -140,11 +145,13 @@ def objects_in(value: Any, path: str = "body", count_max: int = LIST_ITEMS_MAX) 
 
 def time_text(time_ns: int) -> str:
     """Format a time as ISO 8601 in UTC, to the millisecond."""
-    moment = _EPOCH + timedelta(microseconds=time_ns // 1_000)
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    second, millisecond = divmod(time_ns // 1_000_000, 1_000)
+    return f"{_second_text(second)}.{millisecond:03}Z"
 
 
-_TOO_DEEP = f"must be nested at most {JSON_DEPTH_MAX} deep"
+@lru_cache(_SECONDS_REMEMBERED_MAX)
+def _second_text(second: int) -> str:
+    return (_EPOCH + timedelta(seconds=second)).isoformat().removesuffix("+00:00")
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import time
 import traceback
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import falcon
@@ -19,18 +19,9 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Refusal
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from api_edge import limits
+from api_edge import limits, refusals
 from api_edge.dialect_interface import Dialect, Response, Route
-from api_edge.refusals import (
-    RefusedError,
-    invalid,
-    not_found,
-    reason_name,
-    refused,
-    unauthenticated,
-    unavailable,
-    unknown_outcome,
-)
+from api_edge.refusals import RefusedError, invalid, reason_name, refused
 from api_edge.request import Edge, Request
 from kibubu_client.errors import InvalidRequestError, NotAppliedError, OlderReleaseError, UnknownOutcomeError
 
@@ -38,7 +29,17 @@ _SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
 _IN_ALERTS = ("unavailable", "unknown_outcome", "fault", "unauthenticated")
 
 
-class EdgeMetrics:
+APPLIED_HEADER = "Kibubu-Applied"  # set on refusals: "no" (nothing changed) or "unknown"
+NO_OPERATION = "none"
+_INVALID_ARGUMENT = "invalid_argument: "
+_log = logging.getLogger("kibubu.api")
+
+_RESPONDERS = [f"on_{method.lower()}" for method in falcon.COMBINED_METHODS]
+
+
+class RequestPipeline:
+    edge: Edge  # set once the event loop is running
+
     def __init__(self, registry: CollectorRegistry) -> None:
         self._requests = Counter(
             "kibubu_api_requests", "API requests, by outcome: ok or the reason for the refusal",
@@ -49,8 +50,9 @@ class EdgeMetrics:
             registry=registry,
         )  # fmt: skip
         self._series: dict[tuple[str, str, str], tuple[Counter, Histogram]] = {}  # `labels()` costs more than counting
+        self._in_flight = 0
 
-    def count(self, dialect: str, operation: str, outcome: str, seconds: float) -> None:
+    def _count(self, dialect: str, operation: str, outcome: str, seconds: float) -> None:
         labels = (dialect, operation, outcome)
         series = self._series.get(labels)
         if series is None:
@@ -60,26 +62,12 @@ class EdgeMetrics:
         series[0].inc()
         series[1].observe(seconds)
 
-
-APPLIED_HEADER = "Kibubu-Applied"  # set on refusals: "no" (nothing changed) or "unknown"
-NO_OPERATION = "none"
-_INVALID_ARGUMENT = "invalid_argument: "
-_log = logging.getLogger("kibubu.api")
-
-
-class RequestPipeline:
-    edge: Edge  # set once the event loop is running
-
-    def __init__(self, metrics: EdgeMetrics) -> None:
-        self._metrics = metrics
-        self._under_way = 0
-
     async def answer(
         self, http: falcon.asgi.Request, dialect: Dialect, route: Route, params: Mapping[str, str]
     ) -> Response:
         started_s = time.perf_counter()
         request = Request(http, self.edge, dialect.name, params)
-        self._under_way += 1
+        self._in_flight += 1
         try:
             await self._admit(http, request, dialect, route)
             response = await route.handler(request)
@@ -88,17 +76,17 @@ class RequestPipeline:
             refusal, outcome = _refusal_for(error, request, route)
             response = _refuse(dialect, refusal, request, {})
         finally:
-            self._under_way -= 1
-        self._metrics.count(dialect.name, route.operation, outcome, time.perf_counter() - started_s)
+            self._in_flight -= 1
+        self._count(dialect.name, route.operation, outcome, time.perf_counter() - started_s)
         return response
 
     def without_route(self, http: falcon.asgi.Request, dialect: Dialect, methods: Sequence[str] = ()) -> Response:
         """Return the error response for an unknown path or, if the path supports `methods`, for a wrong method."""
-        refusal, headers = not_found("path", "there is no such operation; see /docs").refusal, {}
+        refusal, headers = refusals.not_found("path", "there is no such operation; see /docs").refusal, {}
         if methods:
             refusal = refused(common.REASON_METHOD_NOT_ALLOWED, "method", f"must be {' or '.join(methods)}").refusal
             headers["Allow"] = ", ".join(methods)
-        self._metrics.count(dialect.name, NO_OPERATION, reason_name(refusal), 0.0)
+        self._count(dialect.name, NO_OPERATION, reason_name(refusal), 0.0)
         return _refuse(dialect, refusal, Request(http, self.edge, dialect.name, {}), headers)
 
     async def _admit(self, http: falcon.asgi.Request, request: Request, dialect: Dialect, route: Route) -> None:
@@ -108,20 +96,20 @@ class RequestPipeline:
         """
         if len(http.path) + len(http.query_string) > limits.TARGET_CHARACTERS_MAX:
             raise invalid("path", f"must have at most {limits.TARGET_CHARACTERS_MAX} characters with its query")
-        if self._under_way > limits.REQUESTS_AT_ONCE_MAX:
-            raise RefusedError(unavailable("This server is overloaded."))
+        if self._in_flight > limits.REQUESTS_AT_ONCE_MAX:
+            raise RefusedError(refusals.unavailable("This server is overloaded."))
         if not route.is_public:
             credential = dialect.credential(request)
             if credential is None:
-                raise unauthenticated("must be a Bearer token, or Basic with the key's ID and secret")
+                raise refusals.unauthenticated("must be a Bearer token, or Basic with the key's ID and secret")
             request.credential, request.key = credential, await self.edge.callers.admit(credential, request.address)
         if route.method == "GET":
             return
-        self._under_way -= 1  # a slow upload must not use up the capacity for requests to the nodes
+        self._in_flight -= 1  # a slow upload must not use up the capacity for requests to the nodes
         try:
             request.body, request.json_values_max = await _body(http, route.body_bytes_max), route.json_values_max
         finally:
-            self._under_way += 1
+            self._in_flight += 1
 
 
 async def _body(http: falcon.asgi.Request, bytes_max: int) -> bytes:
@@ -152,7 +140,7 @@ def _refusal_for(error: Exception, request: Request, route: Route) -> tuple[Refu
         _log.error("%s %s failed: %s\n%s", request.dialect, route.operation, type(error).__name__, where)
         why, outcome = "This server had an internal error.", "fault"
     did_nothing = route.method == "GET" or isinstance(error, NotAppliedError | InvalidRequestError)
-    refusal = unavailable(why) if did_nothing and not request.has_submitted else unknown_outcome(why)
+    refusal = refusals.unavailable(why) if did_nothing and not request.has_submitted else refusals.unknown_outcome(why)
     return refusal, outcome or reason_name(refusal)
 
 
@@ -167,9 +155,6 @@ def _refuse(dialect: Dialect, refusal: Refusal, request: Request, headers: dict[
     if response.status == 401:
         headers["WWW-Authenticate"] = 'Bearer realm="kibubu"'
     return Response(response.status, response.body, {**headers, **(response.headers or {})}, response.content_type)
-
-
-_RESPONDERS = [f"on_{method.lower()}" for method in falcon.COMBINED_METHODS]
 
 
 def prefixes_of(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> list[str]:
@@ -214,7 +199,9 @@ def add_routes(
     paths: dict[str, _Path] = {}
     owners: dict[str, Dialect] = {}  # keyed by path prefix
     for dialect in dialects:
-        for prefix, route in _mounted(dialect, configured):
+        prefixes = prefixes_of(dialect, configured)
+        mounted = [(prefix, one) for one in dialect.routes for prefix in ([""] if one.is_at_root else prefixes)]
+        for prefix, route in mounted:
             template, names = _by_place(prefix + route.path)
             path = paths.setdefault(template, _Path(pipeline, dialect))
             if path.dialect is not dialect or route.method in path.routes:
@@ -229,12 +216,6 @@ def add_routes(
         write_response(pipeline.without_route(req, owners.get(beginning, dialects[0])), resp)
 
     app.add_sink(without_route)
-
-
-def _mounted(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> Iterator[tuple[str, Route]]:
-    for route in dialect.routes:
-        for prefix in [""] if route.is_at_root else prefixes_of(dialect, configured):
-            yield prefix, route
 
 
 def _by_place(path: str) -> tuple[str, dict[str, str]]:

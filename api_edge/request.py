@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qsl
 
 import falcon.asgi
-from kibubu.business.v1.common_pb2 import Credential
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.accounts_pb2 import Account, GetAccountRequest
+from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND, Credential, Party
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key, Right
-from kibubu.business.v1.operations_pb2 import Answer, BatchSlice, Lookup, Operation, Order, PersonalContext, Submission
+from kibubu.business.v1.operations_pb2 import Answer, Operation, Order, PersonalContext, Submission
 
 from api_edge.callback_addresses import URL_CHARACTERS_MAX, AddressRules
 from api_edge.callers import Callers, standard_credential
@@ -30,6 +32,13 @@ ORDER_BYTES_MAX = 1_024 * 1_024  # a batch travels to the nodes in one message
 _STEP_ROWS, _OVERLAP_ROWS = 200, 100  # 300 of the largest rows fit, each with six of the longest names
 _NAME_BYTES_MAX = 160  # the nodes keep no more
 
+PUSH_EXPIRE_S_DEFAULT = 60
+KEY_HEADER = "Idempotency-Key"
+_Reply = TypeVar("_Reply", bound=Any)
+
+_NO_CREDENTIAL, _NO_KEY = Credential(), Key()
+_url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always use the same URL
+
 
 def take_slices(whole: Submission) -> list[Submission]:
     """Move the names of a large batch into the submissions that must precede it, and return those."""
@@ -42,7 +51,7 @@ def take_slices(whole: Submission) -> list[Submission]:
         slices.append(Submission(
             credential=whole.credential, dialect=whole.dialect, idempotency_key=whole.idempotency_key,
             content=whole.content, is_content_whole=True,
-            batch_slice=BatchSlice(rows=rows[first:end], first_row=first, is_last=end >= len(rows)),
+            batch_slice=pb.BatchSlice(rows=rows[first:end], first_row=first, is_last=end >= len(rows)),
         ))  # fmt: skip
     for one in named:
         name = "".join(filter(str.isprintable, " ".join(one.name.split())))
@@ -54,9 +63,6 @@ def take_slices(whole: Submission) -> list[Submission]:
     return [one for one in slices if one.ByteSize() <= ORDER_BYTES_MAX]  # A larger one has a row that is refused.
 
 
-PUSH_EXPIRE_S_DEFAULT = 60
-
-
 @dataclass(frozen=True, slots=True)
 class EdgeSettings:
     callbacks: AddressRules = field(default_factory=AddressRules)
@@ -65,10 +71,6 @@ class EdgeSettings:
     trusted_proxies: tuple[Network, ...] = ()
     prefixes: Mapping[str, Sequence[str]] = field(default_factory=dict)  # additional path prefixes, by dialect
     push_expire_s: int = PUSH_EXPIRE_S_DEFAULT
-
-
-_NO_CREDENTIAL, _NO_KEY = Credential(), Key()
-_url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always use the same URL
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,10 +113,6 @@ class Request:
         return self.edge.settings.sandbox
 
     @property
-    def method(self) -> str:
-        return self._http.method
-
-    @property
     def path(self) -> str:
         """Return the request's path, including the dialect's prefix."""
         return self._http.path
@@ -125,6 +123,9 @@ class Request:
     def header(self, name: str) -> str:
         """Return a header's value, or "" if the header is absent."""
         return self._http.get_header(name) or ""
+
+    def idempotency_key(self, default: str | None = None) -> str:
+        return Fields({KEY_HEADER: self.header(KEY_HEADER)}).text(KEY_HEADER, default)
 
     def query(self) -> Fields:
         """Return the query parameters. A repeated parameter becomes a list, which the typed readers refuse."""
@@ -197,12 +198,31 @@ class Request:
     ) -> Operation:
         """Fetch an operation by its ID, its idempotency key or its receipt. Pass exactly one of them."""
         by: dict[str, Any] = {"operation_id": operation_id, "idempotency_key": idempotency_key, "receipt": receipt}
-        answer = await self.edge.client.get_operation(Lookup(credential=self.credential, dialect=self.dialect, **by))
-        raise_refusal(answer)
-        return answer.operation
+        answer = await self.client.get_operation(pb.Lookup(credential=self.credential, dialect=self.dialect, **by))
+        return raise_refusal(answer).operation
+
+    async def find_operation(self, absent: Collection[int] = (REASON_NOT_FOUND,), **by: Any) -> Operation | None:
+        """Fetch an operation like `operation`, but return None if the reason for a refusal is in `absent`."""
+        try:
+            return await self.operation(**by)
+        except RefusedError as error:
+            if error.refusal.reason in absent:
+                return None
+            raise
+
+    async def decide(self, operation_id: bytes, decision: pb.Decision.ValueType) -> Operation:
+        order = pb.DecideOperationRequest(credential=self.credential, operation_id=operation_id, decision=decision)
+        return raise_refusal(await self.client.decide_operation(order)).operation
+
+    async def account(self, party: Party, currency: str = "", *, needs_balance: bool = False) -> Account:
+        query = GetAccountRequest(
+            credential=self.credential, account=party, currency=currency, needs_balance=needs_balance
+        )
+        return raise_refusal(await self.client.business_account(query)).account
 
 
-def raise_refusal(response: Any) -> None:
-    """Raise RefusedError if the `refusal` field of a node's response is set."""
+def raise_refusal(response: _Reply) -> _Reply:
+    """Raise RefusedError if the `refusal` field of a node's response is set. Otherwise return the response."""
     if response.HasField("refusal"):
         raise RefusedError(response.refusal)
+    return response

@@ -16,8 +16,7 @@ import secrets
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Literal
 
-from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, Party
 from kibubu.business.v1.keys_pb2 import Key, PutKeyRequest
 from kibubu.business.v1.operations_pb2 import Answer, Submission
 from kibubu.consents.v1 import consents_pb2
@@ -38,16 +37,20 @@ CONSENTS_KEPT_MAX = 40  # below an account's limit; the phone cancels older cons
 _CODE_OPERATOR = 1_001  # the transfer code that `kibubu transfer` uses
 _log = logging.getLogger("kibubu.api")
 
+BUSINESS = "sandbox"  # only this business's keys may be copied
+SIMULATIONS_AT_ONCE_MAX = 100
+EXAMPLE_PHONE = "44012345678"  # GSMA's examples use it; it is not a valid mobile number, so no account can have it
+
 
 class Phone:
     def __init__(self, client: Client, msisdn: str, currency: str, pin: str, behaviour: Behaviour) -> None:
         self.msisdn, self.currency, self.behaviour = msisdn, currency, behaviour
         self._client, self._pin = client, pin
-        self._rings, self._is_idle, self._turn = asyncio.Event(), asyncio.Event(), asyncio.Lock()
+        self._woken, self._is_idle, self._turn = asyncio.Event(), asyncio.Event(), asyncio.Lock()
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         self._is_idle.clear()
-        self._rings.set()
+        self._woken.set()
 
     @contextlib.asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
@@ -58,20 +61,20 @@ class Phone:
         async with self._turn:
             await self._is_idle.wait()
             yield
-            self.ring()
+            self.wake()
 
     async def run(self) -> None:
         while True:
-            self._rings.clear()
+            self._woken.clear()
             try:
                 await self._answer_all()
             except KibubuError as error:
                 _log.info("a sandbox phone could not answer its requests and will try again later: %s", error)
-            if not self._rings.is_set():
+            if not self._woken.is_set():
                 self._is_idle.set()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(POLL_S):
-                    await self._rings.wait()
+                    await self._woken.wait()
 
     async def pay(self, payment: Payment) -> payments_pb2.Outcome:
         payment.payment_id, payment.payer_msisdn, payment.currency = id_bytes(new_id()), self.msisdn, self.currency
@@ -143,11 +146,6 @@ class Phone:
             await self._client.transfer(transfer)
 
 
-BUSINESS = "sandbox"  # only this business's keys may be copied
-SIMULATIONS_AT_ONCE_MAX = 100
-EXAMPLE_PHONE = "44012345678"  # GSMA's examples use it; it is not a valid mobile number, so no account can have it
-
-
 class Sandbox:
     def __init__(self, make_client: Callable[[], Client], pin: str, behaviours: Mapping[str, Behaviour]) -> None:
         self._make_client, self._pin, self._behaviours = make_client, pin, behaviours
@@ -178,7 +176,7 @@ class Sandbox:
             answer = await client.submit_operation(submission)
         if not (number or answer.operation.ended_at_once):
             for phone in self._phones.values():
-                phone.ring()
+                phone.wake()
         return answer
 
     async def simulate(self, payment: Payment, phone_field: str) -> None:
@@ -212,13 +210,9 @@ class Sandbox:
         before = await self._client.get_key(key_id)
         holder = f"copy of {original.key_id}"
         if original.business != BUSINESS or (before.version and before.holder != holder):
-            raise refused(
-                common.REASON_FORBIDDEN, field, "only the sandbox's keys can be copied, and only to an unused ID"
-            )
+            raise refused(REASON_FORBIDDEN, field, "only the sandbox's keys can be copied, and only to an unused ID")
         request = PutKeyRequest(key=original, secret=secrets.token_hex(16))
         request.key.key_id, request.key.holder, request.key.version = key_id, holder, before.version
         if (await self._client.put_key(request)).proposal_id:
-            raise refused(
-                common.REASON_FORBIDDEN, field, "in this cluster a new key needs a second operator's approval"
-            )
+            raise refused(REASON_FORBIDDEN, field, "in this cluster a new key needs a second operator's approval")
         return request.secret

@@ -23,6 +23,7 @@ from api_edge.refusals import RefusedError
 from api_edge.request import Edge
 from kibubu_client.callbacks import CallbackCalls
 from kibubu_client.errors import KibubuError
+from kibubu_shared.process.tasks import cancel_all
 
 _log = logging.getLogger("kibubu.api")
 IN_FLIGHT_MAX = 4_096  # slow receivers are served only while half of this capacity is free
@@ -30,6 +31,11 @@ REPORT_BYTES_MAX = 512 * 1_024
 GATHER_S = 0.02  # reports within this time share one call and one log entry
 PAUSE_S = 1.0  # the delay after the nodes could not be reached
 STOP_GRACE_S = 1.0
+
+BODY_REPORTED_BYTES_MAX = 16_384
+_SUCCESS = range(200, 300)
+_OUTCOMES = ("delivered", "refused", "no_answer", "not_rendered")
+_UNKNOWN = "unknown"
 
 
 class Courier:
@@ -95,15 +101,7 @@ class Courier:
         end_s = loop.time() + STOP_GRACE_S
         while self._tasks and loop.time() < end_s:
             await asyncio.wait(self._tasks, timeout=end_s - loop.time())
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-
-
-BODY_REPORTED_BYTES_MAX = 16_384
-_SUCCESS = range(200, 300)
-_OUTCOMES = ("delivered", "refused", "no_answer", "not_rendered")
-_UNKNOWN = "unknown"
+        await cancel_all(self._tasks)
 
 
 class Attempts:
@@ -119,8 +117,7 @@ class Attempts:
 
     async def run(self, edge: Edge) -> None:
         """Claim and send callbacks until the task is cancelled."""
-        sender = Sender(edge.settings.callbacks)
-        async with aclosing(sender):
+        async with aclosing(Sender(edge.settings.callbacks)) as sender:
             await Courier(edge.client, lambda parcel: self.make(sender, parcel)).run()
 
     async def make(self, sender: Sender, parcel: Parcel) -> Report:
@@ -185,7 +182,7 @@ def _masked(code: bytes, body: bytes) -> bytes:
 def signed_headers(keys: Iterable[bytes], event_id: str, time_s: int, body: bytes) -> dict[str, str]:
     """Return the signature headers of the Standard Webhooks convention.
 
-    Return the webhook headers with one signature for each key. A receiver needs to verify only one of them.
+    There is one signature for each key. A receiver needs to verify only one of them.
     """
     content = f"{event_id}.{time_s}.".encode() + body
     signatures = " ".join("v1," + b64encode(hmac.digest(key, content, "sha256")).decode() for key in keys)

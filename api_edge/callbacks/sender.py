@@ -4,6 +4,8 @@ A connection carries one request at a time, and llhttp parses the answers.
 
 The IP address is checked where the socket is made, so a name that resolves to a private address later gains nothing.
 The sender follows no redirect, uses no proxy, keeps no cookie and decompresses nothing.
+
+It does not use aiohttp's client, which takes several times as much CPU time for each callback.
 """
 
 from __future__ import annotations
@@ -15,26 +17,31 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
-from ipaddress import ip_address
 from typing import Any, NamedTuple, cast
 from urllib.parse import quote, urlsplit
 
 import aiohappyeyeballs
 import httptools
 
-from api_edge.callback_addresses import NOT_PUBLIC, AddressRules
+from api_edge.callback_addresses import NOT_PUBLIC, AddressRules, ip_literal
+from api_edge.limits import URLS_REMEMBERED_MAX
 from kibubu_client.operator import current_operator
-
-# An HTTP/1.1 connection to a callback receiver. It carries one request at a time, and llhttp parses the answers.
-#
-# The receiver is not trusted: its answer is limited in size and time, and a connection is reused only after exactly one
-# complete answer.
 
 ANSWER_BYTES_MAX = 4_096  # how much of the response body is kept
 RECEIVED_BYTES_MAX = 64 * 1_024  # for one response, including its headers and any interim responses
 TIMED_OUT, BROKEN = "no answer in time", "the connection broke, or the answer was not HTTP"
+_TLS_FAILED = "TLS failed: the certificate must be valid for the host, and issued by a trusted certificate authority"
 _FRAMING = (b"content-length", b"transfer-encoding")
 _FINAL_STATUS_MIN = 200
+
+LOOKUPS_AT_ONCE_MAX = 128
+LOOKUP_REMEMBERED_S = 10.0
+IDLE_CONNECTION_S = 4.0  # many servers close idle connections after five seconds
+NEXT_ADDRESS_S = 0.25  # the delay before a host's next IP address is tried as well (RFC 8305)
+_PORTS = {"http": 80, "https": 443}
+_HEADERS = "Accept: */*\r\nAccept-Encoding: identity\r\n"
+
+Lookup = Callable[[str], list[str]]
 
 
 class Answer(NamedTuple):
@@ -44,6 +51,12 @@ class Answer(NamedTuple):
 
 
 class Connection(asyncio.Protocol):
+    """An HTTP/1.1 connection to a callback receiver.
+
+    The receiver is not trusted: its answer is limited in size and time, and a connection is reused only after exactly
+    one complete answer.
+    """
+
     def __init__(self) -> None:
         self.received_bytes = 0  # counted since the last request
         self._parser = httptools.HttpResponseParser(self)
@@ -126,17 +139,6 @@ class Connection(asyncio.Protocol):
             self._finish("")
         else:
             self.close("")
-
-
-LOOKUPS_AT_ONCE_MAX = 128
-LOOKUP_REMEMBERED_S = 10.0
-URLS_REMEMBERED_MAX = 4_096
-IDLE_CONNECTION_S = 4.0  # many servers close idle connections after five seconds
-NEXT_ADDRESS_S = 0.25  # the delay before a host's next IP address is tried as well (RFC 8305)
-_PORTS = {"http": 80, "https": 443}
-_HEADERS = "Accept: */*\r\nAccept-Encoding: identity\r\n"
-
-Lookup = Callable[[str], list[str]]
 
 
 class _Origin(NamedTuple):
@@ -287,10 +289,7 @@ class Sender:
         except TimeoutError:
             raise _NotSentError(TIMED_OUT) from None
         except ssl.SSLError:
-            sentence = (
-                "TLS failed: the certificate must be valid for the host, and issued by a trusted certificate authority"
-            )
-            raise _NotSentError(sentence) from None
+            raise _NotSentError(_TLS_FAILED) from None
         except OSError:
             raise _NotSentError("no connection could be made") from None
         return connection
@@ -300,7 +299,7 @@ class Sender:
 
         They are numeric, so the name is not resolved again between the check and the connection.
         """
-        ips = [origin.host] if _is_ip(origin.host) else await self._resolver.resolve(origin.host)
+        ips = [origin.host] if ip_literal(origin.host) else await self._resolver.resolve(origin.host)
         if not ips:
             raise _NotSentError("the host's name was not found")
         if not (allowed := [ip for ip in ips if self._rules.may_connect(ip)]):
@@ -312,14 +311,6 @@ class Sender:
 @lru_cache(1)
 def _system_trust() -> ssl.SSLContext:
     return ssl.create_default_context()
-
-
-def _is_ip(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _request(method: str, target: str, headers: Mapping[str, str], body: bytes) -> bytes:

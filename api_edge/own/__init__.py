@@ -1,6 +1,6 @@
 """Serves Kibubu's own routes under /kibubu/v1, for features that the providers' APIs lack.
 
-Each module with routes exports them as ENDPOINTS (api_edge/own/openapi.py).
+Each module with routes declares them in one or more Sections (api_edge/own/openapi.py).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from functools import partial
 from kibubu.business.v1.common_pb2 import Refusal
 
 from api_edge.dialect_interface import Dialect, Response, json_response
-from api_edge.own.openapi import PREFIX, openapi_document
+from api_edge.own.openapi import PREFIX, Section, openapi_document
 from api_edge.refusals import reason_name, status_of
 from api_edge.request import Request
 from kibubu_client.operator import current_operator
@@ -20,7 +20,8 @@ from kibubu_client.operator import current_operator
 
 def own_dialect() -> Dialect:
     modules = (importlib.import_module(f"{__name__}.{module.name}") for module in pkgutil.iter_modules(__path__))
-    endpoints = [endpoint for module in modules for endpoint in getattr(module, "ENDPOINTS", ())]
+    sections = [one for module in modules for one in vars(module).values() if isinstance(one, Section)]
+    endpoints = [endpoint for section in sections for endpoint in section.endpoints]
     routes = [endpoint.route for endpoint in endpoints]
     title = f"{current_operator().brand}'s own"
     document = partial(openapi_document, endpoints, f"{title} routes")

@@ -6,12 +6,22 @@ from kibubu.business.v1.keys_pb2 import KeyAccount, Repeats, Right
 
 from api_edge.amounts import amount_text
 from api_edge.callers import secret_credential
-from api_edge.dialect_interface import Response, Route, json_response
-from api_edge.own.openapi import Endpoint
+from api_edge.dialect_interface import Response, json_response
+from api_edge.own.openapi import Section
 from api_edge.request import Request
 
+_ACCESS = Section("Access")
 
+
+@_ACCESS.route(
+    "POST /token",
+    answer={"access_token": "...", "token_type": "Bearer", "expires_in": 3600},
+    body={"grant_type": "client_credentials"},
+    body_type="application/x-www-form-urlencoded",
+    is_public=True,
+)
 async def create_token(request: Request) -> Response:
+    """Get an access token that works in every dialect and on every edge"""
     form = request.form()
     form.choice("grant_type", ("client_credentials",))
     grant = await request.token(secret_credential(form.text("client_secret", ""), form.text("client_id", "")))
@@ -19,7 +29,22 @@ async def create_token(request: Request) -> Response:
     return json_response(200, token)
 
 
+@_ACCESS.route(
+    "GET /key",
+    answer={
+        "id": "0b9f6c1e-5a53-4c7e-9d0a-3f1f4b6f8a21",
+        "business": "mama-mboga",
+        "holder": "Amina",
+        "rights": ["collect", "read"],
+        "accounts": [{"kind": "till", "number": "123456", "currency": "KES", "approval_above": "50000.00"}],
+        "daily_max": {"KES": "200000.00"},
+        "requests_per_second_max": 100,
+        "repeats": "refuse",
+        "collects_from_own_accounts": False,
+    },
+)
 async def get_key(request: Request) -> Response:
+    """Get this key's accounts, rights and limits"""
     key = request.key
     described = {
         "id": key.key_id,
@@ -40,31 +65,3 @@ def _account(account: KeyAccount) -> dict[str, str]:
     if account.HasField("approval_above_minor"):
         described["approval_above"] = amount_text(account.approval_above_minor, account.currency)
     return described
-
-
-ENDPOINTS = (
-    Endpoint(
-        Route("POST", "/token", "createToken", create_token, is_public=True),
-        "Access",
-        "Get an access token that works in every dialect and on every edge",
-        answer={"access_token": "...", "token_type": "Bearer", "expires_in": 3600},
-        body={"grant_type": "client_credentials"},
-        body_type="application/x-www-form-urlencoded",
-    ),
-    Endpoint(
-        Route("GET", "/key", "getKey", get_key),
-        "Access",
-        "Get this key's accounts, rights and limits",
-        answer={
-            "id": "0b9f6c1e-5a53-4c7e-9d0a-3f1f4b6f8a21",
-            "business": "mama-mboga",
-            "holder": "Amina",
-            "rights": ["collect", "read"],
-            "accounts": [{"kind": "till", "number": "123456", "currency": "KES", "approval_above": "50000.00"}],
-            "daily_max": {"KES": "200000.00"},
-            "requests_per_second_max": 100,
-            "repeats": "refuse",
-            "collects_from_own_accounts": False,
-        },
-    ),
-)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypedDict, Unpack
 
-from api_edge.dialect_interface import JSON, Route
+from api_edge.dialect_interface import JSON, Handler, Route
 
 PREFIX = "/kibubu/v1"
 _ERROR = {"error": "invalid", "error_description": "limit: must be a whole number from 1 to 100", "field": "limit"}
@@ -36,6 +36,41 @@ class Endpoint:
     status: int = 200
     body_type: str = JSON
     required: Sequence[str] = ()  # the names of the required body members and parameters
+
+
+class _Details(TypedDict, total=False):
+    body: object
+    query: Mapping[str, str]
+    headers: Mapping[str, str]
+    status: int
+    body_type: str
+    required: Sequence[str]
+
+
+class Section:
+    """The endpoints of Kibubu's own API that share a tag, in the order of their handlers."""
+
+    def __init__(self, tag: str) -> None:
+        self.tag = tag
+        self.endpoints: list[Endpoint] = []
+
+    def route(
+        self, target: str, answer: object, *, is_public: bool = False, **details: Unpack[_Details]
+    ) -> Callable[[Handler], Handler]:
+        """Return a decorator that serves `target`, such as "GET /key". The other arguments are those of Endpoint.
+
+        The handler's docstring becomes the summary. Its name in camel case becomes the operation's ID, which clients
+        and metrics use, so a handler must not be renamed.
+        """
+
+        def add(handler: Handler) -> Handler:
+            method, path = target.split()
+            operation = re.sub("_(.)", lambda found: found[1].upper(), handler.__name__)
+            route = Route(method, path, operation, handler, is_public)
+            self.endpoints.append(Endpoint(route, self.tag, handler.__doc__ or "", answer, **details))
+            return handler
+
+        return add
 
 
 def openapi_document(

@@ -5,7 +5,7 @@ docs/integrate/daraja.md lists the differences from the original.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
 from kibubu.business.v1.callbacks_pb2 import Event
@@ -47,11 +47,12 @@ async def _token(request: Request) -> Response:
 
 def _post(
     path: str, handler: Handler, tag: str, summary: str, *, needs: _Members, takes: _Members,
-    answer: _Members = _CONVERSATION, is_keyed: bool = False,
-) -> Endpoint:  # fmt: skip
-    route = Route("POST", f"/mpesa/{path}", path.replace("/", "_"), handler)
+    answer: _Members = _CONVERSATION, is_keyed: bool = False, versions: Sequence[str] = ("v1",),
+) -> Iterator[Endpoint]:  # fmt: skip
     headers = _KEY_HEADER if is_keyed else {}
-    return Endpoint(route, tag, summary, answer, {**needs, **takes}, headers=headers, required=tuple(needs))
+    for name in (path.format(version=version) for version in versions):
+        route = Route("POST", f"/mpesa/{name}", name.replace("/", "_"), handler)
+        yield Endpoint(route, tag, summary, answer, {**needs, **takes}, headers=headers, required=tuple(needs))
 
 
 ENDPOINTS = (
@@ -60,7 +61,7 @@ ENDPOINTS = (
         "Token", "Get an access token by Basic authentication",
         {"access_token": "", "expires_in": "3600"}, query={"grant_type": "client_credentials"}, required=["grant_type"],
     ),
-    _post(
+    *_post(
         "stkpush/v1/processrequest", pushes.push, "STK push", "Ask a customer to pay",
         needs={
             "BusinessShortCode": _SHOP, "Timestamp": "20270131093000", "Amount": "150", "PhoneNumber": _PHONE,
@@ -69,36 +70,28 @@ ENDPOINTS = (
         takes={"TransactionType": "CustomerPayBillOnline", "PartyB": "", "TransactionDesc": "Maize flour"},
         answer=_PUSH_IDS | pushes.PUSH_ACCEPTED, is_keyed=True,
     ),
-    _post(
+    *_post(
         "stkpushquery/v1/query", pushes.query_push, "STK push", "Get a push's result; 4999 means pending",
         needs={"CheckoutRequestID": f"ws_CO_{_ID}"}, takes={},
         answer=pushes.PUSH_FOUND | _PUSH_IDS | {"ResultCode": "1032", "ResultDesc": "request was declined"},
     ),
-    *(
-        _post(
-            f"c2b/{version}/registerurl", c2b.register, "C2B", "Register validation and confirmation URLs",
-            needs={"ShortCode": _SHOP, "ResponseType": "Completed", "ConfirmationURL": f"{_URL}/confirm"},
-            takes={"ValidationURL": f"{_URL}/validate"}, answer=_C2B_ANSWER,
-        )
-        for version in ("v1", "v2")
+    *_post(
+        "c2b/{version}/registerurl", c2b.register, "C2B", "Register validation and confirmation URLs",
+        needs={"ShortCode": _SHOP, "ResponseType": "Completed", "ConfirmationURL": f"{_URL}/confirm"},
+        takes={"ValidationURL": f"{_URL}/validate"}, answer=_C2B_ANSWER, versions=("v1", "v2"),
     ),
-    *(
-        _post(
-            f"c2b/{version}/simulate", c2b.simulate, "C2B", "Simulate a payment from a sandbox phone",
-            needs={"ShortCode": _SHOP, "Amount": "150", "Msisdn": _PHONE},
-            takes={"CommandID": "CustomerPayBillOnline", "BillRefNumber": "meter-7"}, answer=_C2B_ANSWER,
-        )
-        for version in ("v1", "v2")
+    *_post(
+        "c2b/{version}/simulate", c2b.simulate, "C2B", "Simulate a payment from a sandbox phone",
+        needs={"ShortCode": _SHOP, "Amount": "150", "Msisdn": _PHONE},
+        takes={"CommandID": "CustomerPayBillOnline", "BillRefNumber": "meter-7"}, answer=_C2B_ANSWER,
+        versions=("v1", "v2"),
     ),
-    *(
-        _post(
-            f"b2c/{version}/paymentrequest", conversations.b2c, "Payments", "Pay a customer",
-            needs={"CommandID": "SalaryPayment", "Amount": "150", "PartyA": _SHOP, "PartyB": _PHONE, **_RESULT},
-            takes=_KEYED, is_keyed=True,
-        )
-        for version in ("v1", "v3")
+    *_post(
+        "b2c/{version}/paymentrequest", conversations.b2c, "Payments", "Pay a customer",
+        needs={"CommandID": "SalaryPayment", "Amount": "150", "PartyA": _SHOP, "PartyB": _PHONE, **_RESULT},
+        takes=_KEYED, is_keyed=True, versions=("v1", "v3"),
     ),
-    _post(
+    *_post(
         "b2b/v1/paymentrequest", conversations.b2b, "Payments", "Pay a till or a paybill",
         needs={"CommandID": "BusinessBuyGoods", "Amount": "150", "PartyA": _SHOP, "PartyB": "600000", **_RESULT},
         takes={"AccountReference": "invoice-7", **_KEYED}, is_keyed=True,
@@ -108,22 +101,22 @@ ENDPOINTS = (
         "Standing orders", "Ask a customer for a standing order", pushes.standing_order_accepted(_ID), _STANDING_ORDER,
         headers=_KEY_HEADER, required=tuple(_STANDING_ORDER),
     ),
-    _post(
+    *_post(
         "reversal/v1/request", conversations.reversal, "Payments", "Reverse a payment, or a part of it",
         needs={"TransactionID": "UAV0000000", "Amount": "150", "ReceiverParty": _SHOP, **_RESULT},
         takes=_KEYED, is_keyed=True,
     ),
-    _post(
+    *_post(
         "qrcode/v1/generate", c2b.generate_qr_code, "QR codes",
         "Make a QR code for a till (BG), paybill (PB) or agent (WA)",
         needs={"TrxCode": "PB", "CPI": _SHOP}, takes={"Amount": "150", "RefNo": "order-1", "Size": "300"},
         answer=c2b.QR_GENERATED | {"RequestID": _ID, "QRCode": "iVBORw0KGgo..."},
     ),
-    _post(
+    *_post(
         "accountbalance/v1/query", conversations.balance, "Enquiries", "Request the account balance as a callback",
         needs={"PartyA": _SHOP, **_RESULT}, takes=_NOTES,
     ),
-    _post(
+    *_post(
         "transactionstatus/v1/query", conversations.status, "Enquiries", "Request a payment's status",
         needs=_RESULT, takes={"TransactionID": "UAV0000000", "OriginalConversationID": "", **_NOTES},
     ),

@@ -14,21 +14,23 @@ from kibubu.qr.v1.qr_pb2 import GetQrCodeRequest
 
 from api_edge import qr_pictures
 from api_edge.amounts import amount_text
-from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
 from api_edge.dialects.daraja.formats import choice, own_account, party_of, timestamp
 from api_edge.dialects.daraja.pushes import ACCOUNT_KINDS
 from api_edge.fields import Fields, read_json
-from api_edge.limits import JSON_VALUES_MAX
 from api_edge.refusals import RefusedError, refused
 from api_edge.request import Request, raise_refusal
+
+QR_GENERATED = {"ResponseCode": "00", "ResponseDescription": "QR Code Successfully Generated."}
+_QR_KINDS = {"BG": "till", "PB": "paybill", "WA": "agent"}
+_QR_FIELDS = {"reference": "RefNo", "account": "CPI", "currency": "CPI"}
 
 
 async def register(request: Request) -> Response:
     fields = request.fields()
     account = own_account(request, fields, "ShortCode")
-    confirmation_url = fields.text("ConfirmationURL", length_max=URL_CHARACTERS_MAX)
-    validation_url = fields.text("ValidationURL", "", length_max=URL_CHARACTERS_MAX)
+    confirmation_url = fields.url("ConfirmationURL")
+    validation_url = fields.url("ValidationURL", "")
     registration = Registration(
         dialect=request.dialect,
         confirmation_url=request.checked_url(confirmation_url, "ConfirmationURL"),
@@ -89,21 +91,13 @@ def callback(event: Event) -> RenderedCallback:
 
 def read_validation(body: bytes) -> Verdict | None:
     try:
-        fields = Fields(read_json(body, JSON_VALUES_MAX))
+        fields = Fields(read_json(body))
         code = fields.text("ResultCode", or_number=True)
     except RefusedError:
         return None
     reference = fields.value("ThirdPartyTransID", "")
-    return Verdict(
-        accepted=not code.strip("0"),
-        reason=code,
-        payee_reference=str(reference) if type(reference) in (str, int) else "",
-    )
-
-
-QR_GENERATED = {"ResponseCode": "00", "ResponseDescription": "QR Code Successfully Generated."}
-_QR_KINDS = {"BG": "till", "PB": "paybill", "WA": "agent"}
-_QR_FIELDS = {"reference": "RefNo", "account": "CPI", "currency": "CPI"}
+    payee_reference = str(reference) if type(reference) in (str, int) else ""
+    return Verdict(accepted=not code.strip("0"), reason=code, payee_reference=payee_reference)
 
 
 async def generate_qr_code(request: Request) -> Response:
@@ -121,6 +115,5 @@ async def generate_qr_code(request: Request) -> Response:
     if made.refusal.field in _QR_FIELDS:
         reason = REASON_FORBIDDEN if made.refusal.reason == REASON_FORBIDDEN else REASON_INVALID
         raise refused(reason, _QR_FIELDS[made.refusal.field], made.refusal.sentence)
-    raise_refusal(made)
-    picture = await qr_pictures.png_base64(made.code, size_pixels)
+    picture = await qr_pictures.png_base64(raise_refusal(made).code, size_pixels)
     return json_response(200, QR_GENERATED | {"RequestID": uuid.uuid4().hex, "QRCode": picture})

@@ -7,65 +7,57 @@ from __future__ import annotations
 
 import time
 import uuid
-from collections.abc import Awaitable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as operations
-from kibubu.business.v1.accounts_pb2 import Account, GetAccountRequest
-from kibubu.business.v1.common_pb2 import REASON_EXPIRED, Party
+from kibubu.business.v1.accounts_pb2 import Account
+from kibubu.business.v1.common_pb2 import REASON_EXPIRED, REASON_NOT_FOUND, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_READ
-from kibubu.business.v1.operations_pb2 import (
-    STATE_COMPLETED,
-    STATE_FAILED,
-    STATE_PENDING,
-    Answer,
-    Notice,
-    Operation,
-    Order,
-    Pay,
-    Reverse,
-    Transaction,
-)
+from kibubu.business.v1.operations_pb2 import Notice, Operation, Order, Pay, Reverse, Transaction
 
 from api_edge.amounts import amount_number, amount_text
-from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
-from api_edge.dialects.daraja.formats import (
-    DarajaContext,
-    Kind,
-    choice,
-    context_of,
-    conversation_id,
-    operation_id_in,
-    own_account,
-    party_of,
-    public_name,
-    result_of,
-    timestamp,
-)
+from api_edge.dialects.daraja import formats
+from api_edge.dialects.daraja.formats import DarajaContext, Kind
 from api_edge.dialects.daraja.repeats import given_key, is_retry_of_payment, submit_once
 from api_edge.fields import Fields
 from api_edge.refusals import RefusedError
-from api_edge.request import Request, raise_refusal
+from api_edge.request import Request
 from kibubu_client.country_clock import clock_of
 
-_STATUSES = {STATE_PENDING: "Pending", STATE_COMPLETED: "Completed", STATE_FAILED: "Failed"}
+_STATUSES = {
+    operations.STATE_PENDING: "Pending",
+    operations.STATE_COMPLETED: "Completed",
+    operations.STATE_FAILED: "Failed",
+}
+
+ACCEPTED = {"ResponseCode": "0", "ResponseDescription": "Accept the service request successfully."}
+_B2C_COMMANDS = ("BusinessPayment", "SalaryPayment", "PromotionPayment")
+_CONVERSATION_FIELDS = ("OriginalConversationID", "OriginatorConversationID")
+_B2B_PAYEE_KINDS = {
+    "BusinessPayBill": "paybill",
+    "BusinessBuyGoods": "till",
+    "BusinessPayToBulk": "short_code",
+    "BusinessToBusinessTransfer": "short_code",
+    "DisburseFundsToBusiness": "short_code",
+    "MerchantToMerchantTransfer": "short_code",
+}
 
 
 def result_callback(operation: Operation) -> RenderedCallback:
-    context = context_of(operation)
-    code, description = result_of(operation, context.kind)
+    context = formats.context_of(operation)
+    code, description = formats.result_of(operation, context.kind)
     result: dict[str, object] = {
         "ResultType": 0,
         "ResultCode": code,
         "ResultDesc": description,
         "OriginatorConversationID": operation.idempotency_key,
-        "ConversationID": conversation_id(operation),
+        "ConversationID": formats.conversation_id(operation),
         "TransactionID": operation.transaction.receipt,
     }
-    if operation.state == STATE_COMPLETED:
+    if operation.state == operations.STATE_COMPLETED:
         is_enquiry = context.kind == "enquiry"
         parameters = context.parameters if is_enquiry else _PARAMETERS[context.kind](operation.transaction)
         result["ResultParameters"] = {"ResultParameter": _items(parameters)}
@@ -102,7 +94,7 @@ def _of_b2c(paid: Transaction) -> dict[str, object]:
     return {
         "TransactionAmount": amount_number(paid.amount_minor, paid.currency),
         "TransactionReceipt": paid.receipt,
-        "ReceiverPartyPublicName": public_name(paid.payee),
+        "ReceiverPartyPublicName": formats.public_name(paid.payee),
         "TransactionCompletedDateTime": f"{clock_of(paid.currency).local(paid.pay_time_ns):%d.%m.%Y %H:%M:%S}",
         "B2CUtilityAccountAvailableFunds": funds,
         "B2CWorkingAccountAvailableFunds": amount_number(0, paid.currency),
@@ -115,9 +107,9 @@ def _of_b2b(paid: Transaction) -> dict[str, object]:
     return {
         "Amount": amount_text(paid.amount_minor, paid.currency),
         "DebitPartyAffectedAccountBalance": _balance_after(paid),
-        "TransCompletedTime": str(timestamp(paid.pay_time_ns, paid.currency)),
+        "TransCompletedTime": str(formats.timestamp(paid.pay_time_ns, paid.currency)),
         "DebitPartyCharges": amount_text(paid.fee_minor, paid.currency),
-        "ReceiverPartyPublicName": public_name(paid.payee),
+        "ReceiverPartyPublicName": formats.public_name(paid.payee),
         "Currency": paid.currency,
     }
 
@@ -126,11 +118,11 @@ def _of_reversal(paid: Transaction) -> dict[str, object]:
     return {
         "DebitAccountBalance": _balance_after(paid),
         "Amount": amount_number(paid.amount_minor, paid.currency),
-        "TransCompletedTime": timestamp(paid.pay_time_ns, paid.currency),
+        "TransCompletedTime": formats.timestamp(paid.pay_time_ns, paid.currency),
         "OriginalTransactionID": paid.original_receipt,
         "Charge": amount_number(paid.fee_minor, paid.currency),
-        "CreditPartyPublicName": public_name(paid.payee),
-        "DebitPartyPublicName": public_name(paid.payer),
+        "CreditPartyPublicName": formats.public_name(paid.payee),
+        "DebitPartyPublicName": formats.public_name(paid.payer),
     }
 
 
@@ -149,7 +141,7 @@ def balance_result(account: Account, now_ns: int) -> dict[str, str | int]:
         _balance_line("Utility", currency, balance.current_minor, balance.available_minor, balance.reserved_minor),
         *(_balance_line(name, currency, 0, 0) for name in ("Charges Paid", "Organization Settlement")),
     )
-    return {"AccountBalance": "&".join(lines), "BOCompletedTime": timestamp(now_ns, currency)}
+    return {"AccountBalance": "&".join(lines), "BOCompletedTime": formats.timestamp(now_ns, currency)}
 
 
 def status_result(original: Operation) -> dict[str, str | int]:
@@ -160,36 +152,23 @@ def status_result(original: Operation) -> dict[str, str | int]:
         "TransactionStatus": "Reversed" if is_reversed else _STATUSES[original.state],
         "TransactionReason": original.refusal.sentence,
         "OriginatorConversationID": original.idempotency_key,
-        "ConversationID": conversation_id(original) if original.operation_id else "",
+        "ConversationID": formats.conversation_id(original) if original.operation_id else "",
     }
     if paid.receipt:
         parameters |= {
             "Amount": amount_text(paid.amount_minor, paid.currency),
-            "DebitPartyName": public_name(paid.payer),
-            "CreditPartyName": public_name(paid.payee),
+            "DebitPartyName": formats.public_name(paid.payer),
+            "CreditPartyName": formats.public_name(paid.payee),
             "DebitPartyCharges": amount_text(paid.fee_minor, paid.currency),
-            "InitiatedTime": timestamp(original.create_time_ns or paid.pay_time_ns, paid.currency),
-            "FinalisedTime": timestamp(original.end_time_ns or paid.pay_time_ns, paid.currency),
+            "InitiatedTime": formats.timestamp(original.create_time_ns or paid.pay_time_ns, paid.currency),
+            "FinalisedTime": formats.timestamp(original.end_time_ns or paid.pay_time_ns, paid.currency),
         }
     return parameters
 
 
-ACCEPTED = {"ResponseCode": "0", "ResponseDescription": "Accept the service request successfully."}
-_B2C_COMMANDS = ("BusinessPayment", "SalaryPayment", "PromotionPayment")
-_CONVERSATION_FIELDS = ("OriginalConversationID", "OriginatorConversationID")
-_B2B_PAYEE_KINDS = {
-    "BusinessPayBill": "paybill",
-    "BusinessBuyGoods": "till",
-    "BusinessPayToBulk": "short_code",
-    "BusinessToBusinessTransfer": "short_code",
-    "DisburseFundsToBusiness": "short_code",
-    "MerchantToMerchantTransfer": "short_code",
-}
-
-
 async def b2c(request: Request) -> Response:
     fields = request.fields()
-    choice(fields, "CommandID", _B2C_COMMANDS)
+    formats.choice(fields, "CommandID", _B2C_COMMANDS)
     pay = _pay(request, fields, operations.PURPOSE_PAY_OUT, _remarks(fields))
     pay.payee.CopyFrom(Party(kind="msisdn", number=fields.phone("PartyB", pay.currency)))
     return await _move(request, fields, "b2c", Order(pay=pay), _terms(pay))
@@ -197,7 +176,7 @@ async def b2c(request: Request) -> Response:
 
 async def b2b(request: Request) -> Response:
     fields = request.fields()
-    kind = _B2B_PAYEE_KINDS[choice(fields, "CommandID", _B2B_PAYEE_KINDS)]
+    kind = _B2B_PAYEE_KINDS[formats.choice(fields, "CommandID", _B2B_PAYEE_KINDS)]
     reference = fields.text("AccountReference", None if kind == "paybill" else _remarks(fields), or_number=True)
     pay = _pay(request, fields, operations.PURPOSE_MERCHANT_PAYMENT, reference)
     pay.payee.CopyFrom(Party(kind=kind, number=fields.text("PartyB", or_number=True)))
@@ -206,7 +185,7 @@ async def b2b(request: Request) -> Response:
 
 async def reversal(request: Request) -> Response:
     fields = request.fields()
-    account = own_account(request, fields, "ReceiverParty")
+    account = formats.own_account(request, fields, "ReceiverParty")
     currency = account.currency
     receipt, amount_minor = fields.text("TransactionID").upper(), fields.amount_minor("Amount", currency)
     order = Order(reverse=Reverse(receipt=receipt, amount_minor=amount_minor, currency=currency))
@@ -215,14 +194,9 @@ async def reversal(request: Request) -> Response:
 
 async def balance(request: Request) -> Response:
     fields = request.fields()
-    own = own_account(request, fields, "PartyA")
-    answer = await request.client.business_account(
-        GetAccountRequest(
-            credential=request.credential, account=party_of(own), currency=own.currency, needs_balance=True
-        )
-    )
-    raise_refusal(answer)
-    return await _report(request, fields, Order(notice=Notice()), balance_result(answer.account, time.time_ns()))
+    own = formats.own_account(request, fields, "PartyA")
+    account = await request.account(formats.party_of(own), own.currency, needs_balance=True)
+    return await _report(request, fields, Order(notice=Notice()), balance_result(account, time.time_ns()))
 
 
 async def status(request: Request) -> Response:
@@ -230,7 +204,7 @@ async def status(request: Request) -> Response:
     try:
         original = await _original(request, fields)
     except RefusedError as error:
-        if error.refusal.reason != common.REASON_NOT_FOUND:
+        if error.refusal.reason != REASON_NOT_FOUND:
             raise
         return await _report(request, fields, Order(refused=error.refusal), {})
     return await _report(request, fields, Order(notice=Notice()), status_result(original))
@@ -246,22 +220,19 @@ async def _original(request: Request, fields: Fields) -> Operation:
     if "TransactionID" in fields or not references:
         lookups.append({"receipt": fields.text("TransactionID")})
     for reference in references:
-        operation_id = operation_id_in(reference)
+        operation_id = formats.operation_id_in(reference)
         lookups.append({"operation_id": operation_id} if operation_id else {"idempotency_key": reference})
     for lookup in lookups[:-1]:
-        try:
-            return await request.operation(**lookup)
-        except RefusedError as error:
-            if error.refusal.reason != common.REASON_NOT_FOUND:
-                raise
+        if (operation := await request.find_operation(**lookup)) is not None:
+            return operation
     return await request.operation(**lookups[-1])
 
 
 def _pay(request: Request, fields: Fields, purpose: operations.Purpose.ValueType, reference: str) -> Pay:
-    account = own_account(request, fields, "PartyA")
+    account = formats.own_account(request, fields, "PartyA")
     return Pay(
         purpose=purpose,
-        payer=party_of(account),
+        payer=formats.party_of(account),
         amount_minor=fields.amount_minor("Amount", account.currency),
         currency=account.currency,
         reference=reference,
@@ -276,12 +247,8 @@ def _remarks(fields: Fields) -> str:
     return fields.text("Remarks", "", or_number=True)
 
 
-def _result_url(fields: Fields) -> str:
-    return fields.text("ResultURL", length_max=URL_CHARACTERS_MAX)
-
-
 def _context(request: Request, fields: Fields, kind: Kind, parameters: dict[str, str | int]) -> DarajaContext:
-    timeout_url = fields.text("QueueTimeOutURL", "", length_max=URL_CHARACTERS_MAX)
+    timeout_url = fields.url("QueueTimeOutURL", "")
     # Daraja uses both spellings
     occasion = fields.text("Occasion" if "Occasion" in fields else "Occassion", "", or_number=True)
     return DarajaContext(kind, request.checked_url(timeout_url, "QueueTimeOutURL"), occasion, parameters)
@@ -294,18 +261,15 @@ async def _move(
 
     Retries are compared without SecurityCredential, because client libraries encrypt it again for each attempt.
     """
-    url, context = _result_url(fields), _context(request, fields, kind, {})
+    url, context = fields.url("ResultURL"), _context(request, fields, kind, {})
     content = json_bytes([kind, *terms, fields.text("CommandID", ""), _remarks(fields), context.occasion, url])
 
-    def submit(key: str, attempt_id: bytes = b"") -> Awaitable[Answer]:
-        return request.submit(
-            order, key, callback_url=url, callback_field="ResultURL", context=json_bytes(context), content=content,
-            attempt_id=attempt_id, short_code=short_code,
-        )  # fmt: skip
-
-    if key := given_key(request, fields):
-        return _accepted((await submit(key)).operation)
-    return _accepted(await submit_once(request, content, submit, partial(is_retry_of_payment, time.time_ns())))
+    submit = partial(
+        request.submit, order, callback_url=url, callback_field="ResultURL", context=json_bytes(context),
+        content=content, short_code=short_code,
+    )  # fmt: skip
+    is_retry = partial(is_retry_of_payment, time.time_ns())
+    return _accepted(await submit_once(request, given_key(request, fields), content, submit, is_retry))
 
 
 async def _report(request: Request, fields: Fields, order: Order, parameters: dict[str, str | int]) -> Response:
@@ -315,12 +279,12 @@ async def _report(request: Request, fields: Fields, order: Order, parameters: di
     """
     context = json_bytes(_context(request, fields, "enquiry", parameters))
     answer = await request.submit(
-        order, str(uuid.uuid4()), callback_url=_result_url(fields), callback_field="ResultURL", context=context,
+        order, str(uuid.uuid4()), callback_url=fields.url("ResultURL"), callback_field="ResultURL", context=context,
         rights=[RIGHT_READ],
     )  # fmt: skip
     return _accepted(answer.operation)
 
 
 def _accepted(operation: Operation) -> Response:
-    ids = {"ConversationID": conversation_id(operation), "OriginatorConversationID": operation.idempotency_key}
+    ids = {"ConversationID": formats.conversation_id(operation), "OriginatorConversationID": operation.idempotency_key}
     return json_response(200, ids | ACCEPTED)

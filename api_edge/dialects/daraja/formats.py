@@ -27,6 +27,58 @@ from kibubu_client.country_clock import clock_of, home_clock
 Kind = Literal["stk", "b2c", "b2b", "reversal", "enquiry", "standingorder"]
 _ID = re.compile(r"(?:ws_CO|AG_[0-9]{8})_([0-9a-f]{32})")
 
+STILL_PENDING, OTHER_FAILURE = 4999, 9999
+_ERRORS = {
+    common.REASON_UNAUTHENTICATED: ("404.001.03", "Invalid Access Token"),
+    common.REASON_FORBIDDEN: ("500.001.1001", "Wrong credentials"),
+    common.REASON_NOT_FOUND: ("404.001.01", "Resource not found"),
+    common.REASON_METHOD_NOT_ALLOWED: ("405.001", "Method Not Allowed"),
+    common.REASON_DUPLICATE: ("500.002.1001", "Duplicate OriginatorConversationID"),
+    common.REASON_RATE_LIMITED: ("500.003.02", "Spike Arrest Violation"),
+    common.REASON_UNAVAILABLE: ("500.003.1001", "Service Unavailable"),
+    common.REASON_UNKNOWN_OUTCOME: ("500.003.1001", "Service Unavailable"),
+}
+_TOKEN_ERRORS = {"Authorization": "400.008.01", "grant_type": "400.008.02"}
+_RESULTS: dict[int, int | str] = {
+    common.REASON_INSUFFICIENT_FUNDS: 1,
+    common.REASON_AMOUNT_TOO_SMALL: 2,
+    common.REASON_AMOUNT_TOO_LARGE: 3,
+    common.REASON_PAYER_LIMIT_EXCEEDED: 4,
+    common.REASON_PAYEE_LIMIT_EXCEEDED: 8,
+    common.REASON_PAYER_NOT_ACTIVE: 11,
+    common.REASON_DUPLICATE: 17,
+    common.REASON_REFUSED: 17,
+    common.REASON_FORBIDDEN: 21,
+    common.REASON_REJECTED: 21,
+    common.REASON_PAYER_BUSY: 1001,
+    common.REASON_EXPIRED: 1019,
+    common.REASON_DECLINED: 1032,
+    common.REASON_CANCELLED: 1032,
+    common.REASON_WRONG_PIN: 2001,
+    common.REASON_PAYEE_NOT_ACTIVE: 2006,
+    common.REASON_WRONG_STATE: 2006,
+    common.REASON_NOT_ALLOWED: 2028,
+    common.REASON_SAME_PARTIES: 2028,
+    common.REASON_PAYER_NOT_FOUND: 2040,
+    common.REASON_PAYEE_NOT_FOUND: 2040,
+    common.REASON_NOT_FOUND: "R000002",
+}
+_RESULTS_OF_RULES: dict[str, int | str] = {"pin_locked": 8006, "reversals_exceed_original": "R000001"}
+_PHONE_UNREACHABLE = 1037
+_FIELDS = {
+    "amount_minor": "Amount", "payer": "PartyA", "payee": "PartyB", "account": "PartyA", "credential": "Authorization",
+    "reference": "AccountReference", "original": "TransactionID", "receipt": "TransactionID",
+    "idempotency_key": "OriginatorConversationID", "short_code": "ReceiverParty", "validation_url": "ValidationURL",
+}  # fmt: skip
+_FIELDS_OF_KINDS = {
+    "stk": {"payer": "PhoneNumber", "operation_id": "CheckoutRequestID", "idempotency_key": "Idempotency-Key"},
+    "standingorder": {
+        "name": "StandingOrderName", "first_day": "StartDate", "last_day": "EndDate", "payee": "BusinessShortCode",
+    },
+    "b2c": {"reference": "Remarks"},
+    "c2b": {"reference": "BillRefNumber"},
+}  # fmt: skip
+
 
 class DarajaContext(msgspec.Struct, frozen=True, omit_defaults=True):
     """The request details needed to render an operation's callback.
@@ -92,59 +144,6 @@ def own_account(request: Request, fields: Fields, name: str, preferred_kind: str
 
 def party_of(account: KeyAccount) -> Party:
     return Party(kind=account.kind, number=account.number)
-
-
-STILL_PENDING, OTHER_FAILURE = 4999, 9999
-_ERRORS = {
-    common.REASON_UNAUTHENTICATED: ("404.001.03", "Invalid Access Token"),
-    common.REASON_FORBIDDEN: ("500.001.1001", "Wrong credentials"),
-    common.REASON_NOT_FOUND: ("404.001.01", "Resource not found"),
-    common.REASON_METHOD_NOT_ALLOWED: ("405.001", "Method Not Allowed"),
-    common.REASON_DUPLICATE: ("500.002.1001", "Duplicate OriginatorConversationID"),
-    common.REASON_RATE_LIMITED: ("500.003.02", "Spike Arrest Violation"),
-    common.REASON_UNAVAILABLE: ("500.003.1001", "Service Unavailable"),
-    common.REASON_UNKNOWN_OUTCOME: ("500.003.1001", "Service Unavailable"),
-}
-_TOKEN_ERRORS = {"Authorization": "400.008.01", "grant_type": "400.008.02"}
-_RESULTS: dict[int, int | str] = {
-    common.REASON_INSUFFICIENT_FUNDS: 1,
-    common.REASON_AMOUNT_TOO_SMALL: 2,
-    common.REASON_AMOUNT_TOO_LARGE: 3,
-    common.REASON_PAYER_LIMIT_EXCEEDED: 4,
-    common.REASON_PAYEE_LIMIT_EXCEEDED: 8,
-    common.REASON_PAYER_NOT_ACTIVE: 11,
-    common.REASON_DUPLICATE: 17,
-    common.REASON_REFUSED: 17,
-    common.REASON_FORBIDDEN: 21,
-    common.REASON_REJECTED: 21,
-    common.REASON_PAYER_BUSY: 1001,
-    common.REASON_EXPIRED: 1019,
-    common.REASON_DECLINED: 1032,
-    common.REASON_CANCELLED: 1032,
-    common.REASON_WRONG_PIN: 2001,
-    common.REASON_PAYEE_NOT_ACTIVE: 2006,
-    common.REASON_WRONG_STATE: 2006,
-    common.REASON_NOT_ALLOWED: 2028,
-    common.REASON_SAME_PARTIES: 2028,
-    common.REASON_PAYER_NOT_FOUND: 2040,
-    common.REASON_PAYEE_NOT_FOUND: 2040,
-    common.REASON_NOT_FOUND: "R000002",
-}
-_RESULTS_OF_RULES: dict[str, int | str] = {"pin_locked": 8006, "reversals_exceed_original": "R000001"}
-_PHONE_UNREACHABLE = 1037
-_FIELDS = {
-    "amount_minor": "Amount", "payer": "PartyA", "payee": "PartyB", "account": "PartyA", "credential": "Authorization",
-    "reference": "AccountReference", "original": "TransactionID", "receipt": "TransactionID",
-    "idempotency_key": "OriginatorConversationID", "short_code": "ReceiverParty", "validation_url": "ValidationURL",
-}  # fmt: skip
-_FIELDS_OF_KINDS = {
-    "stk": {"payer": "PhoneNumber", "operation_id": "CheckoutRequestID", "idempotency_key": "Idempotency-Key"},
-    "standingorder": {
-        "name": "StandingOrderName", "first_day": "StartDate", "last_day": "EndDate", "payee": "BusinessShortCode",
-    },
-    "b2c": {"reference": "Remarks"},
-    "c2b": {"reference": "BillRefNumber"},
-}  # fmt: skip
 
 
 def refuse(refusal: Refusal, request: Request) -> Response:

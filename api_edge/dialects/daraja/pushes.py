@@ -3,28 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable
 from datetime import date
+from functools import partial
 from typing import Any
 
 from kibubu.business.v1.common_pb2 import Party
-from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, STATE_COMPLETED, Answer, Operation, Order, Pay
+from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, STATE_COMPLETED, Operation, Order, Pay
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_BILL, PAYMENT_KIND_PAY_TILL
 from kibubu.standing_orders.v1.standing_orders_pb2 import AskStandingOrder, Terms
 
 from api_edge.amounts import amount_number
-from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
-from api_edge.dialects.daraja.formats import (
-    DarajaContext,
-    checkout_id,
-    choice,
-    operation_id_in,
-    own_account,
-    party_of,
-    result_of,
-    timestamp,
-)
+from api_edge.dialects.daraja import formats
+from api_edge.dialects.daraja.formats import DarajaContext
 from api_edge.dialects.daraja.repeats import given_key, is_retry_of_push, submit_once
 from api_edge.fields import Fields
 from api_edge.request import Request
@@ -37,75 +28,6 @@ PUSH_ACCEPTED = {"ResponseCode": "0", "ResponseDescription": _SUCCESS, "Customer
 PUSH_FOUND = {"ResponseCode": "0", "ResponseDescription": "The service request has been accepted successfully"}
 _PUSH_CONTEXT = json_bytes(DarajaContext("stk"))
 
-
-async def push(request: Request) -> Response:
-    fields = request.fields()
-    pay, url = _pay(request, fields), fields.text("CallBackURL", length_max=URL_CHARACTERS_MAX)
-    description = fields.text("TransactionDesc", "", or_number=True)
-    content = json_bytes(
-        ["stk", pay.payer.number, pay.payee.kind, pay.payee.number, pay.amount_minor, pay.reference, description, url]
-    )
-
-    def submit(key: str, attempt_id: bytes = b"") -> Awaitable[Answer]:
-        return request.submit(
-            Order(pay=pay), key, callback_url=url, callback_field="CallBackURL", context=_PUSH_CONTEXT, content=content,
-            attempt_id=attempt_id, expire_s=request.edge.settings.push_expire_s,
-        )  # fmt: skip
-
-    if key := given_key(request, fields):
-        operation = (await submit(key)).operation
-    else:
-        # The hash becomes MerchantRequestID. With the key's ID in it, a buyer cannot compute it.
-        sender = json_bytes([fields.text("Timestamp", or_number=True), request.key.key_id])
-        operation = await submit_once(request, content + sender, submit, is_retry_of_push)
-    return json_response(200, _ids(operation) | PUSH_ACCEPTED)
-
-
-def _pay(request: Request, fields: Fields) -> Pay:
-    kind = ACCOUNT_KINDS[choice(fields, "TransactionType", ACCOUNT_KINDS, "CustomerPayBillOnline")]
-    account = own_account(request, fields, "PartyB" if "PartyB" in fields else "BusinessShortCode", kind)
-    return Pay(
-        purpose=PURPOSE_MERCHANT_PAYMENT,
-        payer=Party(kind="msisdn", number=fields.phone("PhoneNumber", account.currency)),
-        payee=party_of(account),
-        amount_minor=fields.amount_minor("Amount", account.currency),
-        currency=account.currency,
-        reference=fields.text("AccountReference", None if account.kind == "paybill" else "", or_number=True),
-        expire_s=_ORDER_EXPIRE_S,
-    )
-
-
-async def query_push(request: Request) -> Response:
-    fields = request.fields()
-    operation_id = operation_id_in(fields.text("CheckoutRequestID"))
-    operation = await request.operation(operation_id=operation_id) if operation_id else Operation()
-    if (operation.dialect, operation.context) != (request.dialect, _PUSH_CONTEXT):
-        raise fields.invalid("CheckoutRequestID", "must be the ID that an STK push returned")
-    code, description = result_of(operation, "stk")
-    return json_response(200, PUSH_FOUND | _ids(operation) | {"ResultCode": str(code), "ResultDesc": description})
-
-
-def push_callback(operation: Operation) -> RenderedCallback:
-    code, description = result_of(operation, "stk")
-    result: dict[str, Any] = {**_ids(operation), "ResultCode": code, "ResultDesc": description}
-    result["AccountReference"] = operation.order.pay.reference
-    if operation.state == STATE_COMPLETED:
-        paid = operation.transaction
-        items = [
-            {"Name": "Amount", "Value": amount_number(paid.amount_minor, paid.currency)},
-            {"Name": "MpesaReceiptNumber", "Value": paid.receipt},
-            {"Name": "Balance"},  # as Daraja sends it: many receivers count the items
-            {"Name": "TransactionDate", "Value": timestamp(paid.pay_time_ns, paid.currency)},
-            {"Name": "PhoneNumber", "Value": int(operation.order.pay.payer.number)},
-        ]
-        result["CallbackMetadata"] = {"Item": items}
-    return RenderedCallback(json_bytes({"Body": {"stkCallback": result}}))
-
-
-def _ids(operation: Operation) -> dict[str, str]:
-    return {"MerchantRequestID": operation.idempotency_key, "CheckoutRequestID": checkout_id(operation)}
-
-
 _STANDING_ORDER_ACCOUNT_KINDS = {
     "Standing Order Customer Pay Bill": "paybill",
     "Standing Order Customer Pay Marchant": "till",  # Daraja's own spelling
@@ -115,6 +37,70 @@ _STANDING_ORDER_ACCOUNT_KINDS = {
 _FREQUENCIES = {"1": (0, 0), "2": (1, 0), "3": (7, 0), "4": (0, 1), "5": (0, 2), "6": (0, 3), "7": (0, 6), "8": (0, 12)}
 _STANDING_ORDER_ACCEPTED = "Request accepted for processing"
 _STANDING_ORDER_CONTEXT = json_bytes(DarajaContext("standingorder"))
+
+
+async def push(request: Request) -> Response:
+    fields = request.fields()
+    pay, url = _pay(request, fields), fields.url("CallBackURL")
+    description = fields.text("TransactionDesc", "", or_number=True)
+    content = json_bytes(
+        ["stk", pay.payer.number, pay.payee.kind, pay.payee.number, pay.amount_minor, pay.reference, description, url]
+    )
+
+    submit = partial(
+        request.submit, Order(pay=pay), callback_url=url, callback_field="CallBackURL", context=_PUSH_CONTEXT,
+        content=content, expire_s=request.edge.settings.push_expire_s,
+    )  # fmt: skip
+    key = given_key(request, fields)
+    # The hash becomes MerchantRequestID. With the key's ID in it, a buyer cannot compute it.
+    sender = b"" if key else json_bytes([fields.text("Timestamp", or_number=True), request.key.key_id])
+    operation = await submit_once(request, key, content + sender, submit, is_retry_of_push)
+    return json_response(200, _ids(operation) | PUSH_ACCEPTED)
+
+
+def _pay(request: Request, fields: Fields) -> Pay:
+    kind = ACCOUNT_KINDS[formats.choice(fields, "TransactionType", ACCOUNT_KINDS, "CustomerPayBillOnline")]
+    account = formats.own_account(request, fields, "PartyB" if "PartyB" in fields else "BusinessShortCode", kind)
+    return Pay(
+        purpose=PURPOSE_MERCHANT_PAYMENT,
+        payer=Party(kind="msisdn", number=fields.phone("PhoneNumber", account.currency)),
+        payee=formats.party_of(account),
+        amount_minor=fields.amount_minor("Amount", account.currency),
+        currency=account.currency,
+        reference=fields.text("AccountReference", None if account.kind == "paybill" else "", or_number=True),
+        expire_s=_ORDER_EXPIRE_S,
+    )
+
+
+async def query_push(request: Request) -> Response:
+    fields = request.fields()
+    operation_id = formats.operation_id_in(fields.text("CheckoutRequestID"))
+    operation = await request.operation(operation_id=operation_id) if operation_id else Operation()
+    if (operation.dialect, operation.context) != (request.dialect, _PUSH_CONTEXT):
+        raise fields.invalid("CheckoutRequestID", "must be the ID that an STK push returned")
+    code, description = formats.result_of(operation, "stk")
+    return json_response(200, PUSH_FOUND | _ids(operation) | {"ResultCode": str(code), "ResultDesc": description})
+
+
+def push_callback(operation: Operation) -> RenderedCallback:
+    code, description = formats.result_of(operation, "stk")
+    result: dict[str, Any] = {**_ids(operation), "ResultCode": code, "ResultDesc": description}
+    result["AccountReference"] = operation.order.pay.reference
+    if operation.state == STATE_COMPLETED:
+        paid = operation.transaction
+        items = [
+            {"Name": "Amount", "Value": amount_number(paid.amount_minor, paid.currency)},
+            {"Name": "MpesaReceiptNumber", "Value": paid.receipt},
+            {"Name": "Balance"},  # as Daraja sends it: many receivers count the items
+            {"Name": "TransactionDate", "Value": formats.timestamp(paid.pay_time_ns, paid.currency)},
+            {"Name": "PhoneNumber", "Value": int(operation.order.pay.payer.number)},
+        ]
+        result["CallbackMetadata"] = {"Item": items}
+    return RenderedCallback(json_bytes({"Body": {"stkCallback": result}}))
+
+
+def _ids(operation: Operation) -> dict[str, str]:
+    return {"MerchantRequestID": operation.idempotency_key, "CheckoutRequestID": formats.checkout_id(operation)}
 
 
 def standing_order_accepted(reference: str) -> dict[str, object]:
@@ -127,25 +113,21 @@ def standing_order_accepted(reference: str) -> dict[str, object]:
 
 async def create_standing_order(request: Request) -> Response:
     fields = request.fields()
-    ask, url = _ask_standing_order(request, fields), fields.text("CallBackURL", length_max=URL_CHARACTERS_MAX)
+    ask, url = _ask_standing_order(request, fields), fields.url("CallBackURL")
     content = ask.SerializeToString(deterministic=True) + url.encode()
 
-    def submit(key: str, attempt_id: bytes = b"") -> Awaitable[Answer]:
-        return request.submit(
-            Order(ask_standing_order=ask), key, callback_url=url, callback_field="CallBackURL",
-            context=_STANDING_ORDER_CONTEXT,
-            content=content, attempt_id=attempt_id,
-        )  # fmt: skip
-
-    key = given_key(request, fields)
-    operation = (await submit(key)).operation if key else await submit_once(request, content, submit, is_retry_of_push)
+    submit = partial(
+        request.submit, Order(ask_standing_order=ask), callback_url=url, callback_field="CallBackURL",
+        context=_STANDING_ORDER_CONTEXT, content=content,
+    )  # fmt: skip
+    operation = await submit_once(request, given_key(request, fields), content, submit, is_retry_of_push)
     return json_response(200, standing_order_accepted(operation.operation_id.hex()))
 
 
 def _ask_standing_order(request: Request, fields: Fields) -> AskStandingOrder:
-    kind = _STANDING_ORDER_ACCOUNT_KINDS[choice(fields, "TransactionType", _STANDING_ORDER_ACCOUNT_KINDS)]
-    account = own_account(request, fields, "BusinessShortCode", kind)
-    days, months = _FREQUENCIES[choice(fields, "Frequency", _FREQUENCIES)]
+    kind = _STANDING_ORDER_ACCOUNT_KINDS[formats.choice(fields, "TransactionType", _STANDING_ORDER_ACCOUNT_KINDS)]
+    account = formats.own_account(request, fields, "BusinessShortCode", kind)
+    days, months = _FREQUENCIES[formats.choice(fields, "Frequency", _FREQUENCIES)]
     is_bill = account.kind == "paybill"
     terms = Terms(
         kind=PAYMENT_KIND_PAY_BILL if is_bill else PAYMENT_KIND_PAY_TILL,
@@ -173,7 +155,7 @@ def _day(fields: Fields, name: str) -> int:
 
 def standing_order_callback(operation: Operation) -> RenderedCallback:
     """Return the result. As in Daraja's samples, the names begin with a capital letter only in a failure."""
-    code, description = result_of(operation, "standingorder")
+    code, description = formats.result_of(operation, "standingorder")
     reference, msisdn = operation.operation_id.hex(), operation.order.ask_standing_order.msisdn
     is_approved = operation.state == STATE_COMPLETED
     header = {

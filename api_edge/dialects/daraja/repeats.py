@@ -21,18 +21,17 @@ from kibubu.business.v1.operations_pb2 import STATE_FAILED, STATE_PENDING, WAIT_
 from api_edge.dialects.daraja.formats import checkout_id, conversation_id
 from api_edge.fields import Fields
 from api_edge.refusals import RefusedError, refused
-from api_edge.request import Request, raise_refusal
+from api_edge.request import KEY_HEADER, Request, raise_refusal
 
 RETRY_S = 600  # how long after a payment an equal request can count as a retry
 DUPLICATE_S = 24 * 3_600  # how long after a payment an equal request can be refused
 # A business may send its next request before the ledger has recorded that it acknowledged the previous result.
 DELIVERY_POLL_S, DELIVERY_POLLS_MAX = 0.1, 15
 DELIVERY_PAGES_MAX, _DELIVERIES_PER_PAGE = 10, 100
-_HEADER = "Idempotency-Key"
 _NS = 1_000_000_000
 
-Submit = Callable[[str, bytes], Awaitable[Answer]]
-"""Submits the request with an idempotency key and an attempt ID."""
+Submit = Callable[..., Awaitable[Answer]]
+"""`Request.submit` with all of its arguments but the idempotency key and the attempt ID."""
 IsRetry = Callable[[Request, Operation], Awaitable[bool]]
 """Decides whether a request is a retry of an earlier equal operation (True) or a new one.
 
@@ -41,23 +40,26 @@ Raises RefusedError to refuse it.
 
 
 def given_key(request: Request, fields: Fields) -> str:
-    headers = Fields({_HEADER: request.header(_HEADER)})
-    return fields.text("OriginatorConversationID", "", or_number=True) or headers.text(_HEADER, "")
+    return fields.text("OriginatorConversationID", "", or_number=True) or request.idempotency_key("")
 
 
 def content_key(content: bytes, serial: int = 1) -> str:
     return f"{hashlib.sha256(content).hexdigest()[:32]}-{serial}"
 
 
-async def submit_once(request: Request, content: bytes, submit: Submit, is_retry: IsRetry) -> Operation:
+async def submit_once(request: Request, key: str, content: bytes, submit: Submit, is_retry: IsRetry) -> Operation:
     """Returns the operation that the request created, or the earlier one of which it is a retry.
+
+    `key` is the caller's own idempotency key. Without one, `content` identifies the request.
 
     The client repeats a call to the nodes after a change of leader, and then gets its own operation as a duplicate.
     The attempt ID distinguishes that case from an earlier request.
     """
+    if key:
+        return (await submit(key)).operation
     serial, attempt_id = 1, os.urandom(8)
     while True:
-        answer = await submit(content_key(content, serial), attempt_id)
+        answer = await submit(content_key(content, serial), attempt_id=attempt_id)
         if not answer.duplicate or answer.operation.attempt_id == attempt_id:
             return answer.operation
         request.has_submitted = False  # this call only found an earlier operation
@@ -75,7 +77,7 @@ async def is_retry_of_push(request: Request, earlier: Operation) -> bool:
     if earlier.wait != WAIT_CUSTOMER:
         return False
     if request.key.repeats in (REPEATS_REFUSE, REPEATS_PAY):
-        raise _duplicate(_HEADER, f"the customer has not yet answered the equal push {checkout_id(earlier)}")
+        raise _duplicate(KEY_HEADER, f"the customer has not yet answered the equal push {checkout_id(earlier)}")
     return True
 
 
@@ -132,8 +134,7 @@ async def _delivery(request: Request, operation: Operation) -> Delivery | None:
         credential=request.credential, since_time_ns=operation.end_time_ns, page_size=_DELIVERIES_PER_PAGE
     )
     for _ in range(DELIVERY_PAGES_MAX):
-        page = await request.client.list_deliveries(query)
-        raise_refusal(page)
+        page = raise_refusal(await request.client.list_deliveries(query))
         for delivery in page.deliveries:
             if delivery.event.operation.operation_id == operation.operation_id:
                 return delivery

@@ -12,20 +12,13 @@ from kibubu.business.v1.callbacks_pb2 import Event
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_NO_CONSENT, Refusal
 from kibubu.business.v1.operations_pb2 import Operation
 
-from api_edge.dialect_interface import Dialect, RenderedCallback, Response, json_bytes, json_response
-from api_edge.dialects.gsma.formats import (
-    ERROR_FIELDS,
-    error_object,
-    http_status,
-    non_empty,
-    operation_id_of,
-    reference_of,
-    time_text,
-)
+from api_edge.dialect_interface import Dialect, RenderedCallback, Response, json_bytes, json_response, non_empty
+from api_edge.dialects.gsma.formats import ERROR_FIELDS, error_object, http_status, operation_id_of, reference_of
 from api_edge.dialects.gsma.interface import NAME, Json
 from api_edge.dialects.gsma.resources import accounts, batches, bills, consents, transactions
 from api_edge.dialects.gsma.routes import ROUTES, TITLE, openapi_document
 from api_edge.dialects.gsma.states import Resource, context_of, has_failed, request_state
+from api_edge.fields import time_text
 from api_edge.request import Request
 
 _OBJECTS: dict[Resource, Callable[[Operation], Json]] = {

@@ -10,21 +10,14 @@ from typing import Any, Protocol
 
 import msgspec
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.accounts_pb2 import Account, GetAccountRequest, Window
+from kibubu.business.v1.accounts_pb2 import Account, Window
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Right
 from kibubu.business.v1.operations_pb2 import Operation, Order, PersonalContext
 
 from api_edge.dialect_interface import Response, json_bytes, json_response
-from api_edge.dialects.gsma.formats import (
-    MILLISECOND_NS,
-    Identifiers,
-    malformed,
-    operation_id_of,
-    party_of,
-    time_ns_of,
-    unknown,
-)
+from api_edge.dialects.gsma import formats
+from api_edge.dialects.gsma.formats import Identifiers
 from api_edge.dialects.gsma.interface import NAME, GsmaEndpoint, Json
 from api_edge.dialects.gsma.readers import Reader
 from api_edge.dialects.gsma.states import (
@@ -36,11 +29,11 @@ from api_edge.dialects.gsma.states import (
     without_persons,
 )
 from api_edge.refusals import RefusedError
-from api_edge.request import Request, raise_refusal
+from api_edge.request import Request
 
-LIMIT_USUAL, LIMIT_MAX = 50, 1_000
+LIMIT_DEFAULT, LIMIT_MAX = 50, 1_000
 COUNT_IS_CUT = "X-Records-Count-Incomplete"
-_PASSING = (common.REASON_UNAVAILABLE, common.REASON_UNKNOWN_OUTCOME, common.REASON_RATE_LIMITED)
+_TRANSIENT = (common.REASON_UNAVAILABLE, common.REASON_UNKNOWN_OUTCOME, common.REASON_RATE_LIMITED)
 _canonical = msgspec.json.Encoder(order="sorted").encode
 
 
@@ -67,23 +60,23 @@ class Call:
 
     @property
     def party(self) -> Party:
-        party = party_of(self.identifiers, "accountId")
+        party = formats.party_of(self.identifiers, "accountId")
         if (sandbox := self.request.edge.settings.sandbox) is not None:
             sandbox.replace_example_phone(party)
         return party
 
     @property
     def window(self) -> Window:
-        limit = self.parameters.get("limit", LIMIT_USUAL)
+        limit = self.parameters.get("limit", LIMIT_DEFAULT)
         if not 1 <= limit <= LIMIT_MAX:
-            raise malformed("limit", f"must be from 1 to {LIMIT_MAX}")
-        last_ns = time_ns_of(self.parameters.get("toDateTime"))
+            raise formats.malformed("limit", f"must be from 1 to {LIMIT_MAX}")
+        last_ns = formats.time_ns_of(self.parameters.get("toDateTime"))
         return Window(
             offset=self.parameters.get("offset", 0),
             limit=limit,
-            from_time_ns=time_ns_of(self.parameters.get("fromDateTime")),
+            from_time_ns=formats.time_ns_of(self.parameters.get("fromDateTime")),
             # includes items that responses show with exactly this time
-            to_time_ns=last_ns and last_ns + MILLISECOND_NS,
+            to_time_ns=last_ns and last_ns + formats.MILLISECOND_NS,
         )
 
     def changes(self, readers: Mapping[str, Reader]) -> Json:
@@ -92,18 +85,13 @@ class Call:
         for index, step in enumerate(self.body):
             name = step["path"].removeprefix("/")
             if name not in readers:
-                raise malformed(f"[{index}].path", "must be " + " or ".join(f"/{member}" for member in readers))
+                raise formats.malformed(f"[{index}].path", "must be " + " or ".join(f"/{member}" for member in readers))
             changes[name] = readers[name](step["value"], name)
         return changes
 
     async def account(self, party: Party | None = None, *, needs_balance: bool = False) -> Account:
         """Fetch an account from the nodes, by default the account in the request's path."""
-        query = GetAccountRequest(
-            credential=self.request.credential, account=party or self.party, needs_balance=needs_balance
-        )
-        response = await self.request.client.business_account(query)
-        raise_refusal(response)
-        return response.account
+        return await self.request.account(party or self.party, needs_balance=needs_balance)
 
     async def require_account(self, party: Party | None = None) -> None:
         """Raise RefusedError (404) if the account does not exist, unless the request is a retry of a stored
@@ -117,24 +105,19 @@ class Call:
                 raise
 
     async def find(self, **by: Any) -> Operation | None:
-        try:
-            return await self.request.operation(**by)
-        except RefusedError as error:
-            if error.refusal.reason in (common.REASON_NOT_FOUND, common.REASON_INVALID):
-                return None
-            raise
+        return await self.request.find_operation((common.REASON_NOT_FOUND, common.REASON_INVALID), **by)
 
     async def operation(self, field: str, resource: Resource | None = None) -> Operation:
         """Return the GSMA operation whose ID is in the parameter `field`, or raise RefusedError (404).
 
         If `resource` is given, the operation must be one that created such a resource.
         """
-        operation_id = operation_id_of(self.parameters[field])
+        operation_id = formats.operation_id_of(self.parameters[field])
         operation = await self.find(operation_id=operation_id) if operation_id else None
         if operation is None or operation.dialect != NAME:
-            raise unknown(field)
+            raise formats.unknown(field)
         if resource and ((context := context_of(operation)).resource != resource or context.is_patch):
-            raise unknown(field)
+            raise formats.unknown(field)
         return operation
 
     async def accept(
@@ -150,7 +133,7 @@ class Call:
             if not isinstance(order, Order):
                 order = await order
         except RefusedError as error:
-            if error.refusal.reason in _PASSING:
+            if error.refusal.reason in _TRANSIENT:
                 raise
             order = Order(refused=error.refusal)
         content = _canonical((self.endpoint.method, self.endpoint.path, self.request.params, self.body))
@@ -191,7 +174,7 @@ def rights_for(context: GsmaContext) -> tuple[Right.ValueType, ...]:
     A request that cannot be translated is still stored as a failed operation with a signed callback. The nodes
     cannot see what such a request was for, so the edge passes these rights along.
 
-    Return the rights that allow this request. The key needs at least one of them.
+    The key needs at least one of them.
     """
     match context.resource, context.echo.get("type"):
         case "batch", _:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from functools import lru_cache
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Party, Reason, Refusal
@@ -13,6 +12,7 @@ from kibubu.business.v1.common_pb2 import Party, Reason, Refusal
 from api_edge import refusals
 from api_edge.amounts import amount_minor
 from api_edge.dialects.gsma.interface import PARAMETERS, Json
+from api_edge.fields import time_text
 from api_edge.refusals import RefusedError
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import CURRENCY_RULE
@@ -21,28 +21,9 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 MILLISECOND_NS = 1_000_000
 _TIME_NS_MAX = 2**63 - 1 - MILLISECOND_NS
-_SECONDS_REMEMBERED_MAX = 512  # a callback usually follows its request within minutes
-
-
-def time_text(time_ns: int) -> str:
-    second, millisecond = divmod(time_ns // MILLISECOND_NS, 1_000)
-    return f"{_second_text(second)}.{millisecond:03}Z"
-
-
-@lru_cache(_SECONDS_REMEMBERED_MAX)
-def _second_text(second: int) -> str:
-    return (_EPOCH + timedelta(seconds=second)).isoformat().removesuffix("+00:00")
-
-
-def time_ns_of(text: str | None) -> int:
-    """Convert a validated timestamp to nanoseconds, clamped to the ledger's range. None becomes 0."""
-    if text is None:
-        return 0
-    return min(max((datetime.fromisoformat(text) - _EPOCH) // _MICROSECOND * 1_000, 1), _TIME_NS_MAX)
-
 
 TEXT_CHARACTERS_MAX = 256
-_STATUSES = {"businessRule": 400, "validation": 400, "authorisation": 401, "identification": 404}
+_STATUSES = {"businessRule": 400, "validation": 400, "authorisation": 401, "identification": 404, "internal": 500}
 _REASONS = {
     ("validation", "formatError"): (common.REASON_INVALID, common.REASON_METHOD_NOT_ALLOWED),
     ("validation", "mandatoryValueNotSupplied"): (common.REASON_MISSING,),
@@ -92,6 +73,28 @@ ERROR_FIELDS = {
     "agent": "Authorization", "short_code": "debitParty",
 }  # fmt: skip
 
+CONSENT_KEYS = ("mandatereference", "linkref")
+_KINDS = {
+    "msisdn": "msisdn", "accountid": "short_code", "organisationid": "short_code", "walletid": "walletid",
+    "storeid": "till", "serviceprovider": "paybill", **dict.fromkeys(CONSENT_KEYS, "consent"),
+}  # fmt: skip
+_CATEGORIES = ("till", "paybill", "agent")
+_QUALIFIERS = ("accountcategory", "consumerno")
+_BANK_ACCOUNTS, _BANKS = frozenset({"bankaccountno", "iban"}), frozenset({"sortcode", "swiftbic", "bankname"})
+_OUTSIDE_KEYS = {
+    "bank_account": ("bankaccountno", "bankname"),
+    "biller_account": ("consumerno", "serviceprovider"),
+    "msisdn": ("msisdn", "serviceprovider"),
+}
+_UUID = re.compile(PARAMETERS["serverCorrelationId"]["schema"]["pattern"])
+
+
+def time_ns_of(text: str | None) -> int:
+    """Convert a validated timestamp to nanoseconds, clamped to the ledger's range. None becomes 0."""
+    if text is None:
+        return 0
+    return min(max((datetime.fromisoformat(text) - _EPOCH) // _MICROSECOND * 1_000, 1), _TIME_NS_MAX)
+
 
 def refused(reason: Reason.ValueType, field: str, rule: str, code: str = "") -> RefusedError:
     """Return a refusal with its GSMA category and code.
@@ -123,12 +126,10 @@ def _code(refusal: Refusal) -> tuple[str, str]:
 
 
 def http_status(refusal: Refusal) -> int:
-    if refusal.reason == common.REASON_RATE_LIMITED:
-        return 429
-    if refusal.reason == common.REASON_METHOD_NOT_ALLOWED:
-        return 405
+    if refusal.reason in (common.REASON_RATE_LIMITED, common.REASON_METHOD_NOT_ALLOWED):
+        return refusals.status_of(refusal)
     category, _ = _code(refusal)
-    return 500 if category == "internal" else _STATUSES.get(category, 503)
+    return _STATUSES.get(category, 503)
 
 
 def error_object(refusal: Refusal, time_ns: int, fields: Mapping[str, str] = ERROR_FIELDS) -> Json:
@@ -154,21 +155,6 @@ def pairs(**values: str) -> list[Json]:
 
 Identifiers = Sequence[Json]
 """The key-value pairs that together identify one account."""
-
-CONSENT_KEYS = ("mandatereference", "linkref")
-_KINDS = {
-    "msisdn": "msisdn", "accountid": "short_code", "organisationid": "short_code", "walletid": "walletid",
-    "storeid": "till", "serviceprovider": "paybill", **dict.fromkeys(CONSENT_KEYS, "consent"),
-}  # fmt: skip
-_CATEGORIES = ("till", "paybill", "agent")
-_QUALIFIERS = ("accountcategory", "consumerno")
-_BANK_ACCOUNTS, _BANKS = frozenset({"bankaccountno", "iban"}), frozenset({"sortcode", "swiftbic", "bankname"})
-_OUTSIDE_KEYS = {
-    "bank_account": ("bankaccountno", "bankname"),
-    "biller_account": ("consumerno", "serviceprovider"),
-    "msisdn": ("msisdn", "serviceprovider"),
-}
-_UUID = re.compile(PARAMETERS["serverCorrelationId"]["schema"]["pattern"])
 
 
 def reference_of(operation_id: bytes) -> str:
@@ -268,8 +254,3 @@ def identifiers_of(party: Party) -> list[Json]:
 def recipient_kyc(party: Party) -> Json:
     """Return the name that another institution gave for the payee, as `recipientKyc`, or nothing."""
     return {"recipientKyc": {"subjectName": {"fullName": party.name}}} if party.institution and party.name else {}
-
-
-def non_empty(**members: object) -> Json:
-    """Return the members whose values are not empty, because the specification does not allow null."""
-    return {name: value for name, value in members.items() if value}

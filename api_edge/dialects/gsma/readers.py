@@ -28,6 +28,11 @@ _COUNT = re.compile(r"(-?[0-9]{1,10})(?:\.0+)?")
 _MOMENT = re.compile(r"(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d:\d\d(?:\.\d{1,9})?)(Z|[+ -]\d\d:[0-5]\d)?)?", re.ASCII)
 _AMOUNT = re.compile(SCHEMAS["amount"]["pattern"])
 
+_FORMS = {
+    "accountId": "must be one to three identifiers, as msisdn@+254712345678 or serviceprovider@888880$consumerno@17",
+    **dict.fromkeys(("X-CorrelationID", "serverCorrelationId", "clientCorrelationId"), "must be a UUID"),
+}
+
 
 @cache
 def named_reader(name: str) -> Reader:
@@ -112,12 +117,6 @@ def _text(schema: Json) -> Reader:
         return value
 
     return read
-
-
-_FORMS = {
-    "accountId": "must be one to three identifiers, as msisdn@+254712345678 or serviceprovider@888880$consumerno@17",
-    **dict.fromkeys(("X-CorrelationID", "serverCorrelationId", "clientCorrelationId"), "must be a UUID"),
-}
 
 
 def _choice(choices: list[str]) -> Reader:

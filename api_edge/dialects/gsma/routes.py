@@ -12,16 +12,9 @@ from dataclasses import replace
 from typing import Any
 
 from api_edge.dialect_interface import Response, Route
+from api_edge.dialects.gsma import interface
 from api_edge.dialects.gsma.call import COUNT_IS_CUT, Call
-from api_edge.dialects.gsma.interface import (
-    ENDPOINTS,
-    PARAMETERS,
-    SCHEMAS,
-    SOURCE,
-    GsmaEndpoint,
-    Json,
-    schema_reference,
-)
+from api_edge.dialects.gsma.interface import ENDPOINTS, PARAMETERS, GsmaEndpoint, Json, schema_reference
 from api_edge.dialects.gsma.readers import named_reader, reader
 from api_edge.dialects.gsma.resources import accounts, batches, bills, consents, statements, supporting, transactions
 from api_edge.limits import BODY_BYTES_MAX
@@ -142,14 +135,9 @@ _ERRORS = {
     "429": "The key has exceeded its request rate or its daily amount; see Retry-After",
     "503": "The ledger did not respond, so the outcome may be unknown; retry with the same X-CorrelationID",
 }
-_COUNTS = {
-    f"X-Records-{which}-Count": {"required": True, "schema": {"type": "integer"}} for which in ("Available", "Returned")
-} | {
-    COUNT_IS_CUT: {
-        "description": "Counting stopped early, so more records may be available",
-        "schema": {"type": "boolean"},
-    }
-}
+_COUNT = {"required": True, "schema": {"type": "integer"}}
+_IS_CUT = {"description": "Counting stopped early, so more records may be available", "schema": {"type": "boolean"}}
+_COUNTS = {"X-Records-Available-Count": _COUNT, "X-Records-Returned-Count": _COUNT, COUNT_IS_CUT: _IS_CUT}
 _PHONE, _TILL = [{"key": "msisdn", "value": "+254700000001"}], [{"key": "accountid", "value": "600000"}]
 _MONEY = {"amount": "150.00", "currency": "KES"}
 _PAYMENT = {**_MONEY, "debitParty": _PHONE, "creditParty": _TILL, "requestingOrganisationTransactionReference": "A17"}
@@ -203,11 +191,11 @@ def openapi_document() -> Json:
     }
     return {
         "openapi": "3.0.3",
-        "info": {"title": TITLE, "version": "1.2.0", "description": SOURCE},
+        "info": {"title": TITLE, "version": "1.2.0", "description": interface.SOURCE},
         "paths": paths,
         "security": [{name: []} for name in schemes],
         "components": {
-            "schemas": SCHEMAS,
+            "schemas": interface.SCHEMAS,
             "parameters": PARAMETERS | {name: PARAMETERS[name] | {"example": one} for name, one in _VALUES.items()},
             "securitySchemes": schemes,
         },
@@ -238,10 +226,8 @@ def _operation(name: str, endpoint: GsmaEndpoint) -> Json:
         operation["requestBody"] = {"required": True, **body}
     if status == 202:
         outcome = _content({"anyOf": [schema_reference(endpoint.callback), schema_reference("requestStateObject")]})
-        put = {
-            "requestBody": outcome,
-            "responses": {"2XX": {"description": "Received. After any other status, the callback is retried"}},
-        }
+        received = {"description": "Received. After any other status, the callback is retried"}
+        put = {"requestBody": outcome, "responses": {"2XX": received}}
         operation["callbacks"] = {"ended": {"{$request.header.X-Callback-URL}": {"put": put}}}
     if is_public(endpoint):
         operation["security"] = []

@@ -14,21 +14,50 @@ from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.accounts_pb2 import Consent
 from kibubu.business.v1.operations_pb2 import NamedParty, Operation, PersonalContext
 
-from api_edge.dialects.gsma.formats import (
-    ERROR_FIELDS,
-    TEXT_CHARACTERS_MAX,
-    error_object,
-    reference_of,
-    time_text,
-    value_of,
-)
+from api_edge.dialects.gsma.formats import ERROR_FIELDS, TEXT_CHARACTERS_MAX, error_object, reference_of, value_of
 from api_edge.dialects.gsma.interface import NAME, Json
+from api_edge.fields import time_text
 
 Resource = Literal["transaction", "quotation", "batch", "account", "mandate", "link", "code", "bill_payment"]
 # These are never stored: a code can be spent, an ID number and date of birth can reset a PIN, and the tariff sets fees.
 _NOT_KEPT = frozenset(("oneTimeCode", "idNumber", "dateOfBirth", "fees"))
 _WITH_PERSONS = frozenset(("senderKyc", "recipientKyc", "identity", "identityKyc", "idDocument"))
 _OF_PAYER, _OF_PAYEE = ("senderKyc",), ("recipientKyc", "identity")
+
+POLL_LIMIT = 100  # advice to clients; only the key's rate limit is enforced
+STATUSES = {pb.STATE_PENDING: "pending", pb.STATE_COMPLETED: "completed", pb.STATE_FAILED: "failed"}
+_WAITS = {
+    pb.WAIT_CUSTOMER: "The customer has not yet answered on the phone.",
+    pb.WAIT_APPROVAL: "A second approver of the business must approve it.",
+    pb.WAIT_RESERVED: "The money is reserved until a reviewer, or the receiver of a reversal, has decided.",
+    pb.WAIT_PARTNER: "The money is reserved until the payee's institution confirms or refuses delivery.",
+}
+_LINKS = {
+    "transaction": "/transactions/{reference}",
+    "bill_payment": "/transactions/{reference}",
+    "quotation": "/quotations/{reference}",
+    "batch": "/batchtransactions/{reference}",
+    "account": "/accounts/{reference}",
+    "mandate": "/accounts/{account}/debitmandates/{reference}",
+    "link": "/accounts/{account}/links/{reference}",
+    "code": "/accounts/{account}/authorisationcodes/{reference}",
+}
+_OWN_FIELDS = {
+    "quotation": {"amount_minor": "requestAmount", "currency": "requestCurrency"},
+    "bill_payment": {
+        "amount_minor": "amountPaid", "payer": "accountId", "payee": "accountId", "reference": "customerReference",
+    },
+    "account": {"status": "accountStatus"},
+    "mandate": {
+        "payee": "payee", "amount_max_minor": "amountLimit", "consent_id": "debitMandateReference",
+        "state": "mandateStatus",
+    },
+    "link": {"payee": "sourceAccountIdentifiers", "consent_id": "linkReference", "state": "status"},
+    "code": {
+        "amount_max_minor": "amount", "consent_id": "authorisationCode", "code": "authorisationCode",
+        "state": "codeState",
+    },
+}  # fmt: skip
 
 
 class GsmaContext(msgspec.Struct, array_like=True, frozen=True):
@@ -87,42 +116,6 @@ def echo_of(value: Any) -> Any:
         for name, member in value.items()
         if name not in _NOT_KEPT
     }
-
-
-POLL_LIMIT = 100  # advice to clients; only the key's rate limit is enforced
-STATUSES = {pb.STATE_PENDING: "pending", pb.STATE_COMPLETED: "completed", pb.STATE_FAILED: "failed"}
-_WAITS = {
-    pb.WAIT_CUSTOMER: "The customer has not yet answered on the phone.",
-    pb.WAIT_APPROVAL: "A second approver of the business must approve it.",
-    pb.WAIT_RESERVED: "The money is reserved until a reviewer, or the receiver of a reversal, has decided.",
-    pb.WAIT_PARTNER: "The money is reserved until the payee's institution confirms or refuses delivery.",
-}
-_LINKS = {
-    "transaction": "/transactions/{reference}",
-    "bill_payment": "/transactions/{reference}",
-    "quotation": "/quotations/{reference}",
-    "batch": "/batchtransactions/{reference}",
-    "account": "/accounts/{reference}",
-    "mandate": "/accounts/{account}/debitmandates/{reference}",
-    "link": "/accounts/{account}/links/{reference}",
-    "code": "/accounts/{account}/authorisationcodes/{reference}",
-}
-_OWN_FIELDS = {
-    "quotation": {"amount_minor": "requestAmount", "currency": "requestCurrency"},
-    "bill_payment": {
-        "amount_minor": "amountPaid", "payer": "accountId", "payee": "accountId", "reference": "customerReference",
-    },
-    "account": {"status": "accountStatus"},
-    "mandate": {
-        "payee": "payee", "amount_max_minor": "amountLimit", "consent_id": "debitMandateReference",
-        "state": "mandateStatus",
-    },
-    "link": {"payee": "sourceAccountIdentifiers", "consent_id": "linkReference", "state": "status"},
-    "code": {
-        "amount_max_minor": "amount", "consent_id": "authorisationCode", "code": "authorisationCode",
-        "state": "codeState",
-    },
-}  # fmt: skip
 
 
 def object_reference(operation: Operation, context: GsmaContext) -> str:

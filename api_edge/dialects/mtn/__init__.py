@@ -51,28 +51,22 @@ def _payment(
 
 
 def _product(product: str) -> Iterator[Endpoint]:
+    tag = product.title()
     route = Route("POST", f"/{product}/token/", f"{product}_token", accounts.token, is_public=True)
     token = {"access_token": "", "token_type": "access_token", "expires_in": 3600}
-    yield Endpoint(
-        route, product.title(), "Get an access token, with the key's ID and secret as Basic authentication", token
-    )
+    yield Endpoint(route, tag, "Get an access token, with the key's ID and secret as Basic authentication", token)
     holder = "accountholder/{accountHolderIdType}/{accountHolderId}"
     balance = {"availableBalance": "150.00", "currency": "KES"}
     names = {"name": "Sandbox Pays", "given_name": "Sandbox", "family_name": "Pays"}
+    get_balance = "Get the account balance"
     for path, name, handler, summary, answer in (
-        ("account/balance", "balance", accounts.balance, "Get the account balance", balance),
-        (
-            "account/balance/{currency}",
-            "balance_in",
-            accounts.balance,
-            "Get the account balance in a currency",
-            balance,
-        ),
+        ("account/balance", "balance", accounts.balance, get_balance, balance),
+        ("account/balance/{currency}", "balance_in", accounts.balance, f"{get_balance} in a currency", balance),
         (f"{holder}/active", "holder_active", accounts.is_active, "Check whether an account is open", {"result": True}),
         (f"{holder}/basicuserinfo", "holder_name", accounts.basic_info, "Get the name of an account's holder", names),
     ):
         route = Route("GET", f"/{product}/v1_0/{path}", f"{product}_{name}", handler)
-        yield Endpoint(route, product.title(), summary, answer)
+        yield Endpoint(route, tag, summary, answer)
 
 
 ENDPOINTS = (

@@ -1,4 +1,7 @@
-"""Handles MTN's access tokens, the sandbox's API users, and queries for a balance or an account holder."""
+"""Handles MTN's access tokens, the sandbox's API users, and queries for a balance or an account holder.
+
+In the sandbox, MTN's subscription key is an API key's secret, and an API user is a copy of that key.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +17,14 @@ from api_edge.dialects.mtn.payments import MtnContext, context_of, find
 from api_edge.fields import Fields
 from api_edge.request import Request, raise_refusal
 
+USERS_PATH = "/v1_0/apiuser"
+_RESOURCE = "apiuser"
+
 
 async def balance(request: Request) -> Response:
     own = own_account(request, request.params.get("currency", ""))
-    party = Party(kind=own.kind, number=own.number)
-    answer = await request.client.business_account(
-        GetAccountRequest(credential=request.credential, account=party, currency=own.currency, needs_balance=True)
-    )
-    raise_refusal(answer)
-    available = amount_text(answer.account.balance.available_minor, own.currency)
+    account = await request.account(Party(kind=own.kind, number=own.number), own.currency, needs_balance=True)
+    available = amount_text(account.balance.available_minor, own.currency)
     return json_response(200, {"availableBalance": available, "currency": own.currency})
 
 
@@ -34,23 +36,14 @@ async def is_active(request: Request) -> Response:
 
 
 async def basic_info(request: Request) -> Response:
-    answer = await _holder(request)
-    raise_refusal(answer)
-    given_name, _, family_name = answer.account.name.partition(" ")
-    return json_response(200, {"name": answer.account.name, "given_name": given_name, "family_name": family_name})
+    name = raise_refusal(await _holder(request)).account.name
+    given_name, _, family_name = name.partition(" ")
+    return json_response(200, {"name": name, "given_name": given_name, "family_name": family_name})
 
 
 async def _holder(request: Request) -> GetAccountResponse:
     party = party_in(Fields(request.params), "accountHolderId")
     return await request.client.business_account(GetAccountRequest(credential=request.credential, account=party))
-
-
-# Issues MTN access tokens and manages the sandbox's API users.
-#
-# In the sandbox, MTN's subscription key is an API key's secret, and an API user is a copy of that key.
-
-USERS_PATH = "/v1_0/apiuser"
-_RESOURCE = "apiuser"
 
 
 def credential(request: Request) -> Credential | None:

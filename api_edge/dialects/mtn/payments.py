@@ -9,8 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
-from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1 import operations_pb2 as operations
+from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.callbacks_pb2 import Event
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Operation, Order, Pay, Reverse
@@ -18,17 +17,13 @@ from kibubu.business.v1.operations_pb2 import Operation, Order, Pay, Reverse
 from api_edge.dialect_interface import RenderedCallback, Response, json_bytes, json_response
 from api_edge.dialects.mtn.formats import error_of, own_account, party_in, reference_id, uuid_in
 from api_edge.fields import Fields
-from api_edge.refusals import RefusedError, invalid, not_found
+from api_edge.refusals import invalid, not_found
 from api_edge.request import Request
 from kibubu_client.country_clock import COUNTRY_CLOCKS
 from kibubu_client.phones import currency_of_phone, normalised
 
 ReadOrder = Callable[[Request, Fields], Awaitable[Order]]
-_STATUSES = {
-    operations.STATE_PENDING: "PENDING",
-    operations.STATE_COMPLETED: "SUCCESSFUL",
-    operations.STATE_FAILED: "FAILED",
-}
+_STATUSES = {pb.STATE_PENDING: "PENDING", pb.STATE_COMPLETED: "SUCCESSFUL", pb.STATE_FAILED: "FAILED"}
 _NOTES = ("externalId", "payerMessage", "payeeNote")
 
 
@@ -44,21 +39,21 @@ class MtnContext(msgspec.Struct, frozen=True):
 
 async def request_to_pay(request: Request, fields: Fields) -> Order:
     order = _pay(request, fields, "payer")
-    order.pay.purpose = operations.PURPOSE_MERCHANT_PAYMENT
+    order.pay.purpose = pb.PURPOSE_MERCHANT_PAYMENT
     return order
 
 
 async def request_to_withdraw(request: Request, fields: Fields) -> Order:
     order = _pay(request, fields, "payer", prefers_agent=True)
     is_agent = order.pay.payee.kind == "agent"
-    order.pay.purpose = operations.PURPOSE_WITHDRAWAL if is_agent else operations.PURPOSE_MERCHANT_PAYMENT
+    order.pay.purpose = pb.PURPOSE_WITHDRAWAL if is_agent else pb.PURPOSE_MERCHANT_PAYMENT
     return order
 
 
 async def transfer(request: Request, fields: Fields) -> Order:
     order = _pay(request, fields, "payee")
     if order.pay.payer.kind == "agent":
-        order.pay.purpose = operations.PURPOSE_DEPOSIT
+        order.pay.purpose = pb.PURPOSE_DEPOSIT
     return order
 
 
@@ -69,7 +64,7 @@ async def remit(request: Request, fields: Fields) -> Order:
     # Many countries use dollars or euros beside their own currency, so these are converted only for some payees.
     is_converted = pay.currency not in ("USD", "EUR") or currency in COUNTRY_CLOCKS
     if is_converted and currency not in ("", pay.currency):
-        pay.purpose, pay.payee_currency = operations.PURPOSE_INTERNATIONAL, currency
+        pay.purpose, pay.payee_currency = pb.PURPOSE_INTERNATIONAL, currency
     return order
 
 
@@ -112,7 +107,7 @@ async def create(resource: str, read_order: ReadOrder, request: Request) -> Resp
 
 
 async def read(resource: str, request: Request) -> Response:
-    return json_response(200, _shown(await find(request, Fields(request.params), "referenceId", resource)))
+    return json_response(200, _described(await find(request, Fields(request.params), "referenceId", resource)))
 
 
 async def find(request: Request, fields: Fields, name: str, resource: str) -> Operation:
@@ -121,14 +116,10 @@ async def find(request: Request, fields: Fields, name: str, resource: str) -> Op
     The operation must belong to `resource`, so that a shop cannot mistake a transfer that it made for a payment that it
     received.
     """
-    try:
-        operation = await request.operation(idempotency_key=uuid_in(fields.text(name), name))
-        if context_of(operation).resource == resource:
-            return operation
-    except RefusedError as error:
-        if error.refusal.reason != common.REASON_NOT_FOUND:
-            raise
-    raise not_found(name, f"no {resource} has this ID")
+    operation = await request.find_operation(idempotency_key=uuid_in(fields.text(name), name))
+    if operation is None or context_of(operation).resource != resource:
+        raise not_found(name, f"no {resource} has this ID")
+    return operation
 
 
 def context_of(operation: Operation) -> MtnContext:
@@ -136,24 +127,24 @@ def context_of(operation: Operation) -> MtnContext:
 
 
 def callback(event: Event) -> RenderedCallback | None:
-    return RenderedCallback(json_bytes(_shown(event.operation)), "PUT") if event.HasField("operation") else None
+    return RenderedCallback(json_bytes(_described(event.operation)), "PUT") if event.HasField("operation") else None
 
 
-def _shown(operation: Operation) -> dict[str, Any]:
+def _described(operation: Operation) -> dict[str, Any]:
     context = context_of(operation)
     sides = operation.order.pay if operation.order.HasField("pay") else operation.transaction
     side, party = ("payer", sides.payer) if context.resource.startswith("collection/") else ("payee", sides.payee)
-    shown = {
+    described = {
         **context.echo,
         side: {"partyIdType": "MSISDN" if party.kind == "msisdn" else "PARTY_CODE", "partyId": party.number},
         "status": _STATUSES[operation.state],
         "referenceId": operation.idempotency_key,
         "operationId": operation.operation_id.hex(),
     }
-    if operation.state == operations.STATE_COMPLETED:
-        shown["financialTransactionId"] = operation.transaction.receipt
-    elif operation.state == operations.STATE_FAILED:
+    if operation.state == pb.STATE_COMPLETED:
+        described["financialTransactionId"] = operation.transaction.receipt
+    elif operation.state == pb.STATE_FAILED:
         error = error_of(operation.refusal)
         # client libraries expect `reason` to be a string
-        shown |= {"reason": error["code"], "reasonMessage": error["message"]}
-    return shown
+        described |= {"reason": error["code"], "reasonMessage": error["message"]}
+    return described

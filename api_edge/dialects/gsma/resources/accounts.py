@@ -8,24 +8,13 @@ from kibubu.business.v1.operations_pb2 import Operation, Order
 from kibubu.customers.v1.customers_pb2 import Identity
 
 from api_edge.amounts import amount_text
-from api_edge.dialect_interface import Response, json_response
+from api_edge.dialect_interface import Response, json_response, non_empty
+from api_edge.dialects.gsma import formats
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.formats import (
-    ERROR_FIELDS,
-    absent,
-    identifiers_of,
-    malformed,
-    non_empty,
-    operation_id_of,
-    payee_of,
-    refused,
-    time_text,
-    unknown,
-    value_of,
-)
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
 from api_edge.dialects.gsma.states import GsmaContext, context_of, echo_of, has_failed
+from api_edge.fields import time_text
 
 IDENTITY_ID = "1"  # an account has one holder
 _ID_KINDS = {
@@ -47,26 +36,24 @@ _NEW_STATUSES = {
 _ID_CHECKS = {"verified": pb.ID_CHECK_VERIFIED, "unverified": pb.ID_CHECK_UNVERIFIED, "rejected": pb.ID_CHECK_REJECTED}
 _ID_CHECK_NAMES = {check: name for name, check in _ID_CHECKS.items()}
 _ACCOUNT_CHANGES = {name: named_reader(name) for name in ("accountStatus", "accountSubStatus")}
-_IDENTITY_CHANGES = {
-    name: named_reader(name)
-    for name in ("identityStatus", "kycVerificationStatus", "kycVerificationEntity", "kycLevel")
-}
+_IDENTITY_MEMBERS = ("identityStatus", "kycVerificationStatus", "kycVerificationEntity", "kycLevel")
+_IDENTITY_CHANGES = {name: named_reader(name) for name in _IDENTITY_MEMBERS}
 
 
 async def create_account(call: Call) -> Response:
     """Register a customer, with an agent's key"""
     kyc = call.body["identity"][0]["identityKyc"]
-    msisdn = value_of(call.body.get("accountIdentifiers", ()), "msisdn") or kyc.get("contactPhone", "")
+    msisdn = formats.value_of(call.body.get("accountIdentifiers", ()), "msisdn") or kyc.get("contactPhone", "")
     context = GsmaContext(resource="account", echo=echo_of(call.body), reference=f"msisdn@{msisdn}")
     return await call.accept(context, lambda: _registration(call.body, msisdn))
 
 
 async def get_account(call: Call) -> Response:
     """Get an account, with the details that the key may see"""
-    if operation_id := operation_id_of(value_of(call.identifiers, "msisdn")):
+    if operation_id := formats.operation_id_of(formats.value_of(call.identifiers, "msisdn")):
         operation = await call.find(operation_id=operation_id)
         if operation is None or not has_failed(operation) or "identity" not in context_of(operation).echo:
-            raise unknown("accountId")
+            raise formats.unknown("accountId")
         return json_response(200, _account_object(pb.Account(), context_of(operation).echo))
     account = await call.account()
     operation = await call.find(operation_id=account.operation_id) if account.operation_id else None
@@ -81,7 +68,7 @@ async def update_account(call: Call) -> Response:
 async def update_identity(call: Call) -> Response:
     """Change identityStatus, kycVerificationStatus, kycVerificationEntity or kycLevel"""
     if call.parameters["identityId"] != IDENTITY_ID:
-        raise unknown("identityId")
+        raise formats.unknown("identityId")
     return await _change(call, call.changes(_IDENTITY_CHANGES))
 
 
@@ -92,7 +79,7 @@ async def get_status(call: Call) -> Response:
 
 async def get_name(call: Call) -> Response:
     """Get the name of an account's holder, also at a bank, a biller or another provider"""
-    outside = payee_of(call.identifiers, "accountId")
+    outside = formats.payee_of(call.identifiers, "accountId")
     return json_response(200, {"name": _name(await call.account(outside if outside.institution else None))})
 
 
@@ -104,18 +91,20 @@ async def get_balance(call: Call) -> Response:
 
 def _registration(body: Json, msisdn: str) -> Order:
     if len(body["identity"]) > 1:
-        raise malformed("identity", "must have one item: an account has one holder", "lengthError")
+        raise formats.malformed("identity", "must have one item: an account has one holder", "lengthError")
     holder = body["identity"][0]
     if holder.get("kycVerificationStatus", "verified") != "verified":
         rule = "must be verified: an agent may register only customers whose ID it has checked"
-        raise refused(common.REASON_WRONG_STATE, "identity[0].kycVerificationStatus", rule)
+        raise formats.refused(common.REASON_WRONG_STATE, "identity[0].kycVerificationStatus", rule)
     kyc = holder["identityKyc"]
     if not kyc.get("idDocument"):
-        raise absent(ERROR_FIELDS["id_kind"])
+        raise formats.absent(formats.ERROR_FIELDS["id_kind"])
     document = next((one for one in kyc["idDocument"] if one["idType"] in _ID_KINDS), None)
     if document is None:
         rule = f"must have one of {', '.join(_ID_KINDS)}"
-        raise refused(common.REASON_NOT_ALLOWED, ERROR_FIELDS["id_kind"], rule, "idDocumentNotSupported")
+        raise formats.refused(
+            common.REASON_NOT_ALLOWED, formats.ERROR_FIELDS["id_kind"], rule, "idDocumentNotSupported"
+        )
     names = kyc.get("subjectName", {})
     name = names.get("fullName") or " ".join(filter(None, map(names.get, ("firstName", "middleName", "lastName"))))
     identity = Identity(
@@ -147,7 +136,7 @@ def _account_object(account: pb.Account, echo: Json) -> Json:
     identifiers = None if account.party.number else echo.get("accountIdentifiers")
     return {
         **echo,
-        "accountIdentifiers": identifiers or identifiers_of(account.party),
+        "accountIdentifiers": identifiers or formats.identifiers_of(account.party),
         "identity": [_identity(account, echo.get("identity", [{}])[0])],
         **_status(account, "accountSubStatus"),
         **_balances(account),

@@ -9,25 +9,14 @@ from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order
 
-from api_edge.dialect_interface import Response, json_bytes, json_response
+from api_edge.dialect_interface import Response, json_bytes, json_response, non_empty
+from api_edge.dialects.gsma import formats
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.formats import (
-    TEXT_CHARACTERS_MAX,
-    error_object,
-    identifiers_of,
-    malformed,
-    minor_of,
-    non_empty,
-    party_of,
-    reference_of,
-    refused,
-    time_ns_of,
-    time_text,
-)
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.resources.transactions import CALLERS_REFERENCE, visible_reference
 from api_edge.dialects.gsma.states import GsmaContext, context_of, dates_of, has_failed
+from api_edge.fields import time_text
 from api_edge.refusals import RefusedError
 from api_edge.request import ORDER_BYTES_MAX, raise_refusal
 
@@ -41,7 +30,7 @@ _CHANGES = {"batchStatus": reader({"enum": ["approved", "rejected"]})}
 async def create_batch(call: Call) -> Response:
     """Submit disbursements, which are paid once another person has approved them"""
     if len(call.body["transactions"]) > ROWS_MAX:
-        raise malformed("transactions", f"must have at most {ROWS_MAX} items", "lengthError")
+        raise formats.malformed("transactions", f"must have at most {ROWS_MAX} items", "lengthError")
     echo = {name: value for name, value in call.body.items() if name != "transactions"}
     return await call.accept(GsmaContext(resource="batch", echo=echo), lambda: asyncio.to_thread(_order, call.body))
 
@@ -74,11 +63,11 @@ async def list_rejections(call: Call) -> Response:
 
 def _order(body: Json) -> Order:
     batch = pb.SubmitBatch(
-        rows=map(_row, body["transactions"]), start_time_ns=time_ns_of(body.get("scheduledStartDate"))
+        rows=map(_row, body["transactions"]), start_time_ns=formats.time_ns_of(body.get("scheduledStartDate"))
     )
     if (size_bytes := batch.ByteSize()) > ORDER_BYTES_MAX:
         rule = f"must take at most {ORDER_BYTES_MAX} bytes when stored, and take {size_bytes}: split the batch"
-        raise malformed("transactions", rule, "lengthError")
+        raise formats.malformed("transactions", rule, "lengthError")
     return Order(submit_batch=batch)
 
 
@@ -92,12 +81,12 @@ def _row(transaction: Json) -> pb.BatchRow:
         echo[_REFERENCE] = transaction.get(CALLERS_REFERENCE, "")
     try:
         if transaction["type"] not in ("disbursement", "transfer"):
-            raise refused(common.REASON_NOT_ALLOWED, "type", "must be disbursement or transfer in a batch")
+            raise formats.refused(common.REASON_NOT_ALLOWED, "type", "must be disbursement or transfer in a batch")
         return pb.BatchRow(
-            amount_minor=minor_of(transaction),
+            amount_minor=formats.minor_of(transaction),
             currency=transaction["currency"],
-            payer=party_of(transaction["debitParty"], "debitParty"),
-            payee=party_of(transaction["creditParty"], "creditParty"),
+            payer=formats.party_of(transaction["debitParty"], "debitParty"),
+            payee=formats.party_of(transaction["creditParty"], "creditParty"),
             reference=reference,
             context=json_bytes(echo) if echo else b"",
         )
@@ -109,7 +98,12 @@ def _row(transaction: Json) -> pb.BatchRow:
 def _row_echo(row: pb.BatchRow) -> Json:
     echo: Json = msgspec.json.decode(row.context or b"{}")
     reference = non_empty(**{CALLERS_REFERENCE: echo.pop(_REFERENCE, row.reference)})
-    return {"debitParty": identifiers_of(row.payer), "creditParty": identifiers_of(row.payee), **reference, **echo}
+    return {
+        "debitParty": formats.identifiers_of(row.payer),
+        "creditParty": formats.identifiers_of(row.payee),
+        **reference,
+        **echo,
+    }
 
 
 async def _rows(call: Call, *, are_paid: bool) -> pb.GetPayoutBatchResponse:
@@ -123,9 +117,7 @@ async def _rows(call: Call, *, are_paid: bool) -> pb.GetPayoutBatchResponse:
     operation = await call.operation("batchId", "batch")
     if has_failed(operation) and not operation.batch.rows:  # the whole batch was refused
         return pb.GetPayoutBatchResponse()
-    response = await call.request.client.payout_batch(query)
-    raise_refusal(response)
-    return response
+    return raise_refusal(await call.request.client.payout_batch(query))
 
 
 def _completion(row: pb.BatchRow) -> Json:
@@ -138,10 +130,10 @@ def _completion(row: pb.BatchRow) -> Json:
 
 
 def _rejection(row: pb.BatchRow) -> Json:
-    error = error_object(row.refusal, row.end_time_ns)
+    error = formats.error_object(row.refusal, row.end_time_ns)
     return {
         **_row_echo(row),
-        "rejectionReason": f"{error['errorCode']}: {error['errordescription']}"[:TEXT_CHARACTERS_MAX],
+        "rejectionReason": f"{error['errorCode']}: {error['errordescription']}"[: formats.TEXT_CHARACTERS_MAX],
         "rejectionDate": error["errorDateTime"],
     }
 
@@ -158,7 +150,7 @@ def batch_object(operation: Operation) -> Json:
     approval_ns = batch.decide_time_ns or operation.create_time_ns
     return {
         **context_of(operation).echo,
-        "batchId": reference_of(operation.operation_id),
+        "batchId": formats.reference_of(operation.operation_id),
         "batchStatus": ("approved" if is_approved else "created") if is_pending else "completed",
         "processingFlag": is_pending and is_approved,
         "parsingSuccessCount": batch.accepted_rows,

@@ -8,58 +8,43 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, Operation, Order, Pay
 
 from api_edge.amounts import amount_text
-from api_edge.dialect_interface import Response, json_response
+from api_edge.dialect_interface import Response, json_response, non_empty
+from api_edge.dialects.gsma import formats
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.formats import (
-    absent,
-    minor_of,
-    non_empty,
-    pairs,
-    party_of,
-    payee_of,
-    reference_of,
-    refused,
-    time_text,
-    unknown,
-    value_of,
-    without,
-)
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.statements import LINE_STATUSES, operations_of
 from api_edge.dialects.gsma.resources.transactions import with_tokens
 from api_edge.dialects.gsma.states import STATUSES, GsmaContext, context_of, dates_of
+from api_edge.fields import time_text
 from api_edge.request import raise_refusal
 
 
 async def list_companies(call: Call) -> Response:
     """List the bill companies; under an account, only those that have a bill for it"""
-    query = pb.ListBillersRequest(credential=call.request.credential, account=_account(call), window=call.window)
-    response = await call.request.client.billers(query)
-    raise_refusal(response)
+    party = call.party if call.identifiers else None
+    query = pb.ListBillersRequest(credential=call.request.credential, account=party, window=call.window)
+    response = raise_refusal(await call.request.client.billers(query))
     return list_response([_company(biller) for biller in response.billers], response)
 
 
 async def get_company(call: Call) -> Response:
     """Get a bill company by its paybill number"""
     query = pb.ListBillersRequest(credential=call.request.credential, paybill=call.parameters["serviceProvider"])
-    response = await call.request.client.billers(query)
-    raise_refusal(response)
+    response = raise_refusal(await call.request.client.billers(query))
     if not response.billers:
-        raise unknown("serviceProvider")
+        raise formats.unknown("serviceProvider")
     return json_response(200, _company(response.billers[0]))
 
 
 async def list_bills(call: Call) -> Response:
     """List the bills of a company or of a customer, newest first"""
-    response = await call.request.client.bills(_query(call))
-    raise_refusal(response)
+    response = raise_refusal(await call.request.client.bills(_query(call)))
     return list_response([_bill(bill) for bill in response.bills], response)
 
 
 async def list_bill_payments(call: Call) -> Response:
     """List the payments of a bill, or of all bills of an account, newest first"""
-    response = await call.request.client.bill_payments(_query(call))
-    raise_refusal(response)
+    response = raise_refusal(await call.request.client.bill_payments(_query(call)))
     operations = await operations_of(call, response.entries)
     return list_response(list(map(_paid, response.entries, operations)), response)
 
@@ -73,53 +58,50 @@ async def create_bill_payment(call: Call) -> Response:
 
 def _outside_biller(call: Call) -> Party | None:
     """Return the account at an outside biller, if the path names nothing else."""
-    if "billReference" in call.parameters or without(call.identifiers, "serviceprovider", "consumerno"):
+    if "billReference" in call.parameters or formats.without(call.identifiers, "serviceprovider", "consumerno"):
         return None
-    party = payee_of(call.identifiers, "accountId")
+    party = formats.payee_of(call.identifiers, "accountId")
     return party if party.institution else None
 
 
 def _parties(call: Call) -> list[Party]:
     """Return the parties in the path: the account, followed by the bill company if `serviceprovider` also names one."""
-    company = value_of(call.identifiers, "serviceprovider")
-    others = without(call.identifiers, "serviceprovider", "consumerno")
+    company = formats.value_of(call.identifiers, "serviceprovider")
+    others = formats.without(call.identifiers, "serviceprovider", "consumerno")
     return (
-        [party_of(others, "accountId"), Party(kind="paybill", number=company)] if company and others else [call.party]
+        [formats.party_of(others, "accountId"), Party(kind="paybill", number=company)]
+        if company and others
+        else [call.party]
     )
-
-
-def _account(call: Call) -> Party | None:
-    return call.party if call.identifiers else None
 
 
 def _query(call: Call, account: Party | None = None) -> pb.ListBillsRequest:
     return pb.ListBillsRequest(
         credential=call.request.credential,
-        account=account or _account(call),
-        reference=call.parameters.get("billReference") or value_of(call.identifiers, "consumerno"),
+        account=(account or call.party) if call.identifiers else None,
+        reference=call.parameters.get("billReference") or formats.value_of(call.identifiers, "consumerno"),
         window=call.window,
     )
 
 
 async def _order(call: Call) -> Order:
-    amount_minor, currency = minor_of(call.body, "amountPaid"), call.body["currency"]
+    amount_minor, currency = formats.minor_of(call.body, "amountPaid"), call.body["currency"]
     pay = Pay(purpose=PURPOSE_MERCHANT_PAYMENT, amount_minor=amount_minor, currency=currency, is_collection=True)
     if (biller := _outside_biller(call)) is not None:
         pay.payee.CopyFrom(biller)
         return Order(pay=pay)
     account, *company = _parties(call)
     if "billReference" in call.parameters:
-        response = await call.request.client.bills(_query(call, account if call.identifiers else None))
-        raise_refusal(response)
+        response = raise_refusal(await call.request.client.bills(_query(call, account)))
         bills = [bill for bill in response.bills if not company or bill.biller.number == company[0].number]
         if len(bills) != 1:
-            raise refused(common.REASON_NOT_FOUND, "billReference", "must name one bill that this key can see")
+            raise formats.refused(common.REASON_NOT_FOUND, "billReference", "must name one bill that this key can see")
         _check_amount(bills[0], pay, call.body.get("paymentType", ""))
         pay.MergeFrom(Pay(payer=bills[0].customer, payee=bills[0].biller, reference=bills[0].reference))
         return Order(pay=pay)
-    pay.reference = value_of(call.identifiers, "consumerno") or call.body.get("customerReference", "")
+    pay.reference = formats.value_of(call.identifiers, "consumerno") or call.body.get("customerReference", "")
     if not pay.reference:
-        raise absent("customerReference")
+        raise formats.absent("customerReference")
     if not company and (await call.account()).party.kind == "paybill":
         pay.payee.CopyFrom(account)  # the path names the biller, so the business itself is the payer
     else:
@@ -131,7 +113,9 @@ def _own_paybill(call: Call) -> Party:
     for account in call.request.key.accounts:
         if account.kind == "paybill" and account.currency == call.body["currency"]:
             return Party(kind=account.kind, number=account.number)
-    raise refused(common.REASON_MISSING, "accountId", "must name a serviceprovider, since the key has no paybill")
+    raise formats.refused(
+        common.REASON_MISSING, "accountId", "must name a serviceprovider, since the key has no paybill"
+    )
 
 
 def _due_minor(bill: pb.Bill) -> int:
@@ -140,22 +124,22 @@ def _due_minor(bill: pb.Bill) -> int:
 
 def _check_amount(bill: pb.Bill, pay: Pay, payment_type: str) -> None:
     if pay.currency != bill.currency:
-        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, "currency", f"must be the bill's, {bill.currency}")
+        raise formats.refused(common.REASON_CURRENCY_NOT_SUPPORTED, "currency", f"must be the bill's, {bill.currency}")
     due_minor = _due_minor(bill)
     least_minor = due_minor if payment_type == "fullpayment" else min(bill.minimum_minor, due_minor)
     if pay.amount_minor < least_minor:
         rule = f"must be at least {amount_text(least_minor, bill.currency)}"
-        raise refused(common.REASON_AMOUNT_TOO_SMALL, "amountPaid", rule, "underPaymentNotAllowed")
+        raise formats.refused(common.REASON_AMOUNT_TOO_SMALL, "amountPaid", rule, "underPaymentNotAllowed")
     if pay.amount_minor > due_minor:
         rule = f"must be at most what is due, {amount_text(due_minor, bill.currency)}"
-        raise refused(common.REASON_AMOUNT_TOO_LARGE, "amountPaid", rule, "overPaymentNotAllowed")
+        raise formats.refused(common.REASON_AMOUNT_TOO_LARGE, "amountPaid", rule, "overPaymentNotAllowed")
 
 
 def _company(biller: pb.Account) -> Json:
     return {
         "serviceProvider": biller.party.number,
         "companyName": biller.name,
-        "supplementaryServiceProviderDetails": pairs(currency=biller.currency),
+        "supplementaryServiceProviderDetails": formats.pairs(currency=biller.currency),
     }
 
 
@@ -171,14 +155,15 @@ def _bill(bill: pb.Bill) -> Json:
         dueDate=bill.due_date,
         creationDate=time_text(bill.create_time_ns),
         modificationDate=time_text(bill.update_time_ns or bill.create_time_ns),
-        metadata=pairs(serviceProvider=bill.biller.number),
+        metadata=formats.pairs(serviceProvider=bill.biller.number),
     )
 
 
 def bill_payment_object(operation: Operation) -> Json:
     echo = context_of(operation).echo
-    ours = pairs(
-        transactionReference=reference_of(operation.operation_id), transactionReceipt=operation.transaction.receipt
+    ours = formats.pairs(
+        transactionReference=formats.reference_of(operation.operation_id),
+        transactionReceipt=operation.transaction.receipt,
     )
     metadata = [*echo.get("metadata", ()), *ours]
     return {
@@ -199,5 +184,5 @@ def _paid(entry: pb.Entry, operation: Operation | None) -> Json:
         "amountPaid": amount_text(entry.amount_minor, entry.currency),
         "currency": entry.currency,
         "customerReference": entry.reference,
-        "metadata": pairs(transactionReference=entry.entry_id, transactionReceipt=entry.receipt),
+        "metadata": formats.pairs(transactionReference=entry.entry_id, transactionReceipt=entry.receipt),
     }

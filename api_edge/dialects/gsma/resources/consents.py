@@ -11,59 +11,79 @@ from typing import NamedTuple
 
 from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.accounts_pb2 import AskConsent, Consent, ListConsentsRequest
+from kibubu.business.v1.accounts_pb2 import AskConsent, Consent
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Order
-from kibubu.consents.v1 import consents_pb2
-from kibubu.consents.v1 import consents_pb2 as consents
+from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu.consents.v1.consents_pb2 import Frequency
 
-from api_edge.dialect_interface import Response, json_response
+from api_edge.dialect_interface import Response, json_response, non_empty
+from api_edge.dialects.gsma import formats
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.formats import (
-    identifiers_of,
-    minor_of,
-    names_an_account_here,
-    non_empty,
-    operation_id_of,
-    pairs,
-    party_of,
-    reference_of,
-    refused,
-    time_text,
-    unknown,
-    value_of,
-)
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.readers import named_reader, reader
 from api_edge.dialects.gsma.states import GsmaContext, Resource, context_of, has_failed
+from api_edge.fields import time_text
 from api_edge.request import raise_refusal
 
 _NEW_STATES = {
-    "active": consents.CONSENT_STATE_ACTIVE,
-    "inactive": consents.CONSENT_STATE_PAUSED,
-    "cancelled": consents.CONSENT_STATE_CANCELLED,
+    "active": pb.CONSENT_STATE_ACTIVE,
+    "inactive": pb.CONSENT_STATE_PAUSED,
+    "cancelled": pb.CONSENT_STATE_CANCELLED,
 }
-read_new_status = reader({"enum": list(_NEW_STATES)})  # adds `cancelled`, which the specification lacks
+_read_new_status = reader({"enum": list(_NEW_STATES)})  # adds `cancelled`, which the specification lacks
+FREQUENCIES = {
+    "weekly": Frequency(days=7),
+    "fortnight": Frequency(days=14),
+    "monthspecificdate": Frequency(months=1),
+    "specificdaymonthly": Frequency(months=1),
+    "twomonths": Frequency(months=2),
+    "threemonths": Frequency(months=3),
+    "fourmonths": Frequency(months=4),
+    "sixmonths": Frequency(months=6),
+    "yearly": Frequency(months=12),
+    "lastdaymonth": Frequency(months=1, due_day=pb.DUE_DAY_LAST),
+    "lastdaymonthworking": Frequency(months=1, due_day=pb.DUE_DAY_LAST_WORKING),
+    **{
+        f"last{day}": Frequency(months=1, due_day=pb.DueDay.Value(f"DUE_DAY_LAST_{day.upper()}"))
+        for day in ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+    },
+}
+_MANDATE_TERMS = {"startDate": "start_date", "endDate": "end_date", "numberOfPayments": "payments_max"}
+_MANDATE_CHANGES = {
+    "mandateStatus": _read_new_status,
+    **{name: named_reader(name) for name in ("frequencyType", *_MANDATE_TERMS)},
+}
+_LINK_CHANGES = {"mode": named_reader("mode"), "status": _read_new_status}
+_CODE_STATES = {
+    "active": (pb.CONSENT_STATE_ACTIVE, pb.CONSENT_STATE_WAITING),
+    "expired": (pb.CONSENT_STATE_EXPIRED, pb.CONSENT_STATE_USED_UP),
+    "cancelled": (pb.CONSENT_STATE_CANCELLED, pb.CONSENT_STATE_DECLINED, pb.CONSENT_STATE_PAUSED),
+}
+_CODE_STATE_NAMES = {state: name for name, states in _CODE_STATES.items() for state in states}
+_REDEEMERS = {"withdrawal": ("agent",), "merchantpay": ("till", "paybill"), "billpay": ("paybill",)}
+_NOT_OFFERED = {  # refused rather than ignored, because a caller who sets these would rely on them
+    "holdFundsIndicator": "must be false: no money is held for a code",
+    "redemptionChannels": "must be empty: limit a code by accounts or transaction types",
+}
+_CODE_CHANGES = {"codeState": reader({"enum": ["cancelled"]})}
 
 
 class ConsentResource(NamedTuple):
     resource: Resource
-    kind: consents.ConsentKind.ValueType
+    kind: pb.ConsentKind.ValueType
     parameter: str  # the path parameter that holds the reference
 
-    async def ask(self, call: Call, translate: Callable[[Json], accounts_pb2.AskConsent]) -> Response:
+    async def ask(self, call: Call, translate: Callable[[Json], AskConsent]) -> Response:
         def order() -> Order:
             ask = translate(call.body)
-            ask.MergeFrom(
-                accounts_pb2.AskConsent(kind=self.kind, account=call.party, currency=call.body.get("currency"))
-            )
+            ask.MergeFrom(AskConsent(kind=self.kind, account=call.party, currency=call.body.get("currency")))
             return Order(ask_consent=ask)
 
         await call.require_account()
         return await call.accept(GsmaContext(resource=self.resource, echo=call.body, account=call.account_id), order)
 
-    async def read(self, call: Call) -> accounts_pb2.Consent:
+    async def read(self, call: Call) -> Consent:
         """Fetch the consent that the path refers to.
 
         If its request was refused before the customer was asked, the result has no state and contains only the caller's
@@ -71,12 +91,12 @@ class ConsentResource(NamedTuple):
         """
         reference = call.parameters[self.parameter]
         query = accounts_pb2.GetConsentRequest(credential=call.request.credential, account=call.party)
-        if operation_id_of(reference):
+        if formats.operation_id_of(reference):
             query.consent_id = reference
-        elif self.kind == consents.CONSENT_KIND_CODE:
+        elif self.kind == pb.CONSENT_KIND_CODE:
             query.code = reference
         else:
-            raise unknown(self.parameter)
+            raise formats.unknown(self.parameter)
         response = await call.request.client.consent(query)
         if response.consent.kind == self.kind:
             return response.consent
@@ -84,8 +104,8 @@ class ConsentResource(NamedTuple):
             raise_refusal(response)
         operation = await call.operation(self.parameter, self.resource)
         if not has_failed(operation) or context_of(operation).account != call.account_id:
-            raise unknown(self.parameter)
-        return accounts_pb2.Consent(
+            raise formats.unknown(self.parameter)
+        return Consent(
             consent_id=operation.operation_id.hex(),
             dialect=operation.dialect,
             context=operation.context,
@@ -97,31 +117,31 @@ class ConsentResource(NamedTuple):
         change = accounts_pb2.ChangeConsent(
             account=call.party,
             consent_id=consent.consent_id,
-            state=_NEW_STATES.get(status, consents.CONSENT_STATE_UNSPECIFIED),
-            terms=consents.Terms(**terms),
+            state=_NEW_STATES.get(status, pb.CONSENT_STATE_UNSPECIFIED),
+            terms=pb.Terms(**terms),
             changed_terms=terms,
         )
         context = GsmaContext(
-            resource=self.resource, account=call.account_id, reference=consent_reference(consent), is_patch=True
+            resource=self.resource, account=call.account_id, reference=_consent_reference(consent), is_patch=True
         )
         return await call.accept(context, lambda: Order(change_consent=change))
 
 
-def consent_reference(consent: accounts_pb2.Consent) -> str:
-    return reference_of(bytes.fromhex(consent.consent_id))
+def _consent_reference(consent: Consent) -> str:
+    return formats.reference_of(bytes.fromhex(consent.consent_id))
 
 
-def activity_of(consent: accounts_pb2.Consent) -> str:
-    return "active" if consent.state == consents.CONSENT_STATE_ACTIVE else "inactive"
+def _activity_of(consent: Consent) -> str:
+    return "active" if consent.state == pb.CONSENT_STATE_ACTIVE else "inactive"
 
 
-def consent_object(consent: accounts_pb2.Consent) -> Json:
+def _consent_object(consent: Consent) -> Json:
     """Build the members that all consent objects share. customData reports the exact state, because the specification's
     states cannot distinguish a pending consent from a declined one.
     """
     echo = context_of(consent).echo
-    state = consents.ConsentState.Name(consent.state).removeprefix("CONSENT_STATE_") if consent.state else "refused"
-    custom_data = [*echo.get("customData", ()), *pairs(consentState=state.lower())]
+    state = pb.ConsentState.Name(consent.state).removeprefix("CONSENT_STATE_") if consent.state else "refused"
+    custom_data = [*echo.get("customData", ()), *formats.pairs(consentState=state.lower())]
     return echo | {
         "customData": custom_data[: SCHEMAS["customDataArray"]["maxItems"]],
         "creationDate": time_text(consent.create_time_ns),
@@ -129,29 +149,7 @@ def consent_object(consent: accounts_pb2.Consent) -> Json:
     }
 
 
-_MANDATE = ConsentResource("mandate", consents_pb2.CONSENT_KIND_MANDATE, "debitMandateReference")
-FREQUENCIES = {
-    "weekly": Frequency(days=7),
-    "fortnight": Frequency(days=14),
-    "monthspecificdate": Frequency(months=1),
-    "specificdaymonthly": Frequency(months=1),
-    "twomonths": Frequency(months=2),
-    "threemonths": Frequency(months=3),
-    "fourmonths": Frequency(months=4),
-    "sixmonths": Frequency(months=6),
-    "yearly": Frequency(months=12),
-    "lastdaymonth": Frequency(months=1, due_day=consents_pb2.DUE_DAY_LAST),
-    "lastdaymonthworking": Frequency(months=1, due_day=consents_pb2.DUE_DAY_LAST_WORKING),
-    **{
-        f"last{day}": Frequency(months=1, due_day=consents_pb2.DueDay.Value(f"DUE_DAY_LAST_{day.upper()}"))
-        for day in ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
-    },
-}
-_MANDATE_TERMS = {"startDate": "start_date", "endDate": "end_date", "numberOfPayments": "payments_max"}
-_MANDATE_CHANGES = {
-    "mandateStatus": read_new_status,
-    **{name: named_reader(name) for name in ("frequencyType", *_MANDATE_TERMS)},
-}
+_MANDATE = ConsentResource("mandate", pb.CONSENT_KIND_MANDATE, "debitMandateReference")
 
 
 async def create_mandate(call: Call) -> Response:
@@ -172,8 +170,8 @@ async def update_mandate(call: Call) -> Response:
 
 def _ask_mandate(body: Json) -> AskConsent:
     return AskConsent(
-        payee=party_of(body.get("payee", ()), "payee"),
-        terms=consents_pb2.Terms(amount_max_minor=minor_of(body, "amountLimit"), **_mandate_terms(body)),
+        payee=formats.party_of(body.get("payee", ()), "payee"),
+        terms=pb.Terms(amount_max_minor=formats.minor_of(body, "amountLimit"), **_mandate_terms(body)),
         is_paused=body.get("mandateStatus") == "inactive",
     )
 
@@ -184,21 +182,20 @@ def _mandate_terms(members: Json) -> Json:
 
 
 def mandate_object(consent: Consent) -> Json:
-    mandate = consent_object(consent)
+    mandate = _consent_object(consent)
     if consent.state:
         names = [name for name, frequency in FREQUENCIES.items() if frequency == consent.terms.frequency]
         if names and mandate.get("frequencyType") not in names:
             mandate["frequencyType"] = names[0]
-        mandate.setdefault("payee", identifiers_of(consent.payee))
+        mandate.setdefault("payee", formats.identifiers_of(consent.payee))
         mandate.pop("numberOfPayments", None)  # a change may have removed the limit
         mandate |= non_empty(
             currency=consent.currency, **{n: getattr(consent.terms, t) for n, t in _MANDATE_TERMS.items()}
         )
-    return mandate | {"mandateReference": consent_reference(consent), "mandateStatus": activity_of(consent)}
+    return mandate | {"mandateReference": _consent_reference(consent), "mandateStatus": _activity_of(consent)}
 
 
-_LINK = ConsentResource("link", consents_pb2.CONSENT_KIND_LINK, "linkReference")
-_LINK_CHANGES = {"mode": named_reader("mode"), "status": read_new_status}
+_LINK = ConsentResource("link", pb.CONSENT_KIND_LINK, "linkReference")
 
 
 async def create_link(call: Call) -> Response:
@@ -226,9 +223,9 @@ def _ask_link(body: Json) -> AskConsent:
     """
     source = body["sourceAccountIdentifiers"]
     return AskConsent(
-        payee=party_of(source if names_an_account_here(source) else (), "sourceAccountIdentifiers"),
-        terms=consents_pb2.Terms(
-            may_read=value_of(body.get("customData", ()), "access") == "read", **_link_terms(body["mode"])
+        payee=formats.party_of(source if formats.names_an_account_here(source) else (), "sourceAccountIdentifiers"),
+        terms=pb.Terms(
+            may_read=formats.value_of(body.get("customData", ()), "access") == "read", **_link_terms(body["mode"])
         ),
         is_paused=body["status"] == "inactive",
     )
@@ -239,29 +236,13 @@ def _link_terms(mode: str) -> Json:
 
 
 def link_object(consent: Consent) -> Json:
-    link: Json = {"sourceAccountIdentifiers": identifiers_of(consent.payee)} | consent_object(consent)
+    link: Json = {"sourceAccountIdentifiers": formats.identifiers_of(consent.payee)} | _consent_object(consent)
     if consent.state:
         link["mode"] = ("both" if consent.terms.may_push else "pull") if consent.terms.may_pull else "push"
-    return link | {"linkReference": consent_reference(consent), "status": activity_of(consent)}
+    return link | {"linkReference": _consent_reference(consent), "status": _activity_of(consent)}
 
 
-_CODE = ConsentResource("code", consents_pb2.CONSENT_KIND_CODE, "authorisationCode")
-_CODE_STATES = {
-    "active": (consents_pb2.CONSENT_STATE_ACTIVE, consents_pb2.CONSENT_STATE_WAITING),
-    "expired": (consents_pb2.CONSENT_STATE_EXPIRED, consents_pb2.CONSENT_STATE_USED_UP),
-    "cancelled": (
-        consents_pb2.CONSENT_STATE_CANCELLED,
-        consents_pb2.CONSENT_STATE_DECLINED,
-        consents_pb2.CONSENT_STATE_PAUSED,
-    ),
-}
-_CODE_STATE_NAMES = {state: name for name, states in _CODE_STATES.items() for state in states}
-_REDEEMERS = {"withdrawal": ("agent",), "merchantpay": ("till", "paybill"), "billpay": ("paybill",)}
-_NOT_OFFERED = {  # refused rather than ignored, because a caller who sets these would rely on them
-    "holdFundsIndicator": "must be false: no money is held for a code",
-    "redemptionChannels": "must be empty: limit a code by accounts or transaction types",
-}
-_CODE_CHANGES = {"codeState": reader({"enum": ["cancelled"]})}
+_CODE = ConsentResource("code", pb.CONSENT_KIND_CODE, "authorisationCode")
 
 
 async def create_code(call: Call) -> Response:
@@ -281,22 +262,21 @@ async def update_code(call: Call) -> Response:
 
 async def list_codes(call: Call) -> Response:
     """List the codes that this business has requested from an account, newest first"""
-    query = ListConsentsRequest(
+    query = accounts_pb2.ListConsentsRequest(
         credential=call.request.credential, account=call.party, kind=_CODE.kind, window=call.window
     )
     if "codeState" in call.parameters:
         query.states.extend(_CODE_STATES[named_reader("codeState")(call.parameters["codeState"], "codeState")])
-    response = await call.request.client.consents(query)
-    raise_refusal(response)
+    response = raise_refusal(await call.request.client.consents(query))
     return list_response([code_object(consent) for consent in response.consents], response)
 
 
 def _ask_code(body: Json) -> AskConsent:
     for member, rule in _NOT_OFFERED.items():
         if body.get(member):
-            raise refused(common.REASON_NOT_ALLOWED, member, rule)
-    terms = consents_pb2.Terms(
-        amount_max_minor=minor_of(body),
+            raise formats.refused(common.REASON_NOT_ALLOWED, member, rule)
+    terms = pb.Terms(
+        amount_max_minor=formats.minor_of(body),
         is_amount_exact="amount" in body and body.get("amountType") != "maximum",
         lifetime_s=body.get("codeLifetime", 0),
     )
@@ -309,11 +289,13 @@ def _redeemers(body: Json) -> list[Party]:
     Named accounts take precedence, because the payee's kind of account determines the transaction type.
     """
     if accounts := body.get("redemptionAccountIdentifiers"):
-        return [party_of([one], "redemptionAccountIdentifiers") for one in accounts]
+        return [formats.party_of([one], "redemptionAccountIdentifiers") for one in accounts]
     types = [one["transactionType"] for one in body.get("redemptionTransactionTypes", ())]
     kinds = sorted({kind for name in types for kind in _REDEEMERS.get(name, ())})
     if types and not kinds:
-        raise refused(common.REASON_NOT_ALLOWED, "redemptionTransactionTypes", f"must have {' or '.join(_REDEEMERS)}")
+        raise formats.refused(
+            common.REASON_NOT_ALLOWED, "redemptionTransactionTypes", f"must have {' or '.join(_REDEEMERS)}"
+        )
     return [Party(kind=kind) for kind in kinds]
 
 
@@ -321,12 +303,12 @@ def code_object(consent: Consent) -> Json:
     """Build the GSMA authorisation code object, omitting restrictions that the ledger does not enforce, such as
     channels.
     """
-    code = consent_object(consent)
+    code = _consent_object(consent)
     code.pop("redemptionChannels", None)
     if code.get("redemptionAccountIdentifiers"):
         code.pop("redemptionTransactionTypes", None)
     return code | {
-        "authorisationCode": consent.code or consent_reference(consent),
+        "authorisationCode": consent.code or _consent_reference(consent),
         "codeState": _CODE_STATE_NAMES.get(consent.state, "cancelled"),
         "holdFundsIndicator": False,
         **non_empty(codeLifetime=consent.terms.lifetime_s, currency=consent.currency),

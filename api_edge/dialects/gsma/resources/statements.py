@@ -10,9 +10,9 @@ from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.ledger.v1 import ledger_pb2 as ledger
 
 from api_edge.amounts import amount_text
-from api_edge.dialect_interface import Response, json_response
+from api_edge.dialect_interface import Response, json_response, non_empty
 from api_edge.dialects.gsma.call import Call, Counted, list_response
-from api_edge.dialects.gsma.formats import identifiers_of, non_empty, operation_id_of, time_text, unknown
+from api_edge.dialects.gsma.formats import identifiers_of, operation_id_of, unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.readers import named_reader, reader
 from api_edge.dialects.gsma.resources.transactions import (
@@ -23,6 +23,7 @@ from api_edge.dialects.gsma.resources.transactions import (
     transaction_object,
     type_of,
 )
+from api_edge.fields import time_text
 from api_edge.request import raise_refusal
 
 _STATES = {
@@ -62,8 +63,9 @@ async def _transaction(call: Call) -> Json:
     reference = call.parameters["transactionReference"]
     if operation_id_of(reference):
         raise unknown("transactionReference")
-    response = await call.request.client.entry(GetEntryRequest(credential=call.request.credential, entry_id=reference))
-    raise_refusal(response)
+    response = raise_refusal(
+        await call.request.client.entry(GetEntryRequest(credential=call.request.credential, entry_id=reference))
+    )
     return _line(response.entry, None)
 
 
@@ -73,8 +75,7 @@ async def _statement(call: Call, type_field: str) -> tuple[list[Json], Counted]:
         query.state = _STATES[_read_status(call.parameters["transactionStatus"], "transactionStatus")]
     if type_field in call.parameters:
         query.kinds.extend(KINDS_OF_TYPE[named_reader("type")(call.parameters[type_field], type_field)])
-    response = await call.request.client.entries(query)
-    raise_refusal(response)
+    response = raise_refusal(await call.request.client.entries(query))
     return list(map(_line, response.entries, await operations_of(call, response.entries))), response
 
 

@@ -17,33 +17,13 @@ from kibubu.ledger.v1.ledger_pb2 import TaxAmount
 from kibubu.payments.v1 import payments_pb2 as payments
 
 from api_edge.amounts import amount_text
-from api_edge.dialect_interface import Response, json_response
+from api_edge.dialect_interface import Response, json_response, non_empty
+from api_edge.dialects.gsma import formats
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.formats import (
-    CONSENT_KEYS,
-    ERROR_FIELDS,
-    TEXT_CHARACTERS_MAX,
-    absent,
-    identifiers_of,
-    malformed,
-    minor_of,
-    non_empty,
-    operation_id_of,
-    pairs,
-    party_of,
-    payee_of,
-    recipient_kyc,
-    reference_of,
-    refused,
-    time_text,
-    unknown,
-    value_of,
-    without,
-)
 from api_edge.dialects.gsma.interface import NAME, SCHEMAS, Json
 from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.states import STATUSES, GsmaContext, context_of, dates_of, echo_of, has_failed
-from api_edge.request import raise_refusal
+from api_edge.fields import time_text
 from kibubu_client.phones import country_of, currency_of_country, normalised, region_of
 
 CALLERS_REFERENCE = "requestingOrganisationTransactionReference"
@@ -91,6 +71,8 @@ _DECISIONS = {"approved": pb.DECISION_APPROVE, "rejected": pb.DECISION_REJECT, "
 _CHANGES = dict.fromkeys(("transactionStatus", "billPaymentStatus"), reader({"enum": list(_DECISIONS)}))
 _NO_CURRENCY = "XXX"  # ISO 4217
 
+_DELIVERY = "directtoaccount"
+
 
 async def create_transaction(call: Call) -> Response:
     """Make or request a payment"""
@@ -102,7 +84,7 @@ def _refunding_account(call: Call, body: Json) -> str:
     """Returns the key's short code that a refund names as its debit party, so that no other account is debited."""
     if body.get("type") != "adjustment":
         return ""
-    named = value_of(body.get("debitParty", ()), "accountid", "organisationid", "storeid", "serviceprovider")
+    named = formats.value_of(body.get("debitParty", ()), "accountid", "organisationid", "storeid", "serviceprovider")
     return named if any(account.number == named for account in call.request.key.accounts) else ""
 
 
@@ -117,22 +99,19 @@ async def update_transaction(call: Call) -> Response:
     *_, status = call.changes(_CHANGES).values()
     operation = await find_transaction(call)
     if operation is None:
-        raise unknown("transactionReference")
+        raise formats.unknown("transactionReference")
     return await decide(call, operation, _DECISIONS[status])
 
 
 async def decide(call: Call, operation: Operation, decision: pb.Decision.ValueType) -> Response:
-    order = pb.DecideOperationRequest(
-        credential=call.request.credential, operation_id=operation.operation_id, decision=decision
-    )
-    raise_refusal(await call.request.client.decide_operation(order))
+    await call.request.decide(operation.operation_id, decision)
     return Response(204)
 
 
 async def find_transaction(call: Call) -> Operation | None:
     """Return the operation of the transaction in the path, found by Kibubu's reference or by receipt, or None."""
     reference = call.parameters["transactionReference"]
-    operation_id = operation_id_of(reference)
+    operation_id = formats.operation_id_of(reference)
     operation = await (call.find(operation_id=operation_id) if operation_id else call.find(receipt=reference))
     return operation if operation is not None and is_transaction(operation) else None
 
@@ -147,31 +126,31 @@ def _order(body: Json) -> Order:
     original = body.get("originalTransactionReference")
     if original is not None and body["type"] in ("reversal", "adjustment"):
         if not original:  # without an original, an adjustment would be a plain disbursement
-            raise malformed("originalTransactionReference", "must not be empty")
-        operation_id = operation_id_of(original)
+            raise formats.malformed("originalTransactionReference", "must not be empty")
+        operation_id = formats.operation_id_of(original)
         reverse = Reverse(
             operation_id=operation_id,
             receipt="" if operation_id else original,
-            amount_minor=minor_of(body),
+            amount_minor=formats.minor_of(body),
             currency=body.get("currency", ""),
             is_refund=body["type"] == "adjustment",
         )
         return Order(reverse=reverse)
     if body["type"] == "reversal":
-        raise absent("originalTransactionReference")
+        raise formats.absent("originalTransactionReference")
     return Order(pay=_pay(body))
 
 
 def _pay(body: Json) -> Pay:
     debit, credit = body.get("debitParty", ()), body.get("creditParty", ())
-    consent_id = value_of(debit, *CONSENT_KEYS)
+    consent_id = formats.value_of(debit, *formats.CONSENT_KEYS)
     pay = Pay(
         purpose=PURPOSES[body["type"]],
-        amount_minor=minor_of(body),
+        amount_minor=formats.minor_of(body),
         currency=body["currency"],
-        payer=party_of(without(debit, *CONSENT_KEYS) if consent_id else debit, "debitParty"),
-        payee=payee_of(credit, "creditParty"),
-        reference=value_of(credit, "consumerno") or visible_reference(body),
+        payer=formats.party_of(formats.without(debit, *formats.CONSENT_KEYS) if consent_id else debit, "debitParty"),
+        payee=formats.payee_of(credit, "creditParty"),
+        reference=formats.value_of(credit, "consumerno") or visible_reference(body),
         consent_id=consent_id,
         code=body.get("oneTimeCode", ""),
         is_collection=body["type"] in ("merchantpay", "billpay", "withdrawal"),
@@ -182,11 +161,11 @@ def _pay(body: Json) -> Pay:
         abroad = body.get("internationalTransferInformation", {})
         quotation = abroad.get("quotationReference") or abroad.get("quoteId")
         if quotation is None:
-            pay.payee_currency = currency_abroad(pay, abroad.get("receivingCountry", ""))
-        elif quotation_id := operation_id_of(quotation):
+            pay.payee_currency = _currency_abroad(pay, abroad.get("receivingCountry", ""))
+        elif quotation_id := formats.operation_id_of(quotation):
             pay.quotation_id = quotation_id
         else:
-            raise unknown(ERROR_FIELDS["quotation_id"])
+            raise formats.unknown(formats.ERROR_FIELDS["quotation_id"])
     return pay
 
 
@@ -194,12 +173,14 @@ def visible_reference(body: Json) -> str:
     return " ".join((body.get(CALLERS_REFERENCE) or body.get("descriptionText", "")).split())[:REFERENCE_CHARACTERS_MAX]
 
 
-def currency_abroad(pay: Pay, receiving_country: str) -> str:
+def _currency_abroad(pay: Pay, receiving_country: str) -> str:
     """Return the currency of the receiving country, which defaults to the country of the payee's phone number."""
     country = receiving_country or country_of(normalised(pay.payee.number, pay.currency))
     if not (currency := currency_of_country(country)):
         field = "receivingCountry" if receiving_country else "creditParty"
-        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, field, "must be in a country whose currency is supported")
+        raise formats.refused(
+            common.REASON_CURRENCY_NOT_SUPPORTED, field, "must be in a country whose currency is supported"
+        )
     return currency
 
 
@@ -218,7 +199,7 @@ def fees_of(currency: str, fee_type: str, minor: int, taxes: Sequence[TaxAmount]
     return [fee]
 
 
-def both_fees(currency: str, payment: pb.Transaction) -> list[Json]:
+def _both_fees(currency: str, payment: pb.Transaction) -> list[Json]:
     return [
         *fees_of(currency, "debitParty", payment.fee_minor, payment.taxes),
         *fees_of(currency, "creditParty", payment.payee_fee_minor, payment.payee_taxes),
@@ -227,7 +208,9 @@ def both_fees(currency: str, payment: pb.Transaction) -> list[Json]:
 
 def with_tokens(metadata: Sequence[Json], payment: pb.Transaction) -> Json:
     """Return `metadata` with the payment's prepaid tokens in front, so that they are never cut off, or nothing."""
-    tokens = pairs(**{f"token{number}": one for number, one in enumerate(payment.tokens, 1)}, units=payment.units)
+    tokens = formats.pairs(
+        **{f"token{number}": one for number, one in enumerate(payment.tokens, 1)}, units=payment.units
+    )
     return {"metadata": [*tokens, *metadata][: SCHEMAS["metadataArray"]["maxItems"]]} if tokens else {}
 
 
@@ -241,27 +224,23 @@ def transaction_object(operation: Operation) -> Json:
     booked = {
         "amount": amount_text(payment.amount_minor, currency),
         "currency": currency,
-        "debitParty": identifiers_of(payment.payer),
-        "creditParty": identifiers_of(payment.payee),
+        "debitParty": formats.identifiers_of(payment.payer),
+        "creditParty": formats.identifiers_of(payment.payee),
     }
     return {
-        "transactionReference": reference_of(operation.operation_id) if operation.operation_id else payment.receipt,
+        "transactionReference": formats.reference_of(operation.operation_id)
+        if operation.operation_id
+        else payment.receipt,
         "transactionStatus": STATUSES[operation.state],
         "type": type_of(payment.kind, payment.payee),
         **booked,
         **(echo or non_empty(descriptionText=payment.reference, originalTransactionReference=payment.original_receipt)),
         **(booked if payment.original_payment_id else {}),  # a reversal reports the ledger's parties and amount
-        **non_empty(
-            transactionReceipt=payment.receipt,
-            fees=both_fees(currency, payment),
-        ),
-        **recipient_kyc(payment.payee),
+        **non_empty(transactionReceipt=payment.receipt, fees=_both_fees(currency, payment)),
+        **formats.recipient_kyc(payment.payee),
         **with_tokens(echo.get("metadata", ()), payment),
         **dates_of(operation),
     }
-
-
-_DELIVERY = "directtoaccount"
 
 
 async def create_quotation(call: Call) -> Response:
@@ -278,35 +257,35 @@ async def get_quotation(call: Call) -> Response:
 
 def _quotation_order(body: Json) -> Order:
     currency, country = body["requestCurrency"], body.get("receivingCountry", "")
-    destination = country or country_of(normalised(value_of(body["creditParty"], "msisdn"), currency))
+    destination = country or country_of(normalised(formats.value_of(body["creditParty"], "msisdn"), currency))
     transaction_type = body.get("type", "transfer" if destination in ("", region_of(currency)) else "inttransfer")
     if transaction_type not in PURPOSES:
-        raise refused(common.REASON_NOT_ALLOWED, "type", "a reversal is free, and has no quotation")
+        raise formats.refused(common.REASON_NOT_ALLOWED, "type", "a reversal is free, and has no quotation")
     pay = Pay(
         purpose=PURPOSES[transaction_type],
-        amount_minor=minor_of(body, "requestAmount", "requestCurrency"),
+        amount_minor=formats.minor_of(body, "requestAmount", "requestCurrency"),
         currency=currency,
-        payer=party_of(body["debitParty"], "debitParty"),
-        payee=payee_of(body["creditParty"], "creditParty"),
+        payer=formats.party_of(body["debitParty"], "debitParty"),
+        payee=formats.payee_of(body["creditParty"], "creditParty"),
     )
     if pay.purpose == pb.PURPOSE_INTERNATIONAL:
-        pay.payee_currency = currency_abroad(pay, country)
+        pay.payee_currency = _currency_abroad(pay, country)
     return Order(quotation=pay)
 
 
 def quotation_object(operation: Operation) -> Json:
     quotation = {
-        "quotationReference": reference_of(operation.operation_id),
+        "quotationReference": formats.reference_of(operation.operation_id),
         "quotationStatus": "rejected" if has_failed(operation) else STATUSES[operation.state],
         **context_of(operation).echo,
         **dates_of(operation),
     }
     if has_failed(operation):
         side = "recipient" if operation.refusal.field in ("payee", "creditParty", "receivingCountry") else "sender"
-        quotation[f"{side}BlockingReason"] = operation.refusal.sentence[:TEXT_CHARACTERS_MAX]
+        quotation[f"{side}BlockingReason"] = operation.refusal.sentence[: formats.TEXT_CHARACTERS_MAX]
     elif operation.state == pb.STATE_COMPLETED:
         quotation |= {"availableDeliveryMethod": _DELIVERY, "quotes": [_quote(operation)]}
-        quotation |= recipient_kyc(operation.transaction.payee)
+        quotation |= formats.recipient_kyc(operation.transaction.payee)
     return quotation
 
 
@@ -314,13 +293,13 @@ def _quote(operation: Operation) -> Json:
     payment = operation.transaction
     payee_currency = payment.payee_currency or payment.currency
     return non_empty(
-        quoteId=reference_of(operation.operation_id),
+        quoteId=formats.reference_of(operation.operation_id),
         sendingAmount=amount_text(payment.amount_minor, payment.currency),
         sendingCurrency=payment.currency,
         receivingAmount=amount_text(payment.payee_amount_minor or payment.amount_minor, payee_currency),
         receivingCurrency=payee_currency,
         deliveryMethod=_DELIVERY,
-        fees=both_fees(payment.currency, payment),
+        fees=_both_fees(payment.currency, payment),
         fxRate=payment.rate and _rate(payment.rate),
         quoteExpiryTime=operation.expire_time_ns and time_text(operation.expire_time_ns),
     )
