@@ -29,6 +29,13 @@ from kibubu_shared.process.config import ConfigError, Table
 from kibubu_shared.process.http_client import tls_context
 from kibubu_shared.process.settings import Address, OptionalPath, Text, between, host_and_port, secret_in
 
+CONCURRENCY_MAX = 1_000
+# A send starts within its lease of 60 s, and staff may refund after 120 s. The call must have ended by then.
+TIMEOUT_S_MAX = 45
+TEXT_LENGTH_MAX = 200  # of a provider's message or reference; keeps a batch of reports small
+TOKENS_MAX, TOKEN_LENGTH_MAX, UNITS_LENGTH_MAX = 4, 40, 20  # what the leader keeps
+_DECIMAL = re.compile(r"[0-9]{1,15}(\.[0-9]{1,20})?")
+
 
 class OutboundTls(Table, frozen=True, forbid_unknown_fields=True):
     ca: Annotated[OptionalPath, "The CA of the partner's server certificate. Without it, public CAs are trusted."] = (
@@ -92,14 +99,6 @@ def _loading(key: str) -> Iterator[None]:
     except OSError as error:
         raise ConfigError(f"{key}: the files must be PEM, and the key must match cert and have no password: "
                           f"{error.strerror}") from error  # fmt: skip
-
-
-CONCURRENCY_MAX = 1_000
-# A send starts within its lease of 60 s, and staff may refund after 120 s. The call must have ended by then.
-TIMEOUT_S_MAX = 45
-TEXT_LENGTH_MAX = 200  # of a provider's message or reference; keeps a batch of reports small
-TOKENS_MAX, TOKEN_LENGTH_MAX, UNITS_LENGTH_MAX = 4, 40, 20  # what the leader keeps
-_DECIMAL = re.compile(r"[0-9]{1,15}(\.[0-9]{1,20})?")
 
 
 class Result(Struct, frozen=True):

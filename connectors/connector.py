@@ -18,6 +18,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from connectors.leader_link import BATCH_MAX, Batcher, CallLeader
 from connectors.partner import Partner
 from kibubu_client.errors import KibubuError
+from kibubu_shared.process.tasks import cancel_all
 
 NAMED_MAX = 2_000  # payments that callbacks have named and the leader has not yet received
 POLL_S = 0.1  # after a call that found less than a batch of work; each call costs the leader a few log entries
@@ -45,13 +46,7 @@ class Connector:
 
     async def run(self) -> None:
         """Work until cancelled. Then finish the claimed payments, because an abandoned send may need review."""
-        steps = (
-            self._claim_in_turn,
-            self._report_in_turn,
-            self.request_queries,
-            self.claim_lookups,
-            self._balances_in_turn,
-        )
+        steps = (self._claim_step, self._report_step, self.request_queries, self.claim_lookups, self._balances_step)
         loops = [asyncio.create_task(_repeat(step)) for step in steps]
         try:
             ended, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
@@ -60,13 +55,10 @@ class Connector:
             self._is_stopping, end_s = True, time.monotonic() + STOP_GRACE_S
             while (self._is_claiming or self.calls or self._unreported or self._named) and time.monotonic() < end_s:
                 await asyncio.sleep(POLL_S)
-            tasks = [*loops, *self.calls]
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_all([*loops, *self.calls])
             await self._answers.close()
 
-    async def _claim_in_turn(self) -> bool:
+    async def _claim_step(self) -> bool:
         """Claim again at once if the call's size was the limit, and after the next report if a partner's room was."""
         if not (full := [self.partners[name].capacity(BATCH_MAX) for name in await self.claim()]):
             return False
@@ -75,14 +67,14 @@ class Connector:
             await _wait(self._has_room)
         return True
 
-    async def _report_in_turn(self) -> bool:
+    async def _report_step(self) -> bool:
         """Report as soon as all calls have finished, and otherwise what has finished within POLL_S."""
         self._has_finished.clear()
         if not await self.report():
             await _wait(self._has_finished)
         return True
 
-    async def _balances_in_turn(self) -> bool:
+    async def _balances_step(self) -> bool:
         try:
             await self.report_balances()
         except KibubuError as error:  # An earlier retry would also call the providers again.

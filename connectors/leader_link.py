@@ -10,6 +10,7 @@ from typing import Any, Generic, TypeVar
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
+from kibubu_shared.process.tasks import cancel_all
 
 BATCH_MAX = 200  # the leader's limit for one call
 QUEUED_MAX = 5_000
@@ -58,8 +59,7 @@ class Batcher(Generic[Item, Reply]):
         for _, reply in self._queued:
             reply.cancel()
         if self._sending is not None:
-            self._sending.cancel()
-            await asyncio.gather(self._sending, return_exceptions=True)
+            await cancel_all([self._sending])
 
 
 class LeaderLink:

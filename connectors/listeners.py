@@ -25,6 +25,10 @@ from kibubu_client.errors import KibubuError
 CALLBACK_BYTES_MAX = 16 * 1_024
 READ_S_MAX = 10.0
 
+_log = logging.getLogger("kibubu.connectors")
+
+_STOP_S_MAX = 1.0
+
 
 def callback_app(connector: Connector, metrics: Metrics) -> web.Application:
     async def receive(request: web.Request) -> web.Response:
@@ -48,9 +52,6 @@ def callback_app(connector: Connector, metrics: Metrics) -> web.Application:
     app = web.Application(client_max_size=CALLBACK_BYTES_MAX)
     app.router.add_post("/callbacks/{partner}", receive)
     return app
-
-
-_log = logging.getLogger("kibubu.connectors")
 
 
 def inbound_app(partner: Partner, listener: Listener, metrics: Metrics) -> web.Application:
@@ -90,9 +91,6 @@ def _names_in(certificate: dict[str, Any] | None) -> set[str]:
     subject = [field for part in (certificate or {}).get("subject", ()) for field in part]
     fields = [*subject, *(certificate or {}).get("subjectAltName", ())]
     return {value for kind, value in fields if kind in ("commonName", "DNS")}
-
-
-_STOP_S_MAX = 1.0
 
 
 @asynccontextmanager

@@ -22,6 +22,7 @@ from kibubu_shared.process.http_client import open_session
 
 ANSWER_BYTES_MAX = 64 * 1_024
 Shape = TypeVar("Shape")
+json_bytes = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class ProviderError(Exception):
@@ -58,6 +59,10 @@ class Answer(Struct, frozen=True):
     @property
     def is_success(self) -> bool:
         return 200 <= self.status < 300
+
+    def result(self, shape: type[Shape]) -> Shape | None:
+        """Return the body of a successful answer as `shape`, or None."""
+        return read_json(self.body, shape) if self.is_success else None
 
 
 def read_json(body: bytes, shape: type[Shape]) -> Shape | None:

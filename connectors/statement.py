@@ -11,6 +11,7 @@ import csv
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import date, timedelta
 from pathlib import Path
 
@@ -40,11 +41,9 @@ async def fetch(name: str, config: PartnerConfig, currency: str, days: tuple[dat
 
 
 def _day(text: str) -> date:
-    try:
+    with suppress(ValueError):
         if 2000 <= (day := date.fromisoformat(text)).year < 2200:
             return day
-    except ValueError:
-        pass
     raise argparse.ArgumentTypeError("must be a date in the form YYYY-MM-DD")
 
 

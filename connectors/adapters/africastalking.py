@@ -11,7 +11,6 @@ from http import HTTPStatus
 from typing import Annotated, Any
 from urllib.parse import parse_qsl, urlencode
 
-import msgspec
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Struct
 from yarl import URL
@@ -27,7 +26,7 @@ from connectors.adapter import (
     text_secret,
     unknown,
 )
-from connectors.provider_http import Answer, ProviderHttp, Request, read_json
+from connectors.provider_http import Answer, ProviderHttp, Request, json_bytes, read_json
 from kibubu_shared.process.settings import FilePath, Text, between
 
 _NOTHING = (None, "", "None")  # The provider writes an absent value as the text "None".
@@ -89,13 +88,8 @@ class AfricasTalking(Adapter):
 
     async def prepare_send(self, claim: pb.Claim) -> Request:
         recipient = {"phoneNumber": f"+{claim.airtime.msisdn}", "amount": f"{claim.currency} {amount_of(claim)}"}
-        form = urlencode(
-            {
-                "username": self._username,
-                "recipients": msgspec.json.encode([recipient]),
-                "maxNumRetry": self._retries_max,
-            }
-        )
+        recipients = json_bytes([recipient])
+        form = urlencode({"username": self._username, "recipients": recipients, "maxNumRetry": self._retries_max})
         # Without a key, a second purchase of the same amount for the same number counts as a duplicate.
         headers = {"Idempotency-Key": claim.payment_id.hex(), "Content-Type": "application/x-www-form-urlencoded"}
         return Request("POST", self._url / "version1/airtime/send", self._headers | headers, form.encode())
@@ -103,8 +97,7 @@ class AfricasTalking(Adapter):
     async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
         if answer.status == HTTPStatus.UNAUTHORIZED:
             return Result(pb.OUTCOME_FAILED, "HTTP 401: the provider refused the API key", is_fault=True)
-        sent = read_json(answer.body, _Sent) if answer.is_success else None
-        if sent is None:
+        if (sent := answer.result(_Sent)) is None:
             return unknown(f"HTTP {answer.status} without a readable result")
         entries, message = sent.responses or [], _text(sent.error_message)
         if "duplicate" in " ".join([message, *(_text(one.error_message) for one in entries)]).lower():
@@ -116,19 +109,19 @@ class AfricasTalking(Adapter):
         return unknown(message or "the answer has no result for the recipient")
 
     async def balance(self) -> pb.ReportedBalance:
-        url = self._url / "version1/user" % {"username": self._username}
-        answer = await self._http.call(Request("GET", url, self._headers))
+        answer = await self._get("version1/user")
         currency, _, amount = str((read_json(answer.body, _User) or _User()).user_data.get("balance")).partition(" ")
         return balance_of(answer, amount, currency)
 
     async def query(self, claim: pb.Claim) -> Result:
         if not claim.provider_reference:
             return Result(pb.OUTCOME_UNKNOWN, "the provider's ID is missing, so the status cannot be queried")
-        url = self._url / "query/transaction/find" % {
-            "username": self._username, "transactionId": claim.provider_reference,
-        }  # fmt: skip
-        answer = await self._http.call(Request("GET", url, self._headers))
+        answer = await self._get("query/transaction/find", transactionId=claim.provider_reference)
         return read_status(claim, answer, bare_failed_is_final=self._bare_failed_is_final)
+
+    async def _get(self, path: str, **query: str) -> Answer:
+        url = self._url / path % {"username": self._username, **query}
+        return await self._http.call(Request("GET", url, self._headers))
 
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
         """The provider documents both JSON and a form."""
@@ -141,8 +134,7 @@ class AfricasTalking(Adapter):
 
 
 def read_status(claim: pb.Claim, answer: Answer, *, bare_failed_is_final: bool = False) -> Result:
-    found = read_json(answer.body, _Found) if answer.is_success else None
-    if found is None:
+    if (found := answer.result(_Found)) is None:
         return unknown(f"HTTP {answer.status} without a readable status")
     # Beside `data` or an error message, the outer status describes the search and not the delivery.
     if found.data is None and _text(found.error_message):

@@ -8,18 +8,17 @@ from collections.abc import Callable, Sequence
 from typing import Annotated, ClassVar
 
 from aiohttp import web
-from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Meta
 from yarl import URL
 
-from connectors.adapter import Adapter, BaseUrl, ListeningTable, MakeAdapter, Result
+from connectors.adapter import Adapter, BaseUrl, ListeningTable, MakeAdapter
 from connectors.fspiop import link
 from connectors.fspiop.link import VERSIONS, Link, LinkSettings
 from connectors.fspiop.messages import FSP_ID_PATTERN
 from connectors.fspiop.payee import Payee, routes_of
 from connectors.fspiop.payer import Payer
 from connectors.leader_link import LeaderLink
-from connectors.provider_http import Answer, ProviderHttp, Request
+from connectors.provider_http import ProviderHttp
 from kibubu_shared.process.addresses import is_loopback
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.settings import FilePath, host_and_port, one_of
@@ -92,7 +91,7 @@ class FspiopTable(ListeningTable, frozen=True, kw_only=True, tag="fspiop"):
         )
 
 
-class Fspiop(Adapter):
+class Fspiop(Payer, Adapter):
     deliveries = frozenset({"wallet"})
     request_bytes_max = 128 * 1_024  # An ILP packet alone may have 32 KiB.
 
@@ -101,23 +100,8 @@ class Fspiop(Adapter):
         clock_ns: Callable[[], int] = time.time_ns,
     ) -> None:  # fmt: skip
         self.link = Link(http, settings, clock_ns)
-        self._payer = Payer(self.link, leader, timeout_s=table.timeout_s, is_not_found_final=table.not_found_is_final)
+        super().__init__(self.link, leader, timeout_s=table.timeout_s, is_not_found_final=table.not_found_is_final)
         self._payee = Payee(self.link, leader, reserve=table.reserve)
-
-    async def look_up(self, claim: pb.Claim) -> pb.LookupAnswer:
-        return await self._payer.look_up(claim)
-
-    async def prepare_send(self, claim: pb.Claim) -> Request:
-        return await self._payer.prepare_send(claim)
-
-    async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
-        return await self._payer.read_send(claim, answer)
-
-    def end_send(self, claim: pb.Claim) -> None:
-        self._payer.end_send(claim)
-
-    async def query(self, claim: pb.Claim) -> Result:
-        return await self._payer.query(claim)
 
     async def register(self, msisdns: Sequence[str], currency: str) -> str:
         return await self._payee.register(msisdns, currency)

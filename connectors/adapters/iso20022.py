@@ -21,7 +21,6 @@ from yarl import URL
 from connectors.adapter import Adapter, ListeningTable, MakeAdapter, Result, unknown
 from connectors.iso20022 import reading
 from connectors.iso20022.documents import DOCUMENT_BYTES_MAX, Document, MessageError, parse, text_at
-from connectors.iso20022.reading import Deposit, hold, read_deposits
 from connectors.iso20022.writing import Holder, Original, Status, Writer, is_agent_id, new_id, original_of
 from connectors.leader_link import LeaderLink
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
@@ -87,7 +86,7 @@ class Iso20022(Adapter):
         short_id = table.own_id.removesuffix("XXX")  # A BIC of eight characters equals that with the branch XXX.
         self._own_ids = {short_id, f"{short_id}XXX"} if table.uses_bic else {table.own_id}
         self._enquiries: dict[str, asyncio.Future[Holder]] = {}
-        self._handlers: dict[str, Callable[[Document], Awaitable[bytes]]] = {
+        self._handlers: dict[str, Callable[[Document], Awaitable[bytes | None]]] = {
             "acmt.023": self._answer_enquiries, "acmt.024": self._take_holders, "pacs.008": self._credit_transfers,
             "pacs.002": self._take_statuses, "pacs.028": self._answer_status_requests, "pacs.004": self._take_returns,
             "pacs.007": self._take_reversals, "camt.054": self._take_deposits,
@@ -121,9 +120,8 @@ class Iso20022(Adapter):
         return self.read_status(claim, answer)
 
     async def query(self, claim: pb.Claim) -> Result:
-        answer = await self._http.call(
-            self._request(self._writer.status_request(original_of(claim.payment_id), _now()))
-        )
+        message = self._writer.status_request(original_of(claim.payment_id), _now())
+        answer = await self._http.call(self._request(message))
         if answer.is_success and not answer.body.strip():
             return Result(pb.OUTCOME_UNKNOWN, "the partner will post the status later")
         return self.read_status(claim, answer)
@@ -172,13 +170,12 @@ class Iso20022(Adapter):
         document = parse(body)
         if document.kind not in self._handlers:
             raise MessageError(f"the message must be one of {', '.join(self._handlers)}, is {document.kind}")
-        return await self._handlers[document.kind](document)
+        return await self._handlers[document.kind](document) or b""
 
-    async def _take_holders(self, document: Document) -> bytes:
+    async def _take_holders(self, document: Document) -> None:
         for holder in reading.read_holders(document):
             if (waiter := self._enquiries.get(holder.enquiry_id)) is not None and not waiter.done():
                 waiter.set_result(holder)
-        return b""
 
     async def _answer_enquiries(self, document: Document) -> bytes:
         async def holder(enquiry_id: str, account: str) -> Holder:
@@ -190,9 +187,8 @@ class Iso20022(Adapter):
         holders = await _all(holder(*one) for one in reading.read_enquiries(document))
         return self._writer.holders(text_at(document.message, "Assgnmt/MsgId"), holders, _now())
 
-    async def _take_statuses(self, document: Document) -> bytes:
+    async def _take_statuses(self, document: Document) -> None:
         await _all(self._take_status(one) for one in reading.read_statuses(document) if one.original.is_transfer)
-        return b""
 
     async def _take_status(self, status: Status) -> None:
         """A posted status may be about a transfer in either direction. If both fit, only ask about our own."""
@@ -218,9 +214,8 @@ class Iso20022(Adapter):
             )  # fmt: skip
             await self._leader.amend(amendment)
 
-    async def _take_reversals(self, document: Document) -> bytes:
+    async def _take_reversals(self, document: Document) -> None:
         await _all(map(self._leader.amend, reading.read_reversals(document)))
-        return b""
 
     async def _get_received(self, original: Original) -> pb.Received:
         if not (reference := reading.reference_of(original)):
@@ -267,7 +262,7 @@ class Iso20022(Adapter):
                 return Status(original, "PDNG", "AG09")
         raise UnknownOutcomeError(f"an incoming transfer must be repeated: {received.detail}")
 
-    async def _take_returns(self, document: Document) -> bytes:
+    async def _take_returns(self, document: Document) -> None:
         async def book(returned: reading.Return) -> None:
             """The leader ignores a return that is not the payment's whole amount. Its money then goes to suspense."""
             if payment_id := reading.payment_id_of(returned.original):
@@ -279,19 +274,17 @@ class Iso20022(Adapter):
             await self._keep(returned.incoming)
 
         await _all(map(book, reading.read_returns(document)))
-        return b""
 
-    async def _take_deposits(self, document: Document) -> bytes:
-        async def book(deposit: Deposit) -> None:
+    async def _take_deposits(self, document: Document) -> None:
+        async def book(deposit: reading.Deposit) -> None:
             incoming, other = deposit
             if other and (await self._leader.get_received(other)).result in _BOOKED:
-                hold(incoming, staff_pb2.DOUBT_POSSIBLE_DUPLICATE)
+                reading.hold(incoming, staff_pb2.DOUBT_POSSIBLE_DUPLICATE)
             await self._keep(incoming)
 
-        deposits, debits = read_deposits(document, self._table.trust_accounts)
+        deposits, debits = reading.read_deposits(document, self._table.trust_accounts)
         await _all(map(book, deposits))
         await _all(map(self._leader.amend, debits))
-        return b""
 
     async def _keep(self, incoming: pb.Incoming) -> None:
         """Book money that has already arrived, and therefore cannot be rejected."""

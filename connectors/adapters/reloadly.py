@@ -15,12 +15,12 @@ from http import HTTPStatus
 from itertools import count
 from typing import Annotated, Any
 
-import msgspec
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 from yarl import URL
 
+from connectors import provider_http
 from connectors.adapter import (
     TOKEN_LENGTH_MAX,
     UNITS_LENGTH_MAX,
@@ -36,15 +36,7 @@ from connectors.adapter import (
     text_secret,
     unknown,
 )
-from connectors.provider_http import (
-    ANSWER_BYTES_MAX,
-    Answer,
-    NotSentError,
-    ProviderError,
-    ProviderHttp,
-    Request,
-    read_json,
-)
+from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request, json_bytes, read_json
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import country_of, currency_of_phone
@@ -74,7 +66,6 @@ DELIVERED_PERCENT_MIN = 99  # A currency conversion loses a little.
 STATEMENT_PAGE_MAX = 200
 _JSON = {"Content-Type": "application/json"}
 _PAYMENT_ID = re.compile(r"[0-9a-f]{32}")
-_encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class ReloadlyTable(PartnerTable, frozen=True, kw_only=True, tag="reloadly"):
@@ -143,7 +134,7 @@ class Reloadly(Adapter):
             "client_id": table.client_id, "client_secret": secret, "grant_type": "client_credentials",
             "audience": table.url.rstrip("/"),
         }  # fmt: skip
-        self._login = Request("POST", URL(table.auth_url) / "oauth/token", _JSON, _encode(login))
+        self._login = Request("POST", URL(table.auth_url) / "oauth/token", _JSON, json_bytes(login))
         self._logging_in: asyncio.Task[None] | None = None
         self._token, self._renew_at_s = "", 0.0
 
@@ -152,8 +143,7 @@ class Reloadly(Adapter):
         if currency_of_phone(msisdn) != claim.currency:  # The provider would read the amount in the number's currency.
             raise NotSentError(f"the number's country does not use {claim.currency}", is_fault=False)
         answer = await self._get(self._url / f"operators/auto-detect/phone/{msisdn}/countries/{country}")
-        operator = read_json(answer.body, _Operator) if answer.is_success else None
-        if operator is None:
+        if (operator := answer.result(_Operator)) is None:
             if (problem := read_json(answer.body, _Problem)) and problem.error_code in _REFUSALS:
                 raise NotSentError(problem.error_code, is_fault=_REFUSALS[problem.error_code])
             is_about_number = answer.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND)
@@ -169,13 +159,13 @@ class Reloadly(Adapter):
             "customIdentifier": claim.payment_id.hex(),
             "recipientPhone": {"countryCode": country, "number": msisdn},
         }
-        return Request("POST", self._url / "topups", await self._headers() | _JSON, _encode(top_up))
+        return Request("POST", self._url / "topups", await self._headers() | _JSON, json_bytes(top_up))
 
     async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
         if answer.status == HTTPStatus.UNAUTHORIZED:
             self._renew_at_s = 0.0
             return Result(pb.OUTCOME_FAILED, "HTTP 401: the provider refused the access token", is_fault=True)
-        if answer.is_success and (sent := read_json(answer.body, _Transaction)):
+        if sent := answer.result(_Transaction):
             return _result(claim, sent, sent.status)
         code = (read_json(answer.body, _Problem) or _Problem("without a readable result")).error_code
         if code in _REFUSALS and (400 <= answer.status < 500 or (answer.status, code) == (503, _NETWORK_IS_DOWN)):
@@ -209,14 +199,14 @@ class Reloadly(Adapter):
 
     async def statement(self, currency: str, first: date, last: date) -> AsyncIterator[StatementLine]:
         """The filter's time zone is not documented, so the request covers a further day on each side."""
-        period = {
-            "startDate": f"{first - timedelta(days=1)} 00:00:00",
-            "endDate": f"{last + timedelta(days=2)} 00:00:00",
-        }
+        start, end = first - timedelta(days=1), last + timedelta(days=2)
+        period = {"startDate": f"{start} 00:00:00", "endDate": f"{end} 00:00:00"}
         url, seen = self._url / "topups/reports/transactions" % period, set[int | None]()
         for number in count(1):
-            answer = await self._get(url % {"page": number, "size": STATEMENT_PAGE_MAX}, 16 * ANSWER_BYTES_MAX)
-            if (page := read_json(answer.body, _Page) if answer.is_success else None) is None:
+            answer = await self._get(
+                url % {"page": number, "size": STATEMENT_PAGE_MAX}, 16 * provider_http.ANSWER_BYTES_MAX
+            )
+            if (page := answer.result(_Page)) is None:
                 raise ProviderError(f"HTTP {answer.status} instead of page {number} of the statement")
             if not page.content:
                 return
@@ -227,7 +217,7 @@ class Reloadly(Adapter):
                 if (line := _statement_line(one, currency)) is not None and first <= line.date <= last:
                     yield line
 
-    async def _get(self, url: URL, bytes_max: int = ANSWER_BYTES_MAX) -> Answer:
+    async def _get(self, url: URL, bytes_max: int = provider_http.ANSWER_BYTES_MAX) -> Answer:
         """Make a call that moves no money, and repeat it once with a new token if the old one was refused."""
         answer = await self._http.call(Request("GET", url, await self._headers(), answer_bytes_max=bytes_max))
         if answer.status != HTTPStatus.UNAUTHORIZED:
@@ -244,22 +234,19 @@ class Reloadly(Adapter):
 
     async def _log_in(self) -> None:
         answer = await self._http.call(self._login)
-        token = read_json(answer.body, _Token) if answer.is_success else None
-        if token is None:
+        if (token := answer.result(_Token)) is None:
             raise NotSentError(f"HTTP {answer.status} instead of an access token")
         self._token, self._renew_at_s = token.access_token, time.monotonic() + token.expires_in / 2
 
 
 def read_status(claim: pb.Claim, answer: Answer) -> Result:
-    found = read_json(answer.body, _Status) if answer.is_success else None
-    if found is None:
+    if (found := answer.result(_Status)) is None:
         return unknown(f"HTTP {answer.status} without a readable status")
     return _result(claim, found.transaction or found, found.status)
 
 
 def read_search(claim: pb.Claim, answer: Answer) -> Result:
-    page = read_json(answer.body, _Page) if answer.is_success else None
-    if page is None:
+    if (page := answer.result(_Page)) is None:
         return unknown(f"HTTP {answer.status} without a readable list of transactions")
     own = [one for one in page.content if one.custom_identifier == claim.payment_id.hex()]
     if len(own) != 1:

@@ -12,7 +12,6 @@ from datetime import datetime, timedelta, timezone
 from http import HTTPStatus
 from typing import Annotated, Any
 
-import msgspec
 from kibubu.rails.v1 import rails_pb2 as pb
 from yarl import URL
 
@@ -28,7 +27,7 @@ from connectors.adapter import (
     text_secret,
     unknown,
 )
-from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request, read_json
+from connectors.provider_http import Answer, NotSentError, ProviderError, ProviderHttp, Request, json_bytes, read_json
 from kibubu_shared.process.settings import IS_CURRENCY, FilePath, OptionalPath, Text
 
 _LAGOS = timezone(timedelta(hours=1))
@@ -64,7 +63,6 @@ _TOKEN_FIELD = re.compile(r"purchased_code|token|kct", re.IGNORECASE)
 # A meter needs its key-change tokens first, then the purchased token, and then any bonus.
 _RANKS = ((re.compile(r"kct\W?2"), 1), (re.compile(r"kct|key.?change|reset|configure"), 0), (re.compile("bonus"), 3))
 _MAIN_RANK = 2
-_encode = msgspec.json.Encoder(decimal_format="number").encode
 
 Fields = dict[str, Any]  # VTpass's fields differ in name and type from one biller to the next.
 
@@ -141,7 +139,7 @@ class Vtpass(Adapter):
         return pb.QueryRequest(payment_id=bytes.fromhex(found[1]), denies_delivery=is_denied) if found else None
 
     def _request(self, path: str, fields: Fields) -> Request:
-        return Request("POST", self._url / path, self._headers, _encode(fields))
+        return Request("POST", self._url / path, self._headers, json_bytes(fields))
 
 
 def request_id_of(claim: pb.Claim) -> str:
@@ -151,7 +149,7 @@ def request_id_of(claim: pb.Claim) -> str:
 
 def read_holder(claim: pb.Claim, answer: Answer) -> pb.LookupAnswer:
     """A wrong meter also has the code 000. Raises ProviderError if the answer says nothing about the account."""
-    fields = (read_json(answer.body, Fields) if answer.is_success else None) or {}
+    fields = answer.result(Fields) or {}
     content = _part(fields, "content")
     if _text(fields, "code") in ("000", "020"):
         if content.get("error") or _text(content, "WrongBillersCode").lower() == "true":
@@ -165,8 +163,7 @@ def read_holder(claim: pb.Claim, answer: Answer) -> pb.LookupAnswer:
 
 
 def read_purchase(claim: pb.Claim, answer: Answer, *, is_send: bool = False) -> Result:
-    fields = read_json(answer.body, Fields) if answer.is_success else None
-    if fields is None:
+    if (fields := answer.result(Fields)) is None:
         return unknown(f"HTTP {answer.status} without a readable result")
     if _text(fields, "requestId") not in ("", request_id_of(claim)):
         return unknown("the answer is about another payment")

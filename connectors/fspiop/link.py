@@ -34,9 +34,19 @@ from connectors.provider_http import Answer, ProviderError, ProviderHttp, Reques
 from kibubu_client.errors import KibubuError
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.settings import secret_in
+from kibubu_shared.process.tasks import cancel_all
 
 JWS_ALGORITHM = "RS256"
 KEY_BITS_MIN = 2_048
+
+TASKS_MAX = 2_000  # requests that have got their 202 and not yet their callback
+CALLBACK_PAUSES_S = (0.5, 1.0, 2.0, 4.0)  # before each further attempt to deliver a callback
+STOP_S_MAX = 10.0
+VERSIONS = {"1": "1.1", "2": "2.0"}  # by major version
+RELAYED = "Kibubu-Relayed"
+_RELAYED_HEADERS = ("Content-Type", "Date", "FSPIOP-Source", "FSPIOP-Destination", "FSPIOP-Signature")
+_log = logging.getLogger("kibubu.connectors")
+Shape = TypeVar("Shape", bound=Message)
 
 
 class ProtectedHeader(Struct, frozen=True, omit_defaults=True):
@@ -102,16 +112,6 @@ def public_key_in(file: Path, key: str) -> RSAPublicKey:
     return found
 
 
-TASKS_MAX = 2_000  # requests that have got their 202 and not yet their callback
-CALLBACK_PAUSES_S = (0.5, 1.0, 2.0, 4.0)  # before each further attempt to deliver a callback
-STOP_S_MAX = 10.0
-VERSIONS = {"1": "1.1", "2": "2.0"}  # by major version
-RELAYED = "Kibubu-Relayed"
-_RELAYED_HEADERS = ("Content-Type", "Date", "FSPIOP-Source", "FSPIOP-Destination", "FSPIOP-Signature")
-_log = logging.getLogger("kibubu.connectors")
-Shape = TypeVar("Shape", bound=Message)
-
-
 @dataclass(frozen=True, slots=True)
 class LinkSettings:
     url: URL
@@ -143,8 +143,7 @@ class Inbound:
 
     @property
     def error(self) -> ErrorInformation | None:
-        found = read_json(self.body, Error) if self.path.endswith("/error") else None
-        return found.error_information if found else None
+        return error_in(self) if self.path.endswith("/error") else None
 
     def result(self, shape: type[Shape]) -> Shape | None:
         return None if self.path.endswith("/error") else read_json(self.body, shape)
@@ -169,7 +168,7 @@ def refusal(code: Code, description: str, status: type[web.HTTPError] = web.HTTP
     return status(text=encode(Error.of(code, description)).decode(), content_type="application/json")
 
 
-def error_in(answer: Answer) -> ErrorInformation | None:
+def error_in(answer: Answer | Inbound) -> ErrorInformation | None:
     found = read_json(answer.body, Error)
     return found.error_information if found else None
 
@@ -196,9 +195,8 @@ class Link:
     ) -> Request:
         """Return a request to the partner, which is signed if it has a body. `destination` may be empty."""
         date = formatdate((date_ns or self.clock_ns()) // 10**9, usegmt=True)
-        media_type = (
-            f"application/vnd.interoperability.{path.split('/')[1]}+json;version={version or self.settings.version}"
-        )
+        resource = path.split("/")[1]
+        media_type = f"application/vnd.interoperability.{resource}+json;version={version or self.settings.version}"
         headers = {"Content-Type": media_type, "Date": date, "FSPIOP-Source": self.settings.fsp_id}
         if method in ("GET", "POST"):
             headers["Accept"] = media_type
@@ -222,11 +220,8 @@ class Link:
         version = _version_of(headers, is_request=request.method in ("GET", "POST"))
         # By default, Mojaloop's scheme adapter signs no party results.
         is_exempt = path.startswith("/parties/") and (self.settings.is_direct or self.settings.allows_unsigned_parties)
-        if (
-            request.method == "GET"
-            or (is_exempt and "FSPIOP-Signature" not in headers)
-            or not self.settings.verifies_signatures
-        ):
+        is_unsigned = request.method == "GET" or (is_exempt and "FSPIOP-Signature" not in headers)
+        if is_unsigned or not self.settings.verifies_signatures:
             return Inbound(source, path, body, 0, version)
         signed = verify_jws(self.settings.public_keys[source], headers.get("FSPIOP-Signature", ""), body)
         if signed is None:
@@ -334,9 +329,7 @@ class Link:
         """Give the callbacks in progress time to leave, because a switch aborts a transfer that gets no result."""
         if self.tasks:
             await asyncio.wait(self.tasks, timeout=STOP_S_MAX)
-        for task in self.tasks:
-            task.cancel()
-        await asyncio.gather(*self.tasks, return_exceptions=True)
+        await cancel_all(self.tasks)
 
 
 def _version_of(headers: Mapping[str, str], *, is_request: bool) -> str:

@@ -38,6 +38,9 @@ Packet = Annotated[str, Meta(min_length=1, max_length=32_768)]
 # Mojaloop's programs check a signature after serialising the body again, so it must be compact and have sorted keys.
 encode = msgspec.json.Encoder(order="sorted").encode
 
+SEAL_BYTES = 20  # leaves 12 of the 32 bytes that the ledger stores with a credit for a hash of the request
+_PAYMENT, _AMOUNT_BYTES, _LONG_FORM = b"\x01", 8, 0x80
+
 
 class Code(StrEnum):
     UNAVAILABLE = "2003"
@@ -232,16 +235,12 @@ def from_base64url(text: str) -> bytes | None:
     return base64.urlsafe_b64decode(digits + "==") if _BASE64URL.fullmatch(text) and len(digits) % 4 != 1 else None
 
 
-# Writes and reads ILP version 1 packets, and derives their fulfilments and conditions.
-#
-# The payee's provider stores no quote. It puts the terms into the packet, and derives the condition from the packet and
-# a secret. A transfer whose condition fits its packet therefore has terms that this provider has offered.
-
-SEAL_BYTES = 20  # leaves 12 of the 32 bytes that the ledger stores with a credit for a hash of the request
-_PAYMENT, _AMOUNT_BYTES, _LONG_FORM = b"\x01", 8, 0x80
-
-
 def pack_ilp(amount_minor: int, address: str, transaction: Transaction) -> bytes:
+    """Return the ILP version 1 packet with a quote's terms.
+
+    The payee's provider stores no quote. It puts the terms into the packet, and derives the condition from the packet
+    and a secret. A transfer whose condition fits its packet therefore has terms that this provider has offered.
+    """
     data = base64url(encode(transaction)).encode()
     amount = amount_minor.to_bytes(_AMOUNT_BYTES, "big")
     return _PAYMENT + _prefixed(amount + _prefixed(address.encode()) + _prefixed(data) + b"\x00")

@@ -18,7 +18,7 @@ import logging
 import uuid
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
-from typing import Literal, Protocol
+from typing import Protocol
 
 from aiohttp import web
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
@@ -27,30 +27,7 @@ from msgspec.structs import replace
 
 from connectors.fspiop import messages
 from connectors.fspiop.link import RELAYED, TASKS_MAX, Inbound, Link, refusal
-from connectors.fspiop.messages import (
-    ID_PATTERN,
-    TEXT_LENGTH_MAX,
-    Code,
-    Error,
-    Message,
-    Money,
-    Participant,
-    Party,
-    PartyId,
-    PartyResult,
-    Quote,
-    QuoteRequest,
-    Registration,
-    RegistrationResult,
-    Transaction,
-    Transfer,
-    TransferResult,
-    base64url,
-    encode,
-    from_base64url,
-    time_ns_of,
-    time_text,
-)
+from connectors.fspiop.messages import Code, Error, Message, Money, PartyId, QuoteRequest, Transfer, TransferResult
 from connectors.fspiop.payer import result_of
 from connectors.provider_http import ProviderError
 from kibubu_client.errors import KibubuError
@@ -75,6 +52,10 @@ _NOT_QUOTED = Error.of(Code.QUOTE_NOT_FOUND, "The packet, condition, amount and 
 _EXPIRED = Error.of(Code.TRANSFER_EXPIRED, "The transfer or its quote has expired, or expires within 5 seconds")
 _ACCEPTED = (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE, pb.INCOMING_RESULT_RESERVED)
 _MODIFIED = Error.of(Code.MODIFIED_REQUEST, "This transfer ID was used with other content")
+
+LEADER_WAIT_S = 10.0
+_NUMBER, _ID = r"MSISDN/{number:(?:\+|%2B)?[0-9]{1,20}}", f"{{id:{messages.ID_PATTERN}}}"
+_log = logging.getLogger("kibubu.connectors")
 
 
 class Books(Protocol):
@@ -105,7 +86,7 @@ class Payee:
     async def register(self, msisdns: Sequence[str], currency: str) -> str:
         """Ask the switch to route these numbers to us, and return the request's ID. Raises a ProviderError."""
         parties = tuple(PartyId("MSISDN", msisdn, fsp_id=self._fsp_id) for msisdn in msisdns)
-        message = Registration(str(uuid.uuid4()), parties, currency)
+        message = messages.Registration(str(uuid.uuid4()), parties, currency)
         await self._link.send(self._link.request("POST", "/participants", self._link.settings.partner_fsp_id, message))
         return message.request_id
 
@@ -117,10 +98,10 @@ class Payee:
         if customer.status_name != "ok":
             answer = _ERRORS.get(customer.status_name, _REJECTED)
         elif request.path.startswith("/participants"):
-            answer = Participant(self._fsp_id)
+            answer = messages.Participant(self._fsp_id)
         else:
-            name = customer.name[:TEXT_LENGTH_MAX] or None
-            answer = PartyResult(Party(PartyId("MSISDN", msisdn, fsp_id=self._fsp_id), name))
+            name = customer.name[: messages.TEXT_LENGTH_MAX] or None
+            answer = messages.PartyResult(messages.Party(PartyId("MSISDN", msisdn, fsp_id=self._fsp_id), name))
         await self._link.answer(request, answer)
 
     async def answer_quote(self, request: Inbound, asked: QuoteRequest) -> None:
@@ -130,7 +111,7 @@ class Payee:
         error = Error.of(Code.QUOTE_NOT_FOUND, "Quotes are not stored; request a new one")
         await self._link.answer(request, error)
 
-    async def _quote(self, source: str, request: QuoteRequest) -> Quote | Error:
+    async def _quote(self, source: str, request: QuoteRequest) -> messages.Quote | Error:
         payee, currency = request.payee.party_id_info, request.amount.currency
         if payee.party_id_type != "MSISDN" or payee.party_sub_id_or_type or payee.fsp_id not in (None, self._fsp_id):
             return Error.of(Code.PARTY_NOT_FOUND, f"payee must be an MSISDN at {self._fsp_id}")
@@ -149,15 +130,15 @@ class Payee:
         if customer.status_name != "ok":
             return _ERRORS.get(customer.status_name, _REJECTED)
         payer = replace(request.payer, party_id_info=replace(request.payer.party_id_info, fsp_id=source))
-        terms = Transaction(
+        terms = messages.Transaction(
             request.transaction_id, request.quote_id, request.payee, payer, Money.of(amount_minor, currency),
-            request.transaction_type, time_text(self._link.clock_ns() + QUOTE_NS), request.note,
+            request.transaction_type, messages.time_text(self._link.clock_ns() + QUOTE_NS), request.note,
         )  # fmt: skip
         digits = "".join(filter(str.isdecimal, payee.party_identifier))
         packet = messages.pack_ilp(amount_minor, f"g.{self._fsp_id}.msisdn.{digits}", terms)
         condition = messages.condition_of(messages.fulfilment_of(messages.seal_of(self._secret, packet)))
-        return Quote(
-            terms.amount, terms.expiration, base64url(packet), condition, self._convert(amount_minor, currency)
+        return messages.Quote(
+            terms.amount, terms.expiration, messages.base64url(packet), condition, self._convert(amount_minor, currency)
         )
 
     async def answer_transfer(self, request: Inbound, transfer: Transfer) -> None:
@@ -182,9 +163,9 @@ class Payee:
 
     def _incoming_of(self, source: str, transfer: Transfer) -> pb.Incoming:
         """Return the credit that our own quote describes, or else one that the ledger will record as refused."""
-        packet, currency = from_base64url(transfer.ilp_packet) or b"", transfer.amount.currency
+        packet, currency = messages.from_base64url(transfer.ilp_packet) or b"", transfer.amount.currency
         seal, amount_minor = messages.seal_of(self._secret, packet), transfer.amount.minor_in(currency)
-        content = hashlib.sha256(encode((source, transfer))).digest()[: _DIGEST_BYTES - messages.SEAL_BYTES]
+        content = hashlib.sha256(messages.encode((source, transfer))).digest()[: _DIGEST_BYTES - messages.SEAL_BYTES]
         is_ours = hmac.compare_digest(messages.condition_of(messages.fulfilment_of(seal)), transfer.condition)
         quoted_minor, terms = (is_ours and messages.unpack_ilp(packet)) or (0, None)
         if (
@@ -197,7 +178,9 @@ class Payee:
                 reference=transfer.transfer_id, amount_minor=amount_minor or 1, currency=currency, payee="unknown",
                 may_refuse=True, digest=_NO_SEAL + content, expire_time_ns=1,
             )  # fmt: skip
-        expiry_ns = min(time_ns_of(terms.expiration) or 0, (time_ns_of(transfer.expiration) or 0) - CALLBACK_NS)
+        expiry_ns = min(
+            messages.time_ns_of(terms.expiration) or 0, (messages.time_ns_of(transfer.expiration) or 0) - CALLBACK_NS
+        )
         return pb.Incoming(
             reference=transfer.transfer_id, amount_minor=quoted_minor, currency=terms.amount.currency,
             payee=terms.payee.party_id_info.party_identifier, payer_name=terms.payer.full_name,
@@ -231,7 +214,7 @@ class Payee:
         elif received.result in _ACCEPTED and not received.is_rejected:
             answer = _fulfilled(received)
         elif received.result == pb.INCOMING_RESULT_REFUSED or received.is_rejected:
-            answer = TransferResult("ABORTED", completed_timestamp=time_text(received.receive_time_ns))
+            answer = TransferResult("ABORTED", completed_timestamp=messages.time_text(received.receive_time_ns))
         await self._link.answer(request, answer, date_ns=asked_ns)
 
     def _start_asking(self, transfer_id: str) -> None:
@@ -259,15 +242,10 @@ class Payee:
 
 def _fulfilled(received: pb.Received) -> TransferResult:
     fulfilment = messages.fulfilment_of(received.digest[: messages.SEAL_BYTES])
-    state: Literal["RESERVED", "COMMITTED"] = (
-        "RESERVED" if received.result == pb.INCOMING_RESULT_RESERVED else "COMMITTED"
+    is_reserved = received.result == pb.INCOMING_RESULT_RESERVED
+    return TransferResult(
+        "RESERVED" if is_reserved else "COMMITTED", fulfilment, messages.time_text(received.receive_time_ns)
     )
-    return TransferResult(state, fulfilment, time_text(received.receive_time_ns))
-
-
-LEADER_WAIT_S = 10.0
-_NUMBER, _ID = r"MSISDN/{number:(?:\+|%2B)?[0-9]{1,20}}", f"{{id:{ID_PATTERN}}}"
-_log = logging.getLogger("kibubu.connectors")
 
 
 def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
@@ -294,7 +272,7 @@ def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
                 raise refusal(Code.UNAVAILABLE, "The result is not recorded yet", web.HTTPServiceUnavailable)
 
     def note_registration(callback: Inbound, request: web.Request) -> None:
-        results = [] if callback.error else callback.required(RegistrationResult).party_list
+        results = [] if callback.error else callback.required(messages.RegistrationResult).party_list
         errors = [callback.error] if callback.error else [one.error_information for one in results]
         refusals = [str(error) for error in errors if error]
         _log.log(

@@ -17,21 +17,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from connectors.adapter import Result, unknown
 from connectors.fspiop import messages
 from connectors.fspiop.link import Inbound, Link, Waiter, described, error_in
-from connectors.fspiop.messages import (
-    TEXT_LENGTH_MAX,
-    Code,
-    Money,
-    Party,
-    PartyId,
-    PartyResult,
-    Quote,
-    QuoteRequest,
-    TransactionType,
-    Transfer,
-    TransferResult,
-    time_ns_of,
-    time_text,
-)
+from connectors.fspiop.messages import Code, Party, PartyId, Quote, TransferResult, time_text
 from connectors.provider_http import Answer, NotSentError, ProviderError, Request
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import KibubuError
@@ -100,17 +86,16 @@ class Payer:
         if receive_minor_of(claim, quote) < claim.wallet.receive_minor:
             raise RefusedError("less would arrive than the payer was promised")
         memo = f"{quote.condition} {fsp_id}"
-        state = await self._leader.report(
-            pb.Report(
-                payment_id=claim.payment_id, outcome=pb.OUTCOME_UNKNOWN, provider_reference=transfer_id, memo=memo
-            )
+        intent = pb.Report(
+            payment_id=claim.payment_id, outcome=pb.OUTCOME_UNKNOWN, provider_reference=transfer_id, memo=memo
         )
+        state = await self._leader.report(intent)
         if state != pb.STATE_SENDING:
             raise NotSentError(f"the payment is already in {pb.State.Name(state)}")
-        expiry_ns = min(claim.send_time_ns + EXPIRY_NS, time_ns_of(quote.expiration) or 0)
+        expiry_ns = min(claim.send_time_ns + EXPIRY_NS, messages.time_ns_of(quote.expiration) or 0)
         if expiry_ns - self._link.clock_ns() < TIME_LEFT_NS_MIN:
             raise NotSentError("the transfer or its quote would expire too soon")
-        transfer = Transfer(
+        transfer = messages.Transfer(
             transfer_id, fsp_id, self._settings.fsp_id, quote.transfer_amount, quote.ilp_packet, quote.condition,
             time_text(expiry_ns),
         )  # fmt: skip
@@ -184,7 +169,7 @@ class Payer:
         path = f"/parties/MSISDN/{wallet.account}"
         sources = self._sources(wallet.code) if wallet.code else self._settings.public_keys
         callback = await self._link.ask(self._link.request("GET", path, wallet.code), path, sources)
-        if (found := callback.result(PartyResult)) is None:
+        if (found := callback.result(messages.PartyResult)) is None:
             raise _error_of(callback, "party")
         return wallet.code or found.party.party_id_info.fsp_id or callback.source, found.party.full_name
 
@@ -195,16 +180,17 @@ class Payer:
             raise NotSentError(f"this connector does not support the currency {claim.currency}")
         sender = claim.sender
         id_type, initiator_type = ("BUSINESS", "BUSINESS") if sender.is_business else ("MSISDN", "CONSUMER")
-        request = QuoteRequest(
+        request = messages.QuoteRequest(
             quote_id=str(uuid.uuid4()),
             transaction_id=transaction_id,
             payee=Party(PartyId("MSISDN", claim.wallet.account, fsp_id=fsp_id)),
             payer=Party(
-                PartyId(id_type, sender.number, fsp_id=self._settings.fsp_id), sender.name[:TEXT_LENGTH_MAX] or None
+                PartyId(id_type, sender.number, fsp_id=self._settings.fsp_id),
+                sender.name[: messages.TEXT_LENGTH_MAX] or None,
             ),
             amount_type="SEND",
-            amount=Money.of(claim.amount_minor, claim.currency),
-            transaction_type=TransactionType("TRANSFER", "PAYER", initiator_type),
+            amount=messages.Money.of(claim.amount_minor, claim.currency),
+            transaction_type=messages.TransactionType("TRANSFER", "PAYER", initiator_type),
             note=claim.wallet.note or None,
         )
         callback = await self._link.ask(

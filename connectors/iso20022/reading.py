@@ -20,15 +20,8 @@ from kibubu.staff.v1 import staff_pb2
 
 from connectors.iso20022.documents import Document, MessageError, money_at, text_at
 from connectors.iso20022.writing import Holder, Original, Status, original_of
-from kibubu_client.bank_references import (
-    CHEQUE,
-    REVERSAL,
-    is_same_account,
-    kind_of_line,
-    normalise,
-    references_of_parts,
-    terms_of_entry,
-)
+from kibubu_client import bank_references
+from kibubu_client.bank_references import CHEQUE, REVERSAL, kind_of_line, normalise, terms_of_entry
 from kibubu_client.currencies import CURRENCIES
 
 ENTRIES_MAX = 1_000  # transactions in one message
@@ -36,6 +29,10 @@ ENQUIRIES_MAX = 20
 _ID_LENGTH_MAX = 36
 _PAYMENT_ID = re.compile(r"[0-9a-fA-F]{32}")
 ABSENT = ("", "NOTPROVIDED", "NONREF")
+
+_TEXT_LENGTH_MAX, _REFERENCE_LENGTH_MAX = 140, 35
+_DOUBTS = {"": staff_pb2.DOUBT_UNSPECIFIED, CHEQUE: staff_pb2.DOUBT_CHEQUE, REVERSAL: staff_pb2.DOUBT_REVERSAL}
+_ZERO = re.compile(r"0+(\.0*)?")
 
 
 class CreditTransfer(NamedTuple):
@@ -237,28 +234,22 @@ def _agent_ids(transaction: Element, name: str) -> frozenset[str]:
     return frozenset(filter(None, (text_at(transaction, f"{name}/FinInstnId/{path}") for path in paths)))
 
 
-# Reads the deposits and debits on the trust accounts from a camt.054 notification.
-#
-# A deposit is identified by the bank's own reference, AcctSvcrRef, which the statement repeats. A reference that the
-# depositor chooses would not do: two deposits with the same one would issue e-money only once.
-
-_TEXT_LENGTH_MAX, _REFERENCE_LENGTH_MAX = 140, 35
-_DOUBTS = {"": staff_pb2.DOUBT_UNSPECIFIED, CHEQUE: staff_pb2.DOUBT_CHEQUE, REVERSAL: staff_pb2.DOUBT_REVERSAL}
-_ZERO = re.compile(r"0+(\.0*)?")
-
-
 class Deposit(NamedTuple):
     incoming: pb.Incoming
     transaction_id: str  # The same money may have been booked under it, if it came in a pacs.008.
 
 
 def read_deposits(document: Document, trust_accounts: Collection[str]) -> tuple[list[Deposit], list[pb.Amendment]]:
-    """Return the booked credits and the booked debits. Raises MessageError."""
+    """Return the booked credits and debits on the trust accounts in a camt.054. Raises MessageError.
+
+    A deposit is identified by the bank's own reference, AcctSvcrRef, which the statement repeats. A reference that the
+    depositor chooses would not do: two deposits with the same one would issue e-money only once.
+    """
     accounts, deposits, debits = {*map(normalise, trust_accounts)} - {""}, list[Deposit](), list[pb.Amendment]()
     for notification in document.message.findall("Ntfctn"):
         account = text_at(notification, "Acct/Id/IBAN", "Acct/Id/Othr/Id")[:_TEXT_LENGTH_MAX]
         is_listed = normalise(account) in accounts
-        if not (is_listed or any(is_same_account(account, one) for one in trust_accounts)):
+        if not (is_listed or any(bank_references.is_same_account(account, one) for one in trust_accounts)):
             continue
         for number, entry in enumerate(notification.findall("Ntry"), 1):
             if text_at(entry, "Sts/Cd", "Sts") != "BOOK" or _ZERO.fullmatch(text_at(entry, "Amt")):
@@ -333,7 +324,9 @@ def _deposits(entry: Element, reference: str) -> list[Deposit]:
     are_usable = all(minor and letters == currency for minor, letters in amounts)
     if not (are_alike and are_usable and sum(minor for minor, _ in amounts) == amount_minor):
         return [_deposit(Element("none"), reference, amount_minor, currency, "")]
-    references = references_of_parts(reference, [_reference(one, "Refs/AcctSvcrRef") for one in details])
+    references = bank_references.references_of_parts(
+        reference, [_reference(one, "Refs/AcctSvcrRef") for one in details]
+    )
     return [
         _deposit(one, own, minor, currency, _payee_text(one), reference)
         for one, own, (minor, _) in zip(details, references, amounts, strict=True)

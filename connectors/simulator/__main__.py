@@ -60,12 +60,8 @@ class SimulatorConfig:
 def load_config(path: Path) -> SimulatorConfig:
     with reading(path, SimulatorFile) as file:
         file.operator.apply()
-        addresses = {
-            "listen.http": file.listen.http,
-            "connector": file.connector,
-            "bank.connector": file.bank.connector,
-        }
-        for key, address in addresses.items():
+        keys = ("listen.http", "connector", "bank.connector")
+        for key, address in zip(keys, (file.listen.http, file.connector, file.bank.connector), strict=True):
             if address and not is_loopback(host_and_port(address)[0]):
                 raise ConfigError(f"{key}: must be a loopback address, is {address!r}")
         return SimulatorConfig(host_and_port(file.listen.metrics), file)

@@ -102,9 +102,8 @@ class Airtime(Provider):
         return web.json_response({"status": _AFRICAS_TALKING_STATUSES[top_up.status]})
 
     async def _user(self, request: web.Request) -> web.Response:
-        return web.json_response(
-            {"UserData": {"balance": f"{current_operator().currency} {self._network.balance_of(AFRICAS_TALKING):.4f}"}}
-        )
+        balance = f"{current_operator().currency} {self._network.balance_of(AFRICAS_TALKING):.4f}"
+        return web.json_response({"UserData": {"balance": balance}})
 
     # --- Reloadly -----------------------------------------------------------------------------------------------------
 
@@ -118,16 +117,13 @@ class Airtime(Provider):
         phone = request.match_info["phone"]
         if (code := code_for(RELOADLY, phone)) in ("COULD_NOT_AUTO_DETECT_OPERATOR", "COUNTRY_NOT_SUPPORTED"):
             return _problem(_HTTP_STATUSES[code], code)
-        flags = {
-            "pin": phone[-3:] in (_VOUCHER, _VOUCHER_LOST),
-            "supportsLocalAmounts": phone[-3:] != _NO_LOCAL_AMOUNTS,
-        }
+        ending = phone[-3:]
+        flags = {"pin": ending in (_VOUCHER, _VOUCHER_LOST), "supportsLocalAmounts": ending != _NO_LOCAL_AMOUNTS}
         return web.json_response({"operatorId": _OPERATOR_ID, "name": "Simulated network", **flags})
 
     async def _balance(self, request: web.Request) -> web.Response:
-        return web.json_response(
-            {"balance": float(self._network.balance_of(RELOADLY)), "currencyCode": current_operator().currency}
-        )
+        balance = float(self._network.balance_of(RELOADLY))
+        return web.json_response({"balance": balance, "currencyCode": current_operator().currency})
 
     async def _top_up(self, request: web.Request) -> web.Response:
         order = json.loads(await request.read(), parse_float=Decimal)
@@ -178,11 +174,8 @@ class Airtime(Provider):
         return (json.dumps(fields) if top_up.number % 2 else urlencode(fields)).encode()  # Both forms are documented.
 
     def _transaction(self, top_up: Order) -> dict[str, Any]:
-        amount, currency, ending = (
-            float(top_up.amount.split()[1]),
-            currency_of_phone(top_up.recipient),
-            top_up.recipient[-3:],
-        )
+        amount, currency = float(top_up.amount.split()[1]), currency_of_phone(top_up.recipient)
+        ending = top_up.recipient[-3:]
         has_voucher = ending == _VOUCHER and top_up.status is DeliveryStatus.DELIVERED
         return {
             "transactionId": top_up.number, "customIdentifier": top_up.key,

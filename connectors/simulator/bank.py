@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
-from decimal import Decimal
 
 from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -15,25 +14,24 @@ from connectors.iso20022 import reading
 from connectors.iso20022.documents import Document, MessageError, leaf, parse, serialise, tag, text_at
 from connectors.iso20022.writing import Holder, Status, Writer, new_id, original_of
 from connectors.provider_http import Answer, ProviderError
-from connectors.simulator import network
-from connectors.simulator.network import NOTICE, UNKNOWN_ENDING, Network, Order, Provider, code_for
+from connectors.simulator.network import NOTICE, UNKNOWN_ENDING, DeliveryStatus, Network, Order, Provider, code_for
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import current_operator
 
 BANK, BANK_ID, KIBUBU_ID, TRUST_ACCOUNT = "bank", "SIMBANK", "KIBUBU", "0100200300"
 HOLDER = "SIMULATED BANK CUSTOMER"
 _STATUSES = {  # A status query does not show a later return.
-    network.DeliveryStatus.PENDING: ("ACSP", ""), network.DeliveryStatus.DELIVERED: ("ACCC", ""),
-    network.DeliveryStatus.FAILED: ("RJCT", "AC06"), network.DeliveryStatus.REVERSED: ("ACCC", ""),
+    DeliveryStatus.PENDING: ("ACSP", ""), DeliveryStatus.DELIVERED: ("ACCC", ""),
+    DeliveryStatus.FAILED: ("RJCT", "AC06"), DeliveryStatus.REVERSED: ("ACCC", ""),
 }  # fmt: skip
 _WRITER = Writer(BANK_ID, KIBUBU_ID)
 
 
 class Bank(Provider):
-    def __init__(self, orders: Network, post: Callable[[bytes], Awaitable[Answer]]) -> None:
+    def __init__(self, network: Network, post: Callable[[bytes], Awaitable[Answer]]) -> None:
         """`post` sends a message to the connector's listener, and raises a ProviderError."""
-        self._network, self._post = orders, post
-        orders.callback_bodies[BANK] = _news_of
+        self._network, self._post = network, post
+        network.callback_bodies[BANK] = _callback_body
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post(f"/{BANK}/iso20022", self._receive), web.post(f"/{BANK}/{{what:send|deposit}}", self._pay_in)]
@@ -59,7 +57,7 @@ class Bank(Provider):
         def answer(order: Order | None) -> web.Response:
             return _xml(_report(_status_of(order) if order else Status(original, "RJCT", "AM05")))
 
-        amount = f"{incoming.currency} {_decimal(incoming.amount_minor, incoming.currency)}"
+        amount = f"{incoming.currency} {CURRENCIES[incoming.currency].decimal(incoming.amount_minor)}"
         return await self._network.take(request, BANK, original.transaction_id, incoming.payee, amount, answer)
 
     async def _pay_in(self, request: web.Request) -> web.Response:
@@ -94,7 +92,7 @@ def transfer(transfer_id: bytes, msisdn: str, amount_minor: int, currency: str) 
 def deposit(reference: str, text: str, amount_minor: int, currency: str) -> bytes:
     """Return the camt.054 that reports a credit on the trust account."""
     entry = tag(
-        "Ntry", f'<Amt Ccy="{currency}">{_decimal(amount_minor, currency)}</Amt>', leaf("CdtDbtInd", "CRDT"),
+        "Ntry", f'<Amt Ccy="{currency}">{CURRENCIES[currency].decimal(amount_minor)}</Amt>', leaf("CdtDbtInd", "CRDT"),
         leaf("Sts/Cd", "BOOK"), leaf("AcctSvcrRef", reference), "<BkTxCd/>",
         tag("NtryDtls/TxDtls", leaf("RltdPties/Dbtr/Pty/Nm", HOLDER), leaf("RmtInf/Ustrd", text, 140)),
     )  # fmt: skip
@@ -113,12 +111,8 @@ def returned(key: str, amount: str) -> bytes:
     return serialise("pacs.004.001.09", "PmtRtr", header, entry)
 
 
-def _news_of(order: Order) -> bytes:
-    return (
-        returned(order.key, order.amount)
-        if order.status is network.DeliveryStatus.REVERSED
-        else _report(_status_of(order))
-    )
+def _callback_body(order: Order) -> bytes:
+    return returned(order.key, order.amount) if order.status is DeliveryStatus.REVERSED else _report(_status_of(order))
 
 
 def _holders(document: Document) -> bytes:
@@ -141,10 +135,6 @@ def _report(status: Status) -> bytes:
 
 def _stamp() -> str:
     return leaf("MsgId", new_id()) + leaf("CreDtTm", datetime.now(UTC).isoformat(timespec="seconds"))
-
-
-def _decimal(amount_minor: int, currency: str) -> str:
-    return f"{Decimal(amount_minor).scaleb(-CURRENCIES[currency].exponent):f}"
 
 
 def _xml(body: bytes) -> web.Response:

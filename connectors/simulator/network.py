@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import secrets
 import time
-from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from decimal import ROUND_DOWN, Decimal
@@ -21,19 +20,19 @@ NOTICE = "This is a simulator of outside providers. It delivers nothing, and mov
 LISTED_MAX = 100
 
 
-class Provider(ABC):
-    @abstractmethod
+class Provider:
     def routes(self) -> Sequence[web.RouteDef]:
         """Return the provider's handlers, under paths that begin with its name. Malformed input may simply raise."""
+        return ()
 
     def overview(self) -> dict[str, Any]:
         """Return the provider's part of the JSON page at `/`."""
         return {}
 
-    async def advance(self) -> None:  # noqa: B027 (optional)
+    async def advance(self) -> None:
         """Move unfinished work one step on."""
 
-    async def close(self) -> None:  # noqa: B027 (optional)
+    async def close(self) -> None:
         """Close the provider's connections."""
 
 
@@ -125,14 +124,9 @@ class Network(Provider):
         self._unfinished: list[Order] = []
         self._number = secrets.randbelow(10**12)  # A restarted simulator must not reuse the numbers of pending orders.
 
-    def routes(self) -> list[web.RouteDef]:
-        return []
-
     def overview(self) -> dict[str, Any]:
-        return {
-            "order_requests": self._requests,
-            "orders": [asdict(one) for one in [*self.orders.values()][-LISTED_MAX:]],
-        }
+        orders = [asdict(one) for one in [*self.orders.values()][-LISTED_MAX:]]
+        return {"order_requests": self._requests, "orders": orders}
 
     async def advance(self) -> None:
         """Move every unfinished order one step on, and send a callback for each change."""

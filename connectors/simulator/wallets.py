@@ -38,6 +38,12 @@ TIMEOUT_S = 10.0
 _PREFIX = "/wallets"
 _UNKNOWN, _FROZEN, _FULL, _STALLED = "404", "997", "998", "999"  # the endings of numbers
 
+_STATUSES = {
+    pb.INCOMING_RESULT_CREDITED: "delivered",
+    pb.INCOMING_RESULT_REFUSED: "failed",
+    pb.INCOMING_RESULT_TRY_AGAIN: "pending",
+}
+
 
 class WalletsTable(Table, frozen=True, forbid_unknown_fields=True):
     connector: Annotated[Address, "The `inbound.listen` address of the connector's FSPIOP partner, on loopback."] = ""
@@ -174,13 +180,6 @@ class Wallets(Provider):
                 task.cancel()
             await link.close()
         await self.http.close()
-
-
-_STATUSES = {
-    pb.INCOMING_RESULT_CREDITED: "delivered",
-    pb.INCOMING_RESULT_REFUSED: "failed",
-    pb.INCOMING_RESULT_TRY_AGAIN: "pending",
-}
 
 
 def _converted(amount_minor: int, currency: str) -> Money:
