@@ -51,7 +51,6 @@ async def _run_worker(config_path: Path) -> int:
 def checked_until_ns(records: Records) -> int:
     """Return the time up to which the worker has checked every payment, or 0 if that is unknown."""
     try:
-        with records.reading() as db:
-            return db.scalar(sa.select(compliance_cursor.c.as_of_ns)) or 0
+        return records.scalar(sa.select(compliance_cursor.c.as_of_ns)) or 0
     except SQLAlchemyError:
         return 0

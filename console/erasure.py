@@ -22,7 +22,8 @@ from console.index import tables
 from console.index.search_index import SearchIndex
 from console.records import Records
 
-CASE_TABLES = (case_events, goaml_reports)
+# Every table from which an erasure removes something.
+_SCRUBBED = (account_notes, trail_details, pending_uploads, case_events, goaml_reports)
 
 
 def erase_from_cases(db: sa.Connection, account: int) -> None:
@@ -41,15 +42,6 @@ def erase_from_cases(db: sa.Connection, account: int) -> None:
             db.execute(case_events.update().where(case_events.c.case_number == link.case_number).values(text=""))
 
 
-def _delete_notes(db: sa.Connection, account: int) -> None:
-    db.execute(account_notes.delete().where(account_notes.c.account == account))
-
-
-ERASERS: list[Callable[[sa.Connection, int], None]] = [_delete_notes, erase_from_cases]
-"""Each removes what some tables hold about one account. Those tables also belong in SCRUBBED."""
-SCRUBBED = [account_notes, trail_details, pending_uploads, *CASE_TABLES]
-
-
 class Erasures:
     def __init__(self, records: Records, index: SearchIndex, time_ns: Callable[[], int]) -> None:
         self._records, self._index, self._audit_log = records, index, AuditLog(records, time_ns)
@@ -61,12 +53,11 @@ class Erasures:
         """
         with self._index.writing() as db:
             listed = db.execute(tables.erasures.select()).all()
-        with self._records.reading() as db:
-            applied = {(row.account, row.place) for row in db.execute(erased_accounts.select())}
+        applied = {(row["account"], row["place"]) for row in self._records.rows(erased_accounts.select())}
         if new := [row for row in listed if (row.account, row.place) not in applied]:
             for row in new:
                 self._erase(row.account)
-            if not self._records.scrub(SCRUBBED):
+            if not self._records.scrub(_SCRUBBED):
                 return False
             with self._records.transaction() as db:
                 upsert(db, erased_accounts, [{"account": row.account, "place": row.place} for row in new])
@@ -74,7 +65,7 @@ class Erasures:
 
     def _erase(self, account: int) -> None:
         with self._records.transaction() as db:
-            for erase in ERASERS:
-                erase(db, account)
+            db.execute(account_notes.delete().where(account_notes.c.account == account))
+            erase_from_cases(db, account)
             db.execute(pending_uploads.delete())  # An unchecked file may name anybody, and can be uploaded again.
             self._audit_log.erase_details(account)

@@ -30,17 +30,14 @@ class PendingUploads:
         """Store a file unless the key is taken, and remove expired files and the user's oldest beyond the limit."""
         row = {"key": key, "person": person, "time_ns": self._time_ns(), "name": upload.name, "form": dict(upload.form)}
         others = sa.select(_c.key).where(_c.person == person, _c.key != key).order_by(_c.time_ns.desc())
+        is_surplus = _c.key.in_(others.offset(PERSON_UPLOADS_MAX - 1))
         with self._records.transaction("pending uploads") as db:
-            db.execute(
-                pending_uploads.delete().where(self._is_expired() | _c.key.in_(others.offset(PERSON_UPLOADS_MAX - 1)))
-            )
+            db.execute(pending_uploads.delete().where(self._is_expired() | is_surplus))
             insert_new(db, pending_uploads, row | {"content": upload.content})
 
     def find(self, person: str, key: str) -> PendingUpload | None:
         own = sa.select(_c.name, _c.content, _c.form).where(_c.key == key, _c.person == person, ~self._is_expired())
-        with self._records.reading() as db:
-            row = db.execute(own).first()
-        return PendingUpload(*row) if row is not None else None
+        return next((PendingUpload(*row.values()) for row in self._records.rows(own)), None)
 
     def _is_expired(self) -> sa.ColumnElement[bool]:
         return _c.time_ns <= self._time_ns() - int(UPLOAD_KEPT_S * 10**9)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import secrets
 from pathlib import Path
+from typing import Any
 
 import sqlalchemy as sa
 
@@ -32,6 +33,20 @@ class Records(Database):
         except BaseException:
             self.close()
             raise
+
+    def scalar(self, query: sa.Executable) -> Any:
+        """Return the first value of a query's first row, or None."""
+        with self.reading() as db:
+            return db.scalar(query)
+
+    def rows(self, query: sa.Executable) -> list[sa.RowMapping]:
+        with self.reading() as db:
+            return list(db.execute(query).mappings())
+
+    def write(self, statement: sa.Update | sa.Delete, lock: str = "") -> int:
+        """Run one statement in a write transaction, and return the number of rows that it changed."""
+        with self.transaction(lock) as db:
+            return db.execute(statement).rowcount
 
     def _secret(self) -> bytes:
         """Return the secret that all consoles on this database share, which is created if necessary."""

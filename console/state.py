@@ -87,8 +87,8 @@ class AppState:
 
     def _highest(self, column: sa.ColumnElement[int]) -> int:
         """Return 0 if the table is empty or cannot be read, so that the other metrics are still served."""
-        with suppress(SQLAlchemyError), self.records.reading() as db:
-            return db.scalar(sa.select(sa.func.max(column))) or 0
+        with suppress(SQLAlchemyError):
+            return self.records.scalar(sa.select(sa.func.max(column))) or 0
         return 0
 
     def close(self) -> None:

@@ -8,6 +8,9 @@ may name a customer is stored beside the entry, which holds only its salted hash
 What compliance officers do would reveal their cases, so it goes into a second log of the same form, the compliance log,
 which only they can read. The audit log has only their logins. Each of those entries holds the compliance log's newest
 hash, so the anchors in the ledger cover both logs.
+
+Somebody who controls the console's database can change entries and compute the chain again, or cut off its end. The
+ledger keeps every anchor permanently, so the earlier anchors then no longer fit.
 """
 
 from __future__ import annotations
@@ -44,7 +47,10 @@ _OF_ACCOUNT = re.compile(r"/accounts/([0-9]{1,18})(?:/|$)")
 _STALLED_S = 10  # every page of every console waits for the log's lock, so a stalled console loses it early
 _INTEGER_MAX = (1 << 63) - 1
 _OF_LOGINS = ("logged_in", "logged_out", "wrong_password", "wrong_second_factor", "changed_password", "added_passkey")
+_details = trail_details.c
 _log = logging.getLogger("kibubu.console")
+Entry = dict[str, Any]  # by the columns of `trail`; an erased detail is empty
+PROBLEMS_SHOWN_MAX = 20
 
 
 class Outcome(StrEnum):
@@ -57,7 +63,6 @@ class Outcome(StrEnum):
     UNKNOWN = "unknown"  # it may have been applied
 
 
-Entry = dict[str, Any]  # by the columns of `trail`; an erased detail is empty
 _USUAL_OUTCOMES = {"proposed": Outcome.PENDING, "wrong_password": Outcome.DENIED, "wrong_second_factor": Outcome.DENIED}
 
 
@@ -88,22 +93,18 @@ class AuditLog:
         which may be a customer's name or number. `about` lists the accounts whose holders it may name, in addition to
         the subject's account.
         """
-        outcome = outcome or usual_outcome(action)
-        if role == COMPLIANCE and action not in _OF_LOGINS:
-            self.of_compliance._append(person, role, action, subject, detail, outcome, about)
-            return
-        if role == COMPLIANCE:
+        is_secret = role == COMPLIANCE and action not in _OF_LOGINS
+        if role == COMPLIANCE and not is_secret:
             detail = self.of_compliance.head()[1].hex()
-        self._append(person, role, action, subject, detail, outcome, about)
-        _log.info("%s/%s %s %s", role, person, action, subject if subject.isprintable() else repr(subject))
-
-    def _append(
-        self, person: str, role: str, action: str, subject: str, detail: str, outcome: Outcome, about: Iterable[int]
-    ) -> None:
         texts = {"person": person, "role": role, "action": action, "subject": subject, "detail": detail}
+        (self.of_compliance if is_secret else self)._append(texts, outcome or usual_outcome(action), about)
+        if not is_secret:
+            _log.info("%s/%s %s %s", role, person, action, subject if subject.isprintable() else repr(subject))
+
+    def _append(self, texts: dict[str, str], outcome: Outcome, about: Iterable[int]) -> None:
         entry: dict[str, Any] = {name: storable(text) for name, text in texts.items()}
         text, salt = entry["detail"], secrets.token_bytes(SALT_BYTES)
-        accounts = {*about, *map(int, _OF_ACCOUNT.findall(subject))} if text else set()
+        accounts = {*about, *map(int, _OF_ACCOUNT.findall(texts["subject"]))} if text else set()
         entry["detail"] = erasable_detail(salt, text) if accounts else text.lstrip(ERASABLE)
         with self._records.transaction("audit log") as db:
             if is_postgres(db):
@@ -117,10 +118,11 @@ class AuditLog:
 
     def erase_details(self, account: int) -> None:
         """Delete the details that may name the account's holder, in both logs, and add entries that list them."""
-        c = trail_details.c
         with self._records.transaction("audit log") as db:
-            numbers = sorted(set(db.scalars(sa.select(c.number).where(c.account.in_([account, ANYBODY])))))
-            db.execute(trail_details.delete().where(among(db, c.number, numbers)))
+            numbers = sorted(
+                set(db.scalars(sa.select(_details.number).where(_details.account.in_([account, ANYBODY]))))
+            )
+            db.execute(trail_details.delete().where(among(db, _details.number, numbers)))
             subject = f"/erasures/{account}"
             if of_compliance := [-number for number in reversed(numbers) if number < 0]:
                 self.add("system", COMPLIANCE, ERASED, subject, " ".join(map(str, of_compliance)))
@@ -132,6 +134,10 @@ class AuditLog:
         with self._records.reading() as db:
             row = db.execute(sa.select(log.c.number, log.c.hash).order_by(log.c.number.desc()).limit(1)).first()
         return (row.number, row.hash or b"") if row is not None else (0, b"")
+
+    def last_detail(self, subject: str, action: str) -> str:
+        """Return the detail of the newest such entry, such as the reason that a maker gave, if there is one."""
+        return next((entry["detail"] for entry in self.newest(subject=subject, action=action, count=1)), "")
 
     def newest(
         self, *, subject: str = "", person: str = "", action: str = "", outcome: str = "", from_ns: int = 0,
@@ -149,21 +155,11 @@ class AuditLog:
             query = log.select().where(*wanted).order_by(log.c.number.desc()).limit(count)
             entries = {sign_of(log) * row["number"]: dict(row) for row in db.execute(query).mappings()}
             erasable = [number for number, entry in entries.items() if entry["detail"].startswith(ERASABLE)]
-            texts = sa.select(trail_details.c.number, trail_details.c.text)
-            found = {
-                row.number: row.text for row in db.execute(texts.where(among(db, trail_details.c.number, erasable)))
-            }
+            texts = sa.select(_details.number, _details.text).where(among(db, _details.number, erasable))
+            found = {row.number: row.text for row in db.execute(texts)}
         for number in erasable:
             entries[number]["detail"] = found.get(number, "")
         return list(entries.values())
-
-
-# This module anchors the audit log in the ledger, and verifies the log against its hash chain and those anchors.
-#
-# Somebody who controls the console's database can change entries and compute the chain again, or cut off its end. The
-# ledger keeps every anchor permanently, so the earlier anchors then no longer fit.
-
-PROBLEMS_SHOWN_MAX = 20
 
 
 async def keep_anchoring(audit_log: AuditLog, leader: LeaderCaller) -> None:
@@ -251,8 +247,8 @@ def _changed_details(db: sa.Connection, log: sa.Table) -> Iterator[str]:
     """Yield a problem for each erasable detail that does not match its entry, or is missing without an erasure."""
     lists = db.scalars(sa.select(log.c.detail).where(log.c.action == ERASED))
     erased = {number for listed in lists for number in listed.split()}
-    joined = log.outerjoin(trail_details, trail_details.c.number == sign_of(log) * log.c.number)
-    query = sa.select(log.c.number, log.c.detail, trail_details.c.salt, trail_details.c.text).select_from(joined)
+    joined = log.outerjoin(trail_details, _details.number == sign_of(log) * log.c.number)
+    query = sa.select(log.c.number, log.c.detail, _details.salt, _details.text).select_from(joined)
     query = query.where(log.c.detail.startswith(ERASABLE)).order_by(log.c.number)
     for number, detail, salt, text in db.execute(query.execution_options(yield_per=1_000)):
         if text is None and str(number) not in erased:

@@ -49,9 +49,9 @@ class Factors:
 
     def sealed(self, member: Member, held: Secrets, password: str | None) -> tuple[bytes, bytes]:
         """Return a new salt and the encrypted secrets. For single sign-on, pass None as `password`."""
-        salt, nonce = secrets.token_bytes(_SALT_BYTES), secrets.token_bytes(_NONCE_BYTES)
+        salt = secrets.token_bytes(_SALT_BYTES)
         key = self._own_key(salt) if password is None else _stretched(password, salt)
-        return salt, nonce + AESGCM(key).encrypt(nonce, msgspec.json.encode(held), member.name.encode())
+        return salt, encrypted(key, held, member.name.encode())
 
     def begin(self, member: Member, sealed: tuple[bytes, bytes], subject: str | None = None) -> bool:
         """Store a new user's factors, replacing those of any earlier invitation.
@@ -67,13 +67,11 @@ class Factors:
         return True
 
     def forget(self, name: str) -> None:
-        with self._records.transaction("factors") as db:
-            db.execute(factors.delete().where(factors.c.name == name))
+        self._records.write(factors.delete().where(factors.c.name == name), "factors")
 
     def change_password(self, member: Member, held: Secrets, password: str) -> None:
         salt, sealed = self.sealed(member, held, password)
-        with self._records.transaction("factors") as db:
-            db.execute(factors.update().where(_of(member)).values(salt=salt, sealed=sealed))
+        self._records.write(factors.update().where(_of(member)).values(salt=salt, sealed=sealed), "factors")
 
     def opened_by(self, member: Member | None, password: str) -> Secrets | None:
         """Return the secrets that the password decrypts, or None. It takes equally long for an unknown user."""
@@ -84,8 +82,7 @@ class Factors:
     def named_by(self, subject: str | None) -> str:
         if subject is None:
             return ""
-        with self._records.reading() as db:
-            return db.scalar(sa.select(factors.c.name).where(factors.c.subject == subject)) or ""
+        return self._records.scalar(sa.select(factors.c.name).where(factors.c.subject == subject)) or ""
 
     def opened_for_subject(self, member: Member) -> Secrets | None:
         row = self._row(member)
@@ -106,9 +103,8 @@ class Factors:
 
         A code works only once, in case somebody saw it.
         """
-        with self._records.transaction() as db:
-            unused = factors.update().where(factors.c.name == member.name, factors.c.code_step < step)
-            return db.execute(unused.values(code_step=step)).rowcount == 1
+        unused = factors.update().where(factors.c.name == member.name, factors.c.code_step < step)
+        return self._records.write(unused.values(code_step=step)) == 1
 
     def device_mark(self, member: Member) -> str:
         """Return the cookie value which proves that this user has logged in with this browser.
@@ -124,8 +120,7 @@ class Factors:
         return hashlib.blake2b(salt, key=self._records.secret, digest_size=32).digest()
 
     def _row(self, member: Member) -> sa.RowMapping | None:
-        with self._records.reading() as db:
-            return db.execute(factors.select().where(_of(member))).mappings().first()
+        return next(iter(self._records.rows(factors.select().where(_of(member)))), None)
 
 
 def _of(member: Member) -> sa.ColumnElement[bool]:
@@ -140,7 +135,17 @@ def _stretched(password: str, salt: bytes) -> bytes:
 
 def _opened(key: bytes, member: Member, sealed: bytes) -> Secrets | None:
     try:
-        content = AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], member.name.encode())
+        return msgspec.json.decode(decrypted(key, sealed, member.name.encode()), type=Secrets)
     except InvalidTag:
         return None
-    return msgspec.json.decode(content, type=Secrets)
+
+
+def encrypted(key: bytes, content: object, associated: bytes | None = None) -> bytes:
+    """Return a random nonce, followed by the content's JSON encrypted with AES-GCM."""
+    nonce = secrets.token_bytes(_NONCE_BYTES)
+    return nonce + AESGCM(key).encrypt(nonce, msgspec.json.encode(content), associated)
+
+
+def decrypted(key: bytes, sealed: bytes, associated: bytes | None = None) -> bytes:
+    """Return the JSON that `encrypted` has sealed. Raises InvalidTag."""
+    return AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], associated)

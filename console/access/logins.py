@@ -19,26 +19,16 @@ from functools import partial
 import msgspec
 import sqlalchemy as sa
 from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from console.access.factors import Secrets
+from console import limits
+from console.access.factors import Secrets, decrypted, encrypted
 from console.access.roster import Member, Roster, is_disabled
 from console.database.columns import upsert
 from console.database.tables.access import login_attempts, logins
-from console.limits import (
-    IDLE_S,
-    LOGIN_S,
-    LOGINS_MAX,
-    PERSON_LOGINS_MAX,
-    UNFINISHED_LOGIN_S,
-    WRONG_TRIES_MAX,
-    WRONG_TRIES_S,
-)
 from console.navigation import BY_TOKEN
 from console.records import Records
 from kibubu_shared.admin.calls import Caller
 
-_NONCE_BYTES = 12
 _NOTE_USE_S = 10  # a session's last use is written at most this often
 Notice = tuple[str, str]  # a message and an optional secret, shown once on the next page
 
@@ -108,7 +98,7 @@ class Logins:
     def __init__(self, records: Records, roster: Roster, time_ns: Callable[[], int]) -> None:
         self._records, self._roster, self._time_ns = records, roster, time_ns
         self._connections: dict[bytes, _Connection] = {}
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
 
     def begin(
         self, member: Member, *, key: bytes = b"", unfinished: Secrets | None = None, is_invited: bool = False
@@ -126,12 +116,12 @@ class Logins:
             oldest_first = sa.select(logins.c.id, logins.c.name, logins.c.number).order_by(logins.c.number)
             alike = db.execute(oldest_first.where(logins.c.is_finished == is_finished)).all()
             own = [one for one in alike if one.name == member.name]
-            if len(own) >= PERSON_LOGINS_MAX or len(alike) >= LOGINS_MAX:
+            if len(own) >= limits.PERSON_LOGINS_MAX or len(alike) >= limits.LOGINS_MAX:
                 db.execute(logins.delete().where(logins.c.id == (own or alike)[0].id))
             row = {
                 "id": _id_of(session), "name": member.name, "is_finished": is_finished, "began_ns": now_ns,
                 "used_ns": now_ns, "number": alike[-1].number + 1 if alike else 1,
-                "sealed": _encrypted(session, content),
+                "sealed": encrypted(_key_of(session), content),
             }  # fmt: skip
             db.execute(logins.insert(), row)
         return self._login(session, member, content)
@@ -149,17 +139,13 @@ class Logins:
         if row is None:
             return None
         try:
-            content = msgspec.json.decode(_decrypted(session, row.sealed), type=_Sealed)
-            notice = msgspec.json.decode(_decrypted(session, row.notice), type=Notice) if row.notice else None
+            content = msgspec.json.decode(decrypted(_key_of(session), row.sealed), type=_Sealed)
+            notice = msgspec.json.decode(decrypted(_key_of(session), row.notice), type=Notice) if row.notice else None
         except (InvalidTag, ValueError):  # the row was changed in the database
             return None
         member = self._roster.find(content.name, is_by_token=content.is_by_token)
-        if (
-            row.is_over
-            or member is None
-            or member.fingerprint != content.fingerprint
-            or is_disabled(self._records, member)
-        ):
+        is_same_user = member is not None and member.fingerprint == content.fingerprint
+        if row.is_over or member is None or not is_same_user or is_disabled(self._records, member):
             self.end(session)
             return None
         if is_use and now_ns - row.used_ns >= _NOTE_USE_S * 10**9:
@@ -170,10 +156,11 @@ class Logins:
 
     def _login(self, session: str, member: Member, content: _Sealed) -> Login:
         now_ns = self._time_ns()
-        with self._turn:
+        with self._lock:
             if (connection := self._connections.get(key := _id_of(session))) is None:
                 # An idle connection closes after the last request that uses it.
-                kept = {other: one for other, one in self._connections.items() if now_ns - one.used_ns < IDLE_S * 10**9}
+                idle_since_ns = now_ns - int(limits.IDLE_S * 10**9)
+                kept = {other: one for other, one in self._connections.items() if one.used_ns > idle_since_ns}
                 self._connections = kept | {key: (connection := _Connection())}
             connection.used_ns = now_ns
         connect = partial(self._roster.caller_of, member, content.key)
@@ -185,7 +172,7 @@ class Logins:
     def save_notice(self, login: Login) -> None:
         """Store the notice for the next page, or that it has been shown."""
         if login.notice != login.stored_notice:
-            self._update(login.session, notice=login.notice and _encrypted(login.session, login.notice))
+            self._update(login.session, notice=login.notice and encrypted(_key_of(login.session), login.notice))
             login.stored_notice = login.notice
 
     def new_challenge(self, login: Login) -> bytes:
@@ -201,14 +188,12 @@ class Logins:
         return challenge or secrets.token_bytes(32)
 
     def _update(self, session: str, **values: object) -> None:
-        with self._records.transaction() as db:
-            db.execute(logins.update().where(_is(session)).values(**values))
+        self._records.write(logins.update().where(_is(session)).values(**values))
 
     def end(self, session: str) -> None:
         if session:
-            with self._records.transaction() as db:
-                db.execute(logins.delete().where(_is(session)))
-            with self._turn:
+            self._records.write(logins.delete().where(_is(session)))
+            with self._lock:
                 self._connections.pop(_id_of(session), None)
 
     def end_others(self, login: Login) -> None:
@@ -217,7 +202,7 @@ class Logins:
         with self._records.transaction("logins") as db:
             db.execute(logins.delete().where(logins.c.name == login.name, ~_is(former)))
             if sealed := db.scalar(sa.select(logins.c.sealed).where(_is(former))):
-                sealed = _encrypted(login.session, msgspec.Raw(_decrypted(former, sealed)))
+                sealed = encrypted(_key_of(login.session), msgspec.Raw(decrypted(_key_of(former), sealed)))
                 self._update(former, id=_id_of(login.session), sealed=sealed, notice=None)
         login.stored_notice = None
 
@@ -231,8 +216,8 @@ def _is_over(now_ns: int) -> sa.ColumnElement[bool]:
     def is_older(column: sa.ColumnElement[int], seconds: float) -> sa.ColumnElement[bool]:
         return column <= now_ns - int(seconds * 10**9)
 
-    is_late = ~logins.c.is_finished & is_older(logins.c.began_ns, UNFINISHED_LOGIN_S)
-    return is_late | is_older(logins.c.began_ns, LOGIN_S) | is_older(logins.c.used_ns, IDLE_S)
+    is_late = ~logins.c.is_finished & is_older(logins.c.began_ns, limits.UNFINISHED_LOGIN_S)
+    return is_late | is_older(logins.c.began_ns, limits.LOGIN_S) | is_older(logins.c.used_ns, limits.IDLE_S)
 
 
 def _is(session: str) -> sa.ColumnElement[bool]:
@@ -243,17 +228,8 @@ def _id_of(session: str) -> bytes:
     return hashlib.blake2b(session.encode(), digest_size=32, person=b"session id").digest()
 
 
-def _cipher(session: str) -> AESGCM:
-    return AESGCM(hashlib.blake2b(session.encode(), digest_size=32, person=b"session key").digest())
-
-
-def _encrypted(session: str, content: object) -> bytes:
-    nonce = secrets.token_bytes(_NONCE_BYTES)
-    return nonce + _cipher(session).encrypt(nonce, msgspec.json.encode(content), None)
-
-
-def _decrypted(session: str, sealed: bytes) -> bytes:
-    return _cipher(session).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)
+def _key_of(session: str) -> bytes:
+    return hashlib.blake2b(session.encode(), digest_size=32, person=b"session key").digest()
 
 
 class LoginThrottle:
@@ -269,19 +245,16 @@ class LoginThrottle:
     def take(self, name: str, what: str) -> bool:
         """Count an attempt, or return False if there were too many recently."""
         with self._records.transaction(f"login attempts {name}") as db:
-            now_ns, earlier = (
-                self._time_ns(),
-                db.scalar(sa.select(login_attempts.c.times_ns).where(_attempts_of(name, what))),
-            )
-            lately = [one for one in earlier or () if now_ns - one < WRONG_TRIES_S * 10**9]
-            if len(lately) >= WRONG_TRIES_MAX:
+            now_ns = self._time_ns()
+            earlier = db.scalar(sa.select(login_attempts.c.times_ns).where(_attempts_of(name, what)))
+            lately = [one for one in earlier or () if now_ns - one < limits.WRONG_TRIES_S * 10**9]
+            if len(lately) >= limits.WRONG_TRIES_MAX:
                 return False
             upsert(db, login_attempts, {"name": name, "what": what, "times_ns": [*lately, now_ns]})
             return True
 
     def was_right(self, name: str, what: str) -> None:
-        with self._records.transaction(f"login attempts {name}") as db:
-            db.execute(login_attempts.delete().where(_attempts_of(name, what)))
+        self._records.write(login_attempts.delete().where(_attempts_of(name, what)), f"login attempts {name}")
 
 
 def _attempts_of(name: str, what: str) -> sa.ColumnElement[bool]:

@@ -1,6 +1,7 @@
 """This module reads the users who may log in from the two files that the CLI writes, and records who is disabled.
 
-A new invitation enables a disabled user again.
+A new invitation enables a disabled user again. Restored records lack the latest dismissals, so they disable everybody
+until the users are confirmed on the host.
 
 A file is read again whenever it changes.
 """
@@ -25,6 +26,8 @@ from kibubu_shared.admin.access import console_users
 from kibubu_shared.admin.access.certificates import TlsPaths
 from kibubu_shared.admin.access.console_users import ConsoleUser, ConsoleUserError, read_analysts
 from kibubu_shared.admin.calls import Caller
+
+_c = disabled_users.c
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,12 +68,10 @@ class _File:
 class Roster:
     def __init__(self, config: ConsoleConfig) -> None:
         self._config = config
-        self._people, self._analysts = (
-            _File(config.file.people_file, self._in),
-            _File(config.file.analysts_file, _by_token),
-        )
+        self._people = _File(config.file.people_file, self._read_people)
+        self._analysts = _File(config.file.analysts_file, _read_analysts)
 
-    def _in(self, path: Path) -> list[Member]:
+    def _read_people(self, path: Path) -> list[Member]:
         """Return the file's users.
 
         Demo users have no second factor, so they are left out if the console is behind a proxy.
@@ -105,18 +106,9 @@ class Roster:
         return Caller(self._config.file.nodes, tls, deadline_s=LEDGER_DEADLINE_S, is_far=True, key=key)
 
 
-def _by_token(path: Path) -> list[Member]:
-    return [
-        Member(name, ConsoleUser(console_users.ANALYST, hashed), path, True)
-        for name, hashed in read_analysts(path).items()
-    ]
-
-
-# This module records which users are disabled. A new invitation enables a user again.
-#
-# Restored records lack the latest dismissals, so they disable everybody until the users are confirmed on the host.
-
-_c = disabled_users.c
+def _read_analysts(path: Path) -> list[Member]:
+    found = read_analysts(path).items()
+    return [Member(name, ConsoleUser(console_users.ANALYST, hashed), path, True) for name, hashed in found]
 
 
 def disable_user(records: Records, member: Member) -> None:
@@ -126,16 +118,13 @@ def disable_user(records: Records, member: Member) -> None:
 
 def is_disabled(records: Records, member: Member) -> bool:
     own = (_c.name == member.name) & (_c.invitation_hash == member.person.invitation_hash)
-    with records.reading() as db:
-        return db.scalar(sa.select(_c.name).where(own | (_c.name == ALL_USERS))) is not None
+    return records.scalar(sa.select(_c.name).where(own | (_c.name == ALL_USERS))) is not None
 
 
 def are_users_unconfirmed(records: Records) -> bool:
-    with records.reading() as db:
-        return db.scalar(sa.select(_c.name).where(_c.name == ALL_USERS)) is not None
+    return records.scalar(sa.select(_c.name).where(_c.name == ALL_USERS)) is not None
 
 
 def confirm_users(records: Records) -> None:
     """Let in the users who are not disabled by name."""
-    with records.transaction() as db:
-        db.execute(disabled_users.delete().where(_c.name == ALL_USERS))
+    records.write(disabled_users.delete().where(_c.name == ALL_USERS))

@@ -52,7 +52,7 @@ def _log_in(ctx: RequestContext) -> Response:
     if not places.acquire(blocking=False):
         raise RefusedError(_WRONG, status=429)
     try:
-        held = _opened(ctx, member, password, "own browser" if is_own_browser else "password")
+        held = _check_password(ctx, member, password, "own browser" if is_own_browser else "password")
     finally:
         places.release()
     if member is None or held is None or is_disabled(ctx.parts.records, member):
@@ -79,12 +79,10 @@ def _is_own_browser(ctx: RequestContext, member: Member, mark: str) -> bool:
     return hmac.compare_digest(ctx.request.cookies.get(f"kibubu_device_{member.name}", "").encode(), mark.encode())
 
 
-def _opened(ctx: RequestContext, member: Member | None, password: str, where: str) -> Secrets | None:
+def _check_password(ctx: RequestContext, member: Member | None, password: str, where: str) -> Secrets | None:
     """Check a password, and return the secrets that it decrypts. The attempt is counted under `where`."""
     factors, tries = ctx.parts.factors, ctx.parts.tries
-    if member is None:
-        return factors.opened_by(None, password)
-    if not tries.take(member.name, where):
+    if member is None or not tries.take(member.name, where):
         return factors.opened_by(None, password)
     if member.person.is_demo:
         held = Secrets(password) if console_users.hash_of(password) == member.person.invitation_hash else None
@@ -248,7 +246,7 @@ def _me(ctx: RequestContext) -> Response:
 @pages.post("/me/password", EVERYBODY, back=_me)
 def _change_password(ctx: RequestContext) -> Response:
     password = new_password(ctx)
-    ctx.parts.factors.change_password(ctx.login.member, _proved(ctx, "password"), password)
+    ctx.parts.factors.change_password(ctx.login.member, _check_password_again(ctx, "password"), password)
     ctx.parts.logins.end_others(ctx.login)
     ctx.request.session["login"] = ctx.login.session
     ctx.record("changed_password")
@@ -257,13 +255,13 @@ def _change_password(ctx: RequestContext) -> Response:
 
 @pages.post("/me/passkey", EVERYBODY, back=_me)
 def _add_passkey(ctx: RequestContext) -> Response:
-    _proved(ctx, "proof")
+    _check_password_again(ctx, "proof")
     passkeys.keep(ctx, passkeys.made(ctx))
     ctx.record("added_passkey")
     return ctx.done("/me", N_("The passkey was added."))
 
 
-def _proved(ctx: RequestContext, field: str) -> Secrets:
+def _check_password_again(ctx: RequestContext, field: str) -> Secrets:
     """Check the password again, so that somebody at an unattended desk cannot take over the login."""
     member, tries = ctx.login.member, ctx.parts.tries
     may_try = tries.take(member.name, "at the desk")

@@ -10,11 +10,7 @@ import ipaddress
 
 import sqlalchemy as sa
 import webauthn
-from webauthn.helpers import (
-    decode_credential_public_key,
-    decoded_public_key_to_cryptography,
-    parse_authentication_credential_json,
-)
+from webauthn import helpers
 from webauthn.helpers.exceptions import WebAuthnException
 from webauthn.helpers.structs import PublicKeyCredentialDescriptor
 from webauthn.registration.verify_registration_response import VerifiedRegistration
@@ -31,8 +27,7 @@ _UNREADABLE = (WebAuthnException, ValueError, TypeError, LookupError, AttributeE
 
 
 def own(ctx: RequestContext) -> list[sa.RowMapping]:
-    with ctx.parts.records.reading() as db:
-        return list(db.execute(passkeys.select().where(passkeys.c.name == ctx.login.name)).mappings())
+    return ctx.parts.records.rows(passkeys.select().where(passkeys.c.name == ctx.login.name))
 
 
 def options_to_make(ctx: RequestContext) -> str:
@@ -66,7 +61,7 @@ def made(ctx: RequestContext) -> VerifiedRegistration:
             expected_rp_id=_site(ctx), expected_origin=origin_of(ctx),
         )  # fmt: skip
         # Registration signs nothing, so check here that the public key is usable.
-        decoded_public_key_to_cryptography(decode_credential_public_key(passkey.credential_public_key))
+        helpers.decoded_public_key_to_cryptography(helpers.decode_credential_public_key(passkey.credential_public_key))
     except _UNREADABLE as error:
         raise RefusedError(N_("This passkey was not accepted.")) from error
     return passkey
@@ -84,7 +79,7 @@ def keep(ctx: RequestContext, passkey: VerifiedRegistration) -> None:
 def is_shown(ctx: RequestContext) -> bool:
     challenge = ctx.parts.logins.take_challenge(ctx.login)
     try:
-        shown = parse_authentication_credential_json(ctx.form["passkey"])
+        shown = helpers.parse_authentication_credential_json(ctx.form["passkey"])
         row = {row["id"]: row for row in own(ctx)}[shown.raw_id]
         verified = webauthn.verify_authentication_response(
             credential=shown, expected_challenge=challenge, expected_rp_id=_site(ctx),
@@ -93,8 +88,7 @@ def is_shown(ctx: RequestContext) -> bool:
         )  # fmt: skip
     except _UNREADABLE:
         return False
-    with ctx.parts.records.transaction() as db:
-        db.execute(passkeys.update().where(passkeys.c.id == row["id"]).values(uses=verified.new_sign_count))
+    ctx.parts.records.write(passkeys.update().where(passkeys.c.id == row["id"]).values(uses=verified.new_sign_count))
     return True
 
 

@@ -65,9 +65,8 @@ class _Assurance:
                 return f"the person logged in at the provider {asked_s - auth_time:.0f} s before this sign-on began"
         if settings.acr_values and claims.get("acr") not in settings.acr_values:
             return f"the token's acr is {claims.get('acr')!r}, which is not in sso.acr_values"
-        if settings.amr_values and not (
-            isinstance(methods, list) and any(one in methods for one in settings.amr_values)
-        ):
+        has_method = isinstance(methods, list) and any(one in methods for one in settings.amr_values)
+        if settings.amr_values and not has_method:
             return f"the token's amr is {methods!r}, which has none of sso.amr_values"
         return ""
 

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from console.access import logins as module
 from console.access.factors import Secrets
 from console.access.logins import Logins
 from console.access.roster import Member
@@ -72,7 +71,7 @@ def test_one_login_too_many_ends_the_persons_own_oldest(logins):
 
 
 def test_one_login_too_many_of_all_ends_the_oldest(logins, monkeypatch):
-    monkeypatch.setattr(module, "LOGINS_MAX", 3)
+    monkeypatch.setattr("console.limits.LOGINS_MAX", 3)
     sessions = [logins.of(name) for name in "abc"]
     assert all(logins.has(sessions))
     assert logins.has([*sessions, logins.of("d")]) == [False, True, True, True]
