@@ -16,7 +16,7 @@ from kibubu.review.v1 import review_pb2
 from starlette.responses import Response
 
 from console.access.audit_log import Outcome
-from console.errors import RefusedError, not_found
+from console.errors import already_decided, not_found, refused_by_ledger
 from console.finance import floats, interest_pages, reconciliation_pages
 from console.finance.bank import adjustments
 from console.finance.setting_pages import allowances_minor
@@ -57,6 +57,18 @@ _VALUES = frozenset({
     N_("This is a cheque. Check that it has cleared."), N_("This line may be reversed, or may reverse another."),
     N_("Other float may be for the same bank line."), N_("The bank gave this line no reference."),
 })  # fmt: skip
+pages = Pages()
+_ACCOUNT_NUMBER = re.compile(r"\(#([0-9]{1,18})\)")  # follows each name in a node's summary
+_FRAUD_REPORT = re.compile(r" for fraud report ([0-9]+)$")  # An earlier match would be in a name.
+_APPROVERS = (FINANCE, OPERATIONS)
+_ROLES = (CARE, ANALYST, *_APPROVERS)
+STATES = {
+    config_pb2.PROPOSAL_STATE_WAITS: (N_("Pending approval"), "wait"),
+    config_pb2.PROPOSAL_STATE_APPROVED: (N_("Approved"), "good"),
+    config_pb2.PROPOSAL_STATE_REFUSED: (N_("Rejected"), "bad"),
+    config_pb2.PROPOSAL_STATE_LAPSED: (N_("Expired"), ""),
+}
+_REVERSAL_ROLES = (CARE, FINANCE)
 
 
 def document_of(proposal: config_pb2.Proposal) -> tuple[str, str]:
@@ -87,33 +99,18 @@ def facts_of(ctx: RequestContext, proposal: config_pb2.Proposal) -> list[tuple[s
     ]  # fmt: skip
 
 
-pages = Pages()
-_ACCOUNT_NUMBER = re.compile(r"\(#([0-9]{1,18})\)")  # follows each name in a node's summary
-_FRAUD_REPORT = re.compile(r" for fraud report ([0-9]+)$")  # An earlier match would be in a name.
-_APPROVERS = (FINANCE, OPERATIONS)
-_ROLES = (CARE, ANALYST, *_APPROVERS)
-STATES = {
-    config_pb2.PROPOSAL_STATE_WAITS: (N_("Pending approval"), "wait"),
-    config_pb2.PROPOSAL_STATE_APPROVED: (N_("Approved"), "good"),
-    config_pb2.PROPOSAL_STATE_REFUSED: (N_("Rejected"), "bad"),
-    config_pb2.PROPOSAL_STATE_LAPSED: (N_("Expired"), ""),
-}
-
-
 @pages.get("/approvals", _ROLES)
 def _approvals(ctx: RequestContext) -> Response:
     """List the pending requests, oldest first, or the last week's decided proposals, newest first."""
     decided = bool(ctx.text("decided"))
     found = (one for one in all_proposals(ctx.caller, decided=decided) if _may_see(ctx, one))
     wanted = (one for one in found if (one.state != config_pb2.PROPOSAL_STATE_WAITS) == decided)
-    reversals, batches = review_pb2.ListReversalsResponse(), list[bulk_pb2.Batch]()
+    reversals, batches, of_bank = review_pb2.ListReversalsResponse(), list[bulk_pb2.Batch](), []
     if not decided and ctx.role != ANALYST:
         reversals = ctx.ask(review_pb2.ListReversalsRequest(page_size=PAGE_ROWS, skip=paging.skip(ctx, "reversals")))
     if not decided and ctx.role in _APPROVERS:
         batches = [one for one in bulk.all_batches(ctx.caller) if one.state == bulk_pb2.BATCH_STATE_SUBMITTED]
-    of_bank = (
-        adjustments.pending(ctx.parts.records, ctx.parts.time_ns()) if not decided and ctx.role in _APPROVERS else []
-    )
+        of_bank = [*adjustments.pending(ctx.parts.records, ctx.parts.time_ns())]
     return ctx.page(
         "approvals/list.html", decided=decided, STATES=STATES, title_of=title_of,
         proposals=paging.by_offset(ctx, sorted(wanted, key=lambda one: one.propose_time_ns, reverse=decided)),
@@ -129,10 +126,10 @@ def _may_see(ctx: RequestContext, proposal: config_pb2.Proposal) -> bool:
 
 
 def _found(ctx: RequestContext) -> config_pb2.Proposal:
-    answer = ctx.ask(config_pb2.GetProposalRequest(proposal_id=ctx.in_path("key")))
-    if not answer.found or not _may_see(ctx, answer.proposal):
+    request = config_pb2.GetProposalRequest(proposal_id=ctx.in_path("key"))
+    proposal: config_pb2.Proposal = ctx.ask_existing(request).proposal
+    if not _may_see(ctx, proposal):
         raise not_found()
-    proposal: config_pb2.Proposal = answer.proposal
     return proposal
 
 
@@ -141,13 +138,13 @@ def _proposal(ctx: RequestContext) -> Response:
     proposal = _found(ctx)
     waits, (kind, key) = proposal.state == config_pb2.PROPOSAL_STATE_WAITS, document_of(proposal)
     check = interest_pages.check_of(ctx, key, proposal.asked) if kind == "interest" and waits else None
-    reasons = ctx.parts.audit_log.newest(subject=f"/proposals/{proposal.proposal_id}", action="proposed", count=1)
+    reason = ctx.parts.audit_log.last_detail(f"/proposals/{proposal.proposal_id}", "proposed")
     return ctx.page(
         "approvals/proposal.html", proposal=proposal, title=title_of(ctx, proposal), state=STATES[proposal.state],
         evidence=floats.evidence_for(ctx, proposal) if waits else None,
         waits=waits, check=check, facts=facts_of(ctx, proposal), fraud_report=_FRAUD_REPORT.search(proposal.what),
         lines=_difference(proposal.now, proposal.asked), effects=_effects(ctx, proposal) if waits else None,
-        reason=reasons[0]["detail"] if reasons else "", is_own=proposal.maker == ctx.login.name,
+        reason=reason, is_own=proposal.maker == ctx.login.name,
     )  # fmt: skip
 
 
@@ -180,19 +177,19 @@ def _decide_proposal(ctx: RequestContext) -> Response:
     if not approve and proposal.maker != ctx.login.name:
         ctx.require_reason()
     kind, key = document_of(proposal)
-    if approve and kind == "interest" and proposal.state == config_pb2.PROPOSAL_STATE_WAITS:
-        interest_pages.require_checked(ctx, key, proposal.asked)
     if approve and proposal.state == config_pb2.PROPOSAL_STATE_WAITS:
+        if kind == "interest":
+            interest_pages.require_checked(ctx, key, proposal.asked)
         floats.require_unused(ctx, proposal)
     request = config_pb2.DecideProposalRequest(
         proposal_id=proposal.proposal_id, digest=ctx.text("digest"), approve=approve
     )
     decided = ctx.ask(request).proposal
     if decided.checker != ctx.login.name or (decided.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
-        raise RefusedError(N_("This has already been decided. Nothing was changed."))
+        raise already_decided()
     here = f"/proposals/{proposal.proposal_id}"
     if approve and decided.outcome != "ok":
-        raise RefusedError(N_("The ledger rejected the request: {rule}."), rule=decided.outcome.replace("_", " "))
+        raise refused_by_ledger(decided.outcome)
     if approve and kind == "interest":
         interest_pages.reserve_evidence(ctx, key, proposal.asked)
     detail = "; ".join(filter(None, (title_of(ctx, proposal), ctx.reason)))
@@ -201,22 +198,16 @@ def _decide_proposal(ctx: RequestContext) -> Response:
     return ctx.done(here, N_("The change has been applied.") if approve else N_("The request was rejected."))
 
 
-_REVERSAL_ROLES = (CARE, FINANCE)
-
-
 @pages.get("/reversals/{id}", (*_REVERSAL_ROLES, OPERATIONS))
 def _reversal(ctx: RequestContext) -> Response:
     payment_id = ctx.id_in_path()
-    request = review_pb2.ListReversalsRequest(payment_id=payment_id)
-    waiting = ctx.ask(request).reversals
-    if not waiting:
+    if not (waiting := ctx.ask(review_pb2.ListReversalsRequest(payment_id=payment_id)).reversals):
         if ctx.problem:
-            raise RefusedError(N_("This has already been decided. Nothing was changed."))
+            raise already_decided()
         return ctx.done(f"/stories/{payment_id.hex()}")
     reversal, here = waiting[0], f"/reversals/{payment_id.hex()}"
-    wanted = payments_pb2.LookupPaymentRequest(payment_id=reversal.original_payment_id)
-    original = ctx.ask(wanted)
-    reasons = ctx.parts.audit_log.newest(subject=here, action="proposed", count=1)
+    original = ctx.ask(payments_pb2.LookupPaymentRequest(payment_id=reversal.original_payment_id))
+    reason = ctx.parts.audit_log.last_detail(here, "proposed")
     is_own = reversal.maker == ctx.login.name
     alone_minor = allowances_minor(ctx, currency_of(reversal.currency))["reversal"] if is_own else 0
     if original.payment.payee_currency:  # the reversal of a remittance always needs a second approver
@@ -224,7 +215,7 @@ def _reversal(ctx: RequestContext) -> Response:
     back_minor = reversal.amount_minor + reversal.fee_minor
     ctx.record("looked", here)
     return ctx.page(
-        "approvals/reversal.html", reversal=reversal, original=original, reason=reasons[0]["detail"] if reasons else "",
+        "approvals/reversal.html", reversal=reversal, original=original, reason=reason,
         is_own=is_own, may_decide=ctx.role in _REVERSAL_ROLES and (not is_own or alone_minor >= back_minor),
         approvals=ctx.parts.audit_log.newest(subject=here, action="approved", count=1),
         refused=review_pb2.REVIEW_STATE_REFUSED,
@@ -240,7 +231,7 @@ def _decide_reversal(ctx: RequestContext) -> Response:
     request = review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict)
     status, here = ctx.ask(request).status, f"/reversals/{payment_id.hex()}"
     if status not in (Status.OK, Status.WAITS_FOR_ANOTHER_PERSON):
-        raise RefusedError(N_("This has already been decided. Nothing was changed."))
+        raise already_decided()
     outcome = Outcome.DONE if status == Status.OK else Outcome.PENDING
     ctx.record("approved" if approve else "refused", here, ctx.reason, outcome)
     if status == Status.WAITS_FOR_ANOTHER_PERSON:  # the payer requested it, so two members of staff must approve

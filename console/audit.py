@@ -13,7 +13,7 @@ from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.web import paging
 from console.web.context import RequestContext
-from console.web.downloads import Cell, Sheet, download
+from console.web.downloads import Cell
 from console.web.routes import Pages
 from console.web.templates import time_text
 from kibubu_shared.admin.access.console_users import ANALYST, AUDITOR, COMPLIANCE, OPERATIONS
@@ -62,12 +62,9 @@ def _log(ctx: RequestContext) -> Response:
         to_ns=clock.end_ns(last), outcome=outcome, role=ANALYST if ctx.role == ANALYST else "",
     )  # fmt: skip
     filters = ", ".join(filter(None, (f"{first} / {last}", person, ctx.text("action"), outcome)))
-    if ending := ctx.text("as"):
+    if ctx.text("as"):
         heading = f"{ctx.say(N_('Audit log'))}: {filters}"
-        sheet = Sheet(f"audit-log-{first}-{last}", heading, [*map(ctx.say, _TITLES)], _exported(ctx, newest))
-        response = download(sheet, ending)
-        ctx.record("downloaded", here, filters)
-        return response
+        return ctx.export(f"audit-log-{first}-{last}", heading, _TITLES, _exported(ctx, newest), here, filters)
     entries = newest(before=paging.position(ctx, "before"), count=PAGE_ROWS + 1)
     ctx.record("searched", here, filters)
     return _form(ctx, paging.by_key(entries, lambda entry: entry["number"], "before"), first=first, last=last)

@@ -17,5 +17,9 @@ def not_found() -> RefusedError:
     return RefusedError(N_("There is no such page."), status=404)
 
 
+def already_decided(*, status: int = 400) -> RefusedError:
+    return RefusedError(N_("This has already been decided. Nothing was changed."), status=status)
+
+
 def refused_by_ledger(status_name: str) -> RefusedError:
     return RefusedError(N_("The ledger rejected the request: {rule}."), rule=status_name.replace("_", " "))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as reports
-from kibubu.ledger.v1.ledger_pb2 import StatementLine
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.rails.v1 import rails_pb2
 
@@ -72,6 +72,11 @@ STATES: dict[int, tuple[str, str]] = {
     feed_pb2.PAYMENT_STATE_CANCELLED: (N_("Cancelled"), ""),
     feed_pb2.PAYMENT_STATE_EXPIRED: (N_("Expired"), ""),
     feed_pb2.PAYMENT_STATE_CHALLENGED: (N_("Step-up challenge"), "wait"),
+}
+LINE_STATES: dict[int, tuple[str, str]] = {
+    ledger_pb2.LINE_STATE_PAID: (N_("Paid"), "good"),
+    ledger_pb2.LINE_STATE_RESERVED: (N_("On hold"), "wait"),
+    ledger_pb2.LINE_STATE_CANCELLED: (N_("Cancelled"), ""),
 }
 _FAILURES = {int(one): one.name.lower().replace("_", " ") for one in PaymentStatus}
 RIGHTS = {1: N_("Collect"), 2: N_("Pay out"), 3: N_("Read"), 4: N_("Reverse"), 5: N_("Approve")}
@@ -213,12 +218,12 @@ def kind(number: int) -> str:
     return _KINDS.get(number, N_("Transfer by the operator"))
 
 
-def is_automatic(line: StatementLine) -> bool:
+def is_automatic(line: ledger_pb2.StatementLine) -> bool:
     """Return whether a product made this transfer, such as an overdraft's draw, so that only the node can name it."""
     return not line.kind and line.description not in _BY_OPERATOR
 
 
-def line_kind(line: StatementLine) -> str:
+def line_kind(line: ledger_pb2.StatementLine) -> str:
     return line.description if is_automatic(line) else kind(line.kind)
 
 

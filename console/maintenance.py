@@ -12,15 +12,14 @@ import os
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import sqlalchemy as sa
-from sqlalchemy import select
 from sqlalchemy.exc import SQLAlchemyError
 
 from console.access import roster
@@ -33,51 +32,54 @@ from console.database.columns import upsert
 from console.database.engine import Database, Postgres
 from console.database.schema import require_newest
 from console.database.tables import access, care
-from console.database.tables.care import account_notes
 from console.database.transfer import export_file, import_file, lock_users
 from console.index import search_index, tables
-from console.limits import LEDGER_DEADLINE_S
-from console.monitoring import fetch_all
+from console.monitoring import fetch_sms, sms_records
 from console.records import FILE_NAME, Records
 from kibubu_client import KibubuError
-from kibubu_shared.admin.access.certificates import TlsPaths
 from kibubu_shared.admin.access.console_users import OPERATIONS, ConsoleUserError
-from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.calls import ask_leader
 from kibubu_shared.process import restic
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.tables.problems import TableError
 from kibubu_shared.tables.table import ReadOptions
 from ussd_edge.sms.limits import TEXT_LOG_KEPT_S, TEXT_LOG_PLACES_MAX
 
-# This module collects what the console and the SMS outboxes hold about accounts, for a customer's data export.
-#
-# It reads only notes and SMS outcomes, and never the audit log, fraud cases or compliance tables.
+_TAG = "kibubu-console"
+_ON_HOST = "(host)"  # the person in the audit log; no user can have this name
+_CURRENT_S = 86_400
+_DAY_NS = 86_400 * 10**9
+_REPAIR_ADVICE = "if the repository is damaged, see docs/operate/console-database.md#repair-the-repository"
+_KEPT = ("--keep-hourly=48", "--keep-daily=35", "--keep-monthly=120")
+_EXPECTED = (restic.BackupError, ConfigError, ConsoleUserError, SQLAlchemyError, KibubuError, TableError, OSError)
 
 
 def export_records(
     records: Database, index: Database, outboxes: Sequence[str], accounts: Sequence[int], now_ns: int
 ) -> dict[str, Any]:
-    """Return the notes and SMS records of each account, and a list of what could not be read."""
+    """Return the notes and SMS records of each account, and a list of what could not be read.
+
+    This is for a customer's data export, so it never reads the audit log, fraud cases or compliance tables.
+    """
     found, missing = {}, set() if outboxes else {"SMS records, because the console watches no outbox"}
     for account in accounts:
         with index.reading() as db:
             receipts = _receipts(db, account, now_ns - TEXT_LOG_KEPT_S * 10**9)
-        messages = {}
-        for answer in _answers(outboxes, sorted({place for place, _ in receipts})):
-            if answer is None:
-                missing.add("the SMS records of an outbox that did not respond")
-            for text_id, outcome, time_ns in json.loads(answer or b"[]"):
-                position, offset, party = text_id.split(".")
-                receipt = receipts.get((tables.place_of(int(position), int(offset)), party))
-                if receipt is not None and (text_id not in messages or outcome == "sent"):
-                    messages[text_id] = {"time_ns": time_ns, "receipt": receipt, "outcome": outcome}
-        found[account] = {"notes": _exported_notes(records, account), "sms_messages": list(messages.values())[::-1]}
+        answers = [*_answers(outboxes, sorted({place for place, _ in receipts}))]
+        if not all(answer and answer.startswith(b"[") for answer in answers):
+            missing.add("the SMS records of an outbox that did not respond")
+        messages = [
+            {"time_ns": one.time_ns, "receipt": receipt, "outcome": one.outcome}
+            for one in reversed(sms_records(answers))
+            if (receipt := receipts.get((one.place, one.party))) is not None
+        ]
+        found[account] = {"notes": _exported_notes(records, account), "sms_messages": messages}
     return {"accounts": found, "missing": sorted(missing)}
 
 
 def _exported_notes(records: Database, account: int) -> list[dict[str, Any]]:
     """Return the account's notes and complaints, newest first and without the names of their authors."""
-    c = account_notes.c
+    c = care.account_notes.c
     query = sa.select(c.time_ns, c.status, c.text, c.resolution, c.resolved_ns.label("resolve_time_ns"))
     with records.reading() as db:
         return [dict(row) for row in db.execute(query.where(c.account == account).order_by(c.number.desc())).mappings()]
@@ -95,17 +97,7 @@ def _receipts(db: sa.Connection, account: int, since_ns: int) -> dict[tuple[int,
 
 def _answers(outboxes: Sequence[str], places: Sequence[int]) -> Iterator[bytes | None]:
     for first in range(0, len(places), TEXT_LOG_PLACES_MAX):
-        events = map(tables.position_and_offset, places[first : first + TEXT_LOG_PLACES_MAX])
-        answers = fetch_all(outboxes, "/texts?" + "&".join(f"event={position}.{offset}" for position, offset in events))
-        yield from (answer if answer and answer.startswith(b"[") else None for answer in answers)
-
-
-_TAG = "kibubu-console"
-_ON_HOST = "(host)"  # the person in the audit log; no user can have this name
-_CURRENT_S = 86_400
-_DAY_NS = 86_400 * 10**9
-_REPAIR_ADVICE = "if the repository is damaged, see docs/operate/console-database.md#repair-the-repository"
-_KEPT = ("--keep-hourly=48", "--keep-daily=35", "--keep-monthly=120")
+        yield from fetch_sms(outboxes, places[first : first + TEXT_LOG_PLACES_MAX])
 
 
 class MaintenanceError(Exception):
@@ -118,22 +110,22 @@ def _place(config: ConsoleConfig) -> Path | Postgres:
     return config.place
 
 
-def _existing(config: ConsoleConfig) -> Database:
-    """Open the records without creating or migrating them, because a console of an earlier release may be running."""
-    place = _place(config)
-    if isinstance(place, Path) and not (place := place / FILE_NAME).exists():
+def _existing_place(config: ConsoleConfig, file_name: str) -> Path | Postgres:
+    if isinstance(place := _place(config), Path) and not (place := place / file_name).exists():
         raise MaintenanceError(f"{place} does not exist")
-    records = Database(place)
-    try:
+    return place
+
+
+@contextmanager
+def _existing(config: ConsoleConfig) -> Iterator[Database]:
+    """Open the records without creating or migrating them, because a console of an earlier release may be running."""
+    with closing(Database(_existing_place(config, FILE_NAME))) as records:
         require_newest(records)
-    except SQLAlchemyError:
-        records.close()
-        raise
-    return records
+        yield records
 
 
 def back_up(config: ConsoleConfig, path: Path) -> dict[str, Any]:
-    with closing(_existing(config)) as records:
+    with _existing(config) as records:
         return {"rows": export_file(records, path)}
 
 
@@ -148,8 +140,8 @@ def store(config: ConsoleConfig) -> dict[str, Any]:
     except ValueError as error:
         raise MaintenanceError(str(error)) from error
     taken_ns, repository = time.time_ns(), restic.Restic()
-    with closing(_existing(config)) as records, records.reading() as db:
-        last_ns = db.scalar(select(access.last_backup.c.time_ns)) or 0
+    with _existing(config) as records, records.reading() as db:
+        last_ns = db.scalar(sa.select(access.last_backup.c.time_ns)) or 0
     try:
         done = _upload_and_compare(config, repository)
         if last_ns // _DAY_NS != taken_ns // _DAY_NS:
@@ -161,7 +153,7 @@ def store(config: ConsoleConfig) -> dict[str, Any]:
             restic.run_in_turn("forget", f"--tag={_TAG}", "--group-by=tags", "--prune", *_KEPT)
     except restic.ResticError as error:
         raise MaintenanceError(f"{error}; {_REPAIR_ADVICE}") from error
-    with closing(_existing(config)) as records, records.transaction() as db:
+    with _existing(config) as records, records.transaction() as db:
         upsert(db, access.last_backup, {"number": 1, "time_ns": taken_ns})
     return done
 
@@ -208,8 +200,7 @@ def confirm_users(config: ConsoleConfig, disable: list[str], *, dry_run: bool) -
     members = {one.name: one for one in Roster(config).members()}
     if unknown := sorted(set(disable) - set(members)):
         raise MaintenanceError(f"--disable: there is no user named {', '.join(unknown)}")
-    _existing(config).close()
-    with closing(Records(_place(config))) as records, records.transaction() as db:
+    with _existing(config), closing(Records(_place(config))) as records, records.transaction() as db:
         before = {(row.name, row.invitation_hash) for row in db.execute(care.disabled_users.select())}
         if not dry_run:
             audit_log = AuditLog(records, time.time_ns)
@@ -225,19 +216,13 @@ def confirm_users(config: ConsoleConfig, disable: list[str], *, dry_run: bool) -
 
 
 def verify_audit_log(config: ConsoleConfig, since_ns: int) -> dict[str, Any]:
-    tls = TlsPaths(ca=config.file.tls.ca, cert=config.file.tls.cert, key=config.file.tls.key)
-    with (
-        closing(_existing(config)) as records,
-        Caller(config.file.nodes, tls, deadline_s=LEDGER_DEADLINE_S, is_far=True) as caller,
-    ):
+    with _existing(config) as records, Roster(config).own_caller() as caller:
         return asdict(verify(records, anchors_in_ledger(partial(ask_leader, caller), since_ns)))
 
 
 def export_accounts(config: ConsoleConfig, accounts: list[int]) -> dict[str, Any]:
-    place = _place(config)
-    if isinstance(place, Path) and not (place := place / search_index.FILE_NAME).exists():
-        raise MaintenanceError(f"{place} does not exist")
-    with closing(_existing(config)) as records, closing(Database(place, schema=search_index.SCHEMA)) as index:
+    place = _existing_place(config, search_index.FILE_NAME)
+    with _existing(config) as records, closing(Database(place, schema=search_index.SCHEMA)) as index:
         return export_records(records, index, config.file.watch.outboxes, accounts, time.time_ns())
 
 
@@ -245,13 +230,13 @@ def import_sanctions(
     config: ConsoleConfig, paths: list[Path], *, name: str, person: str, sheet: str, encoding: str, allow_removals: bool
 ) -> dict[str, Any]:
     found, unread = read_list(paths, ReadOptions(encoding=encoding, sheet=sheet))
-    with closing(_existing(config)) as records:
+    with _existing(config) as records:
         done = lists.import_list(records, found, name, person, time.time_ns(), allows_removals=allow_removals)
     return done._asdict() | {"unread_columns": unread}
 
 
 def sanctions_status(config: ConsoleConfig) -> dict[str, Any]:
-    with closing(_existing(config)) as records, records.reading() as db:
+    with _existing(config) as records, records.reading() as db:
         return lists.status(db)
 
 
@@ -259,37 +244,30 @@ def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m console.maintenance", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the console's TOML configuration file")
     actions = parser.add_subparsers(required=True)
-    actions.add_parser("store").set_defaults(action=store)
-    for name, action in (("backup", back_up), ("import", take_in)):
+
+    def command(name: str, action: Callable[..., dict[str, Any]]) -> argparse.ArgumentParser:
         (subparser := actions.add_parser(name)).set_defaults(action=action)
-        subparser.add_argument("path", type=Path)
-    actions.add_parser("lock").set_defaults(action=lock)
-    (subparser := actions.add_parser("confirm-users")).set_defaults(action=confirm_users)
-    subparser.add_argument("--disable", action="append", default=[])
-    subparser.add_argument("--dry-run", action="store_true")
-    (subparser := actions.add_parser("verify")).set_defaults(action=verify_audit_log)
-    subparser.add_argument("--since-ns", type=int, default=0)
-    (subparser := actions.add_parser("export")).set_defaults(action=export_accounts)
-    subparser.add_argument("accounts", type=int, nargs="+")
-    actions.add_parser("sanctions-status").set_defaults(action=sanctions_status)
-    (subparser := actions.add_parser("sanctions-import")).set_defaults(action=import_sanctions)
-    subparser.add_argument("paths", type=Path, nargs="+")
-    subparser.add_argument("--allow-removals", action="store_true")
+        return subparser
+
+    command("store", store)
+    command("backup", back_up).add_argument("path", type=Path)
+    command("import", take_in).add_argument("path", type=Path)
+    command("lock", lock)
+    confirming = command("confirm-users", confirm_users)
+    confirming.add_argument("--disable", action="append", default=[])
+    confirming.add_argument("--dry-run", action="store_true")
+    command("verify", verify_audit_log).add_argument("--since-ns", type=int, default=0)
+    command("export", export_accounts).add_argument("accounts", type=int, nargs="+")
+    command("sanctions-status", sanctions_status)
+    importing = command("sanctions-import", import_sanctions)
+    importing.add_argument("paths", type=Path, nargs="+")
+    importing.add_argument("--allow-removals", action="store_true")
     for option in ("--name", "--person", "--sheet", "--encoding"):
-        subparser.add_argument(option, default="")
+        importing.add_argument(option, default="")
     given = vars(parser.parse_args(arguments))
     try:
         print(json.dumps(given.pop("action")(load_config(given.pop("config")), **given)))  # noqa: T201
-    except (
-        MaintenanceError,
-        restic.BackupError,
-        ConfigError,
-        ConsoleUserError,
-        SQLAlchemyError,
-        KibubuError,
-        TableError,
-        OSError,
-    ) as error:
+    except (MaintenanceError, *_EXPECTED) as error:
         print(" ".join(str(getattr(error, "orig", error)).split()), file=sys.stderr)  # noqa: T201
         return 1
     return 0

@@ -1,4 +1,4 @@
-"""This module collects the processes' rates and queue lengths, and measures the fraud model's calibration.
+"""This module reads the processes' rates, queue lengths and SMS outcomes, and measures the fraud model's calibration.
 
 Rates and queue lengths are read from the processes' metrics on demand, so the console needs no Prometheus.
 """
@@ -6,6 +6,7 @@ Rates and queue lengths are read from the processes' metrics on demand, so the c
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import math
 import re
@@ -18,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from http.client import HTTPException
+from typing import NamedTuple
 
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from prometheus_client.core import GaugeMetricFamily
@@ -25,6 +27,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.registry import Collector
 
+from console.index.tables import place_of, position_and_offset
 from kibubu_client import KibubuError
 from kibubu_client.leader import LeaderCaller
 from kibubu_client.operator import current_operator
@@ -48,6 +51,11 @@ _QUEUES = {
 _WANTED = ("kibubu_payments_total", "kibubu_queue_entries", *_GATEWAYS, *_QUEUES)
 _DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 Sample = dict[tuple[str, tuple[tuple[str, str], ...]], float]
+MATURE_S = 7 * 86_400.0  # customers have usually complained by then
+CALIBRATE_EVERY_S = 60.0
+PAGE_LABELS, LABELS_MAX = 500, 100_000  # labels for each call, and for each pass
+LABELS_DEADLINE_S = 5.0
+_log = logging.getLogger("kibubu.review")
 
 
 def fetch_all(addresses: Sequence[str], path: str) -> list[bytes | None]:
@@ -57,14 +65,36 @@ def fetch_all(addresses: Sequence[str], path: str) -> list[bytes | None]:
         try:
             with _DIRECT.open(f"http://{address}{path}", timeout=_FETCH_S) as answer:
                 return bytes(answer.read(_BYTES_MAX))
-        except urllib.error.HTTPError as answer:
-            answer.close()
-            return None
-        except (OSError, HTTPException, ValueError):
+        except (OSError, HTTPException, ValueError) as error:
+            if isinstance(error, urllib.error.HTTPError):
+                error.close()
             return None
 
     with ThreadPoolExecutor(max(len(addresses), 1)) as threads:
         return list(threads.map(fetch, addresses))
+
+
+class SmsRecord(NamedTuple):
+    place: int  # the feed place of the event that the SMS is about
+    party: str
+    outcome: str
+    time_ns: int
+
+
+def fetch_sms(outboxes: Sequence[str], places: Iterable[int]) -> list[bytes | None]:
+    """Return each outbox's response about the SMS of these events, or None if it did not answer."""
+    return fetch_all(outboxes, "/texts?" + "&".join("event={}.{}".format(*position_and_offset(one)) for one in places))
+
+
+def sms_records(answers: Iterable[bytes | None]) -> list[SmsRecord]:
+    """Merge the responses of the outboxes. An SMS counts as sent if any outbox has sent it."""
+    records = {}
+    for answer in answers:
+        for text_id, outcome, time_ns in json.loads(answer) if answer and answer.startswith(b"[") else ():
+            position, offset, party = text_id.split(".")
+            if text_id not in records or outcome == "sent":
+                records[text_id] = SmsRecord(place_of(int(position), int(offset)), party, outcome, time_ns)
+    return list(records.values())
 
 
 @dataclass(slots=True)
@@ -88,11 +118,11 @@ class Meters:
     ) -> None:  # fmt: skip
         self.addresses, self._time_s, self._fetch = addresses, time_s, fetch
         self._samples: dict[str, deque[tuple[float, Sample]]] = defaultdict(deque)
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._last = (0.0, Reading())
 
     def read(self) -> Reading:
-        with self._turn:
+        with self._lock:
             if not 0 <= self._time_s() - self._last[0] < FRESH_S:
                 reading = Reading()
                 for address, body in zip(self.addresses, self._fetch(self.addresses, "/metrics"), strict=True):
@@ -139,18 +169,6 @@ def _parsed(body: bytes) -> Sample:
     return found
 
 
-# This module measures the fraud model's calibration.
-#
-# For payments with a mature label, it compares the mean predicted probability with the share that was fraud. Most
-# labels are of held payments, so both figures mainly describe those.
-
-MATURE_S = 7 * 86_400.0  # customers have usually complained by then
-CALIBRATE_EVERY_S = 60.0
-PAGE_LABELS, LABELS_MAX = 500, 100_000  # labels for each call, and for each pass
-LABELS_DEADLINE_S = 5.0
-_log = logging.getLogger("kibubu.review")
-
-
 @dataclass(frozen=True, slots=True)
 class Calibration:
     rows: int = 0  # labelled payments that the model has scored
@@ -167,7 +185,10 @@ def calibration_of(labels: Iterable[review_pb2.Label]) -> Calibration:
 
 
 class CalibrationWatch(Collector):
-    """Collects the calibration metrics.
+    """Collects the metrics of the fraud model's calibration.
+
+    For payments with a mature label, they compare the mean predicted probability with the share that was fraud. Most
+    labels are of held payments, so both figures mainly describe those.
 
     `run` reads the ledger's labels at intervals, and the metrics show the last result.
     """
@@ -184,9 +205,7 @@ class CalibrationWatch(Collector):
             ("kibubu_fraud_matured_score_share", "Mean score of payments with a final label", self.now.score_share),
             ("kibubu_fraud_matured_read_timestamp_seconds", "When the labels were last read", self._read_ns / 1e9),
         ):
-            metric = GaugeMetricFamily(name, help_text)
-            metric.add_metric([], value)
-            yield metric
+            yield GaugeMetricFamily(name, help_text, value=value)
 
     async def run(self, leader: LeaderCaller) -> None:
         while True:
@@ -204,7 +223,6 @@ class CalibrationWatch(Collector):
             request = review_pb2.ListLabelsRequest(page_size=PAGE_LABELS, page_token=token, until_ns=until_ns)
             response = await leader.call(review_pb2_grpc.ReviewServiceStub, "ListLabels", request, LABELS_DEADLINE_S)
             found += response.labels
-            token = response.next_page_token
-            if not token:
+            if not (token := response.next_page_token):
                 break
         return found

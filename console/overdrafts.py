@@ -7,14 +7,13 @@ from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from starlette.responses import Response
 
-from console.business.accounts import account_in_form, credential_of, own_key
+from console.business.accounts import own_account
 from console.care.accounts import account_in_path
-from console.care.search import currencies_in_use
 from console.errors import RefusedError
 from console.languages import N_
 from console.navigation import READERS
 from console.web.context import RequestContext, saved_as, upload_as_file
-from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.downloads import Amount, Cell
 from console.web.paging import by_offset
 from console.web.routes import Pages
 from kibubu_client.currencies import Currency, currency_of
@@ -54,32 +53,32 @@ def _write_off(ctx: RequestContext) -> Response:
     return ctx.done(there)
 
 
+def _scope(ctx: RequestContext) -> tuple[Currency, Credential | None, dict[str, object], bool]:
+    """Return the currency, the lender's credential, the query that selects both, and whether the user may set limits.
+
+    Finance sees all debts of a currency, and a lender sees its own.
+    """
+    if ctx.role != BUSINESS:
+        return ctx.currency, None, {"currency": ctx.currency.letters}, False
+    key, account = own_account(ctx)
+    may_set = RIGHT_PAY_OUT in key.rights
+    return currency_of(account.currency), ctx.credential, {"account": account.account_number}, may_set
+
+
 @pages.get("/overdrafts", (FINANCE,))
-def _for_finance(ctx: RequestContext) -> Response:
-    kept = {"currency": ctx.currency.letters}
-    return _report(ctx, "/overdrafts", ctx.currency, None, kept=kept, currencies=currencies_in_use(ctx))
-
-
 @pages.get(_OF_LENDER, (BUSINESS,))
-def _for_lender(ctx: RequestContext) -> Response:
-    key = own_key(ctx)
-    account = account_in_form(ctx, key)
-    kept, may_set = {"account": account.account_number}, RIGHT_PAY_OUT in key.rights
-    return _report(ctx, _OF_LENDER, currency_of(account.currency), credential_of(ctx), kept=kept, may_set=may_set)
-
-
-def _report(
-    ctx: RequestContext, path: str, currency: Currency, credential: Credential | None, **fields: object
-) -> Response:
-    found = overdrafts.report(ctx.ask, currency.letters, credential)
-    if not ctx.text("as"):
-        ctx.record("looked", path, currency.letters)
-        rows, shown = by_offset(ctx, found.overdrafts), {"currencies": (), "may_set": False} | fields
-        return ctx.page("overdrafts/report.html", found=found, rows=rows, letters=currency.letters, path=path, **shown)
-    name, cells = f"overdrafts-{currency.letters}-{ctx.today}", (_cells(one, currency) for one in found.overdrafts)
-    response = download(Sheet(name, ctx.say(N_("Overdrafts")), [*map(ctx.say, _TITLES)], cells), ctx.text("as"))
-    ctx.record("downloaded", path, currency.letters)
-    return response
+def _report(ctx: RequestContext) -> Response:
+    currency, credential, kept, may_set = _scope(ctx)
+    letters, path = currency.letters, ctx.request.url.path
+    found = overdrafts.report(ctx.ask, letters, credential)
+    if ctx.text("as"):
+        name, cells = f"overdrafts-{letters}-{ctx.today}", (_cells(one, currency) for one in found.overdrafts)
+        return ctx.export(name, ctx.say(N_("Overdrafts")), _TITLES, cells, path, letters)
+    ctx.record("looked", path, letters)
+    return ctx.page(
+        "overdrafts/report.html", found=found, rows=by_offset(ctx, found.overdrafts), letters=letters, path=path,
+        kept=kept, may_set=may_set, currencies=ctx.currencies if credential is None else (),
+    )  # fmt: skip
 
 
 def _cells(one: pb.Overdraft, currency: Currency) -> list[Cell]:
@@ -92,17 +91,9 @@ def _cells(one: pb.Overdraft, currency: Currency) -> list[Cell]:
 
 
 @pages.get("/overdrafts/loan-book", (FINANCE,))
-def _loan_book_for_finance(ctx: RequestContext) -> Response:
-    return _loan_book(ctx, ctx.currency, None, currency=ctx.currency.letters)
-
-
 @pages.get(f"{_OF_LENDER}/loan-book", (BUSINESS,))
-def _loan_book_for_lender(ctx: RequestContext) -> Response:
-    account = account_in_form(ctx, own_key(ctx))
-    return _loan_book(ctx, currency_of(account.currency), credential_of(ctx), account=account.account_number)
-
-
-def _loan_book(ctx: RequestContext, currency: Currency, credential: Credential | None, /, **kept: object) -> Response:
+def _loan_book(ctx: RequestContext) -> Response:
+    currency, credential, kept, _ = _scope(ctx)
     today, letters, path = currency.clock.date_of(ctx.parts.time_ns()), currency.letters, ctx.request.url.path
     first, last = ctx.period(today, days=today.day)
     book, name = overdrafts.loan_book(ctx.ask, letters, first, last, credential), f"loan-book-{letters}-{first}-{last}"
@@ -113,9 +104,7 @@ def _loan_book(ctx: RequestContext, currency: Currency, credential: Credential |
             letters=letters, path=path, kept=kept,
         )  # fmt: skip
     cells, heading = (_book_cells(one, currency) for one in book.lines), f"{ctx.say(N_('Loan book'))}, {first} – {last}"
-    response = download(Sheet(name, heading, [*map(ctx.say, _BOOK_TITLES)], cells), ctx.text("as"))
-    ctx.record("downloaded", path, name)
-    return response
+    return ctx.export(name, heading, _BOOK_TITLES, cells, path, name)
 
 
 def _book_cells(one: pb.LoanBookLine, currency: Currency) -> list[Cell]:
@@ -123,9 +112,10 @@ def _book_cells(one: pb.LoanBookLine, currency: Currency) -> list[Cell]:
     return [str(one.account_number), one.msisdn, one.name, one.lender_name, *amounts, one.days_overdue]
 
 
-@pages.post(_OF_LENDER, (BUSINESS,), back=_for_lender, takes_file=True)
+@pages.post(_OF_LENDER, (BUSINESS,), back=_report, takes_file=True)
 def _set_limits(ctx: RequestContext) -> Response:
-    account, upload, credential = account_in_form(ctx, own_key(ctx)), ctx.file(), credential_of(ctx)
+    _, account = own_account(ctx)
+    upload, credential = ctx.file(), ctx.credential
     try:
         with upload_as_file(upload) as path:
             table, rows = overdrafts.check_limits(ctx.ask, path, saved_as(ctx), account.currency, credential)

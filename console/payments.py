@@ -13,8 +13,7 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 from starlette.responses import Response
 
 from console import labels
-from console.care.accounts import account_in_path
-from console.care.search import currencies_in_use
+from console.care.accounts import account_in_path, letters_of
 from console.errors import RefusedError, refused_by_ledger
 from console.index import queries
 from console.languages import N_
@@ -22,11 +21,10 @@ from console.limits import PAGE_ROWS
 from console.navigation import READERS
 from console.web import paging
 from console.web.context import RequestContext
-from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.downloads import Amount, Cell
 from console.web.routes import Pages
 from console.web.templates import time_text
 from kibubu_client.country_clock import date_of_day
-from kibubu_client.currencies import currency_of_ledger
 from kibubu_client.phones import normalised
 from kibubu_shared.admin.access.console_users import CARE, FINANCE
 
@@ -47,11 +45,27 @@ _TITLES = (
 )  # fmt: skip
 _TEXTS = ("payer_name", "payer_handle", "payee_name", "payee_handle", "reference")
 _DAYS, _EXPORT_PAGE_ROWS = 7, 5_000
+_ORDER_STATES = {
+    pb.ORDER_STATE_REQUESTED: N_("Waiting for the customer's approval"),
+    pb.ORDER_STATE_ACTIVE: N_("Active"),
+    pb.ORDER_STATE_PAUSED: N_("Paused"),
+    pb.ORDER_STATE_CANCELLED: N_("Cancelled"),
+    pb.ORDER_STATE_ENDED: N_("Ended"),
+    pb.ORDER_STATE_NEEDS_PIN: N_("The customer must resume it with the PIN"),
+}
+# These statuses have a special meaning for an instalment.
+_RUN_RESULTS = {
+    "ok": N_("Paid"),
+    "pin_not_set": N_("The PIN or SIM has changed"),
+    "price_has_changed": N_("The fee has risen"),
+    "quote_has_expired": N_("The number has a new owner"),
+    "request_expired": N_("Skipped after downtime"),
+}
 
 
 def _form(ctx: RequestContext, payments: paging.Paged[queries.Row] | None = None, **period: object) -> Response:
     return ctx.page(
-        "payments/list.html", payments=payments, STATES=_STATES, currencies=currencies_in_use(ctx),
+        "payments/list.html", payments=payments, STATES=_STATES,
         given={name: ctx.text(name) for name in _FILTERS if ctx.text(name)}, may_export=_may_export(ctx),
         **{"first": "", "last": ""} | period,
     )  # fmt: skip
@@ -78,13 +92,10 @@ def _list(ctx: RequestContext) -> Response:
     )
     filters = ", ".join(f"{name} {ctx.short(name)}" for name in _FILTERS[3:] if ctx.text(name))
     heading = f"{ctx.say(N_('Payments'))}: {currency.letters}, {first} / {last}" + f", {filters}" * bool(filters)
-    if ending := ctx.text("as"):
+    if ctx.text("as"):
         if not _may_export(ctx):
             raise RefusedError(N_("Your role can download the payments of one account at a time."), field="account")
-        sheet = Sheet(f"payments-{first}-{last}", heading, [*map(ctx.say, _TITLES)], _exported(ctx, wanted))
-        response = download(sheet, ending)
-        ctx.record("downloaded", HERE, heading)
-        return response
+        return ctx.export(f"payments-{first}-{last}", heading, _TITLES, _exported(ctx, wanted), HERE, heading)
     with ctx.parts.index.reading() as db:
         rows = queries.payments(db, wanted, after=ctx.text("after"), count=PAGE_ROWS + 1)
     ctx.record("searched", HERE, heading)
@@ -127,24 +138,6 @@ def _exported(ctx: RequestContext, wanted: queries.PaymentFilter) -> Iterator[li
         after = queries.position_of(rows[-1])
 
 
-_ORDER_STATES = {
-    pb.ORDER_STATE_REQUESTED: N_("Waiting for the customer's approval"),
-    pb.ORDER_STATE_ACTIVE: N_("Active"),
-    pb.ORDER_STATE_PAUSED: N_("Paused"),
-    pb.ORDER_STATE_CANCELLED: N_("Cancelled"),
-    pb.ORDER_STATE_ENDED: N_("Ended"),
-    pb.ORDER_STATE_NEEDS_PIN: N_("The customer must resume it with the PIN"),
-}
-# These statuses have a special meaning for an instalment.
-_RUN_RESULTS = {
-    "ok": N_("Paid"),
-    "pin_not_set": N_("The PIN or SIM has changed"),
-    "price_has_changed": N_("The fee has risen"),
-    "quote_has_expired": N_("The number has a new owner"),
-    "request_expired": N_("Skipped after downtime"),
-}
-
-
 @pages.get("/accounts/{number}/standing-orders", READERS)
 def _standing_orders(ctx: RequestContext) -> Response:
     account = account_in_path(ctx)
@@ -152,7 +145,7 @@ def _standing_orders(ctx: RequestContext) -> Response:
     ctx.record("looked", f"/accounts/{account.account_number}", "standing orders")
     return ctx.page(
         "care/standing_orders.html", account=account, orders=orders, states=_ORDER_STATES, results=_RUN_RESULTS,
-        date_of_day=date_of_day, letters=currency_of_ledger(account.ledger).letters,
+        date_of_day=date_of_day, letters=letters_of(account),
     )  # fmt: skip
 
 
@@ -170,5 +163,5 @@ def _stop_order(ctx: RequestContext) -> Response:
 def _runs(ctx: RequestContext) -> Response:
     return ctx.page(
         "finance/standing_orders.html", runs=ctx.ask(pb.ListRunsRequest(currency=ctx.currency.letters)).runs,
-        currencies=currencies_in_use(ctx), results=_RUN_RESULTS, date_of_day=date_of_day,
+        currencies=ctx.currencies, results=_RUN_RESULTS, date_of_day=date_of_day,
     )  # fmt: skip

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import date, timedelta
+from functools import partial
 from urllib.parse import urlencode
 
 from kibubu.ledger.v1 import ledger_pb2
@@ -18,15 +19,16 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import reconciliation_pb2
 from starlette.responses import Response
 
-from console.care.search import currencies_in_use
 from console.errors import RefusedError, not_found
+from console.finance.floats import OUTLETS
 from console.jobs import Job
 from console.labels import PARTNER_STATES
 from console.languages import N_
 from console.web import paging
 from console.web.context import RequestContext, saved_as
-from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.downloads import Amount, Cell
 from console.web.routes import Pages
+from console.web.templates import time_text
 from kibubu_client.phones import normalised
 from kibubu_shared.admin import partner_days
 from kibubu_shared.admin.access.console_users import CARE, FINANCE, OPERATIONS
@@ -36,6 +38,7 @@ from kibubu_shared.tables import limits, values
 
 pages = Pages()
 _RESOLVING = (FINANCE, OPERATIONS)
+_READING = (CARE, *_RESOLVING)
 EVIDENCE_BYTES_MAX = 200
 _TICK = re.compile(r"payment:([0-9a-f]{32})")
 OUTGOING_RESOLUTIONS = {
@@ -43,9 +46,40 @@ OUTGOING_RESOLUTIONS = {
     pb.RESOLUTION_REFUND: N_("It was not delivered: refund the payer"),
     pb.RESOLUTION_CLOSE: N_("It was corrected by hand: close the review"),
 }
+_ACCOUNT_KINDS = {"msisdn": N_("Customer"), **OUTLETS}
+_TARGETS = {**_ACCOUNT_KINDS, "partner": N_("Partner"), "sender": N_("Returned to the sender")}
+_INCOMING_REASONS = {
+    "overdue": N_("Not confirmed in time"),
+    "taken_back": N_("Reversed by the partner"),
+    "unmatched": N_("The partner's message does not match"),
+}
+_INCOMING_RESOLUTIONS = {
+    pb.INCOMING_RESOLUTION_RELEASE: N_("Credit the payment"),
+    pb.INCOMING_RESOLUTION_CANCEL: N_("Cancel the payment"),
+    pb.INCOMING_RESOLUTION_RECOVER: N_("Recover from the payee"),
+    pb.INCOMING_RESOLUTION_WRITE_OFF: N_("Write off the shortfall"),
+    pb.INCOMING_RESOLUTION_CLOSE: N_("Close without moving money"),
+}
+_REPORT_TITLES = (
+    N_("Time"), N_("Direction"), N_("Receipt"), N_("Reference"), N_("To"), N_("Status"), N_("Amount"), N_("Discount"),
+)  # fmt: skip
+_RECONCILIATION = "/reconciliation"
+_DIFFERENCES = _RECONCILIATION + "/{key}"
+_DIFFERENCE_KINDS = {
+    reconciliation_pb2.DIFFERENCE_KIND_ONLY_OURS: N_("Only in our books"),
+    reconciliation_pb2.DIFFERENCE_KIND_ONLY_THEIRS: N_("Only on the statement"),
+    reconciliation_pb2.DIFFERENCE_KIND_AMOUNTS_DIFFER: N_("Different amounts"),
+}
+_SETTLED_BY = {
+    "SETTLED_BY_CUSTOMER": N_("Charge or credit the customer"),
+    "SETTLED_BY_OPERATOR": N_("Charge or credit our fee revenue"),
+    "SETTLED_BY_NOBODY": N_("Close without moving money"),
+}
+_FORMAT_FIELDS = ("columns", "order", "time_zone", "negative_means", "decimal_mark", "sheet")
+_TICKED = "difference:"  # followed by the ID; the value is the open amount that the user saw
 
 
-@pages.get("/outgoing", (CARE, *_RESOLVING))
+@pages.get("/outgoing", _READING)
 def _outgoing_queue(ctx: RequestContext) -> Response:
     found = ctx.ask(pb.ListOutgoingPaymentsRequest(only_review=not ctx.text("all"), page_token=ctx.text("after")))
     page = paging.Paged(found.payments, found.next_page_token)
@@ -61,7 +95,7 @@ def _resolve_selected(ctx: RequestContext) -> Response:
     return _propose_resolution(ctx, ids)
 
 
-@pages.get("/outgoing/{id}", (CARE, *_RESOLVING))
+@pages.get("/outgoing/{id}", _READING)
 def _outgoing_payment(ctx: RequestContext) -> Response:
     payment_id = ctx.id_in_path()
     found = ctx.ask(pb.GetOutgoingPaymentRequest(payment_id=payment_id))
@@ -79,7 +113,7 @@ def _resolve_outgoing(ctx: RequestContext) -> Response:
     return _propose_resolution(ctx, [ctx.id_in_path()])
 
 
-@pages.post("/outgoing/{id}/cancel", (CARE, *_RESOLVING), back=_outgoing_payment)
+@pages.post("/outgoing/{id}/cancel", _READING, back=_outgoing_payment)
 def _cancel_outgoing(ctx: RequestContext) -> Response:
     payment_id, reason = ctx.id_in_path(), ctx.needed("reason", EVIDENCE_BYTES_MAX)
     ctx.ask(pb.CancelOutgoingPaymentRequest(payment_id=payment_id, reason=reason))
@@ -96,14 +130,7 @@ def _propose_resolution(ctx: RequestContext, ids: list[bytes]) -> Response:
     request = pb.ProposeResolutionRequest(
         payment_id=ids[0], more_payment_ids=ids[1:], tokens=tokens, resolution=resolution, reason=reason
     )
-    there = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", there, reason)
-    return ctx.done(there, N_("The request is pending approval."))
-
-
-ALLOCATING = (FINANCE, OPERATIONS)
-OUTLETS = {"agent": N_("Agent"), "till": N_("Till"), "paybill": N_("Paybill")}
-_TARGETS = {"msisdn": N_("Customer"), **OUTLETS, "partner": N_("Partner"), "sender": N_("Returned to the sender")}
+    return ctx.proposed(ctx.ask(request).proposal_id, reason)
 
 
 def account_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
@@ -119,55 +146,34 @@ def account_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
     return found
 
 
-@pages.get("/suspense", (CARE, *ALLOCATING))
+@pages.get("/suspense", _READING)
 def _suspense_list(ctx: RequestContext) -> Response:
     request = pb.ListIncomingPaymentsRequest(currency=ctx.currency.letters, page_token=ctx.text("after"))
     while not (found := ctx.ask(request)).payments and found.next_page_token:  # Those pages are all allocated.
         request.page_token = found.next_page_token
-    return ctx.page(
-        "rails/suspense.html", page=paging.Paged(found.payments, found.next_page_token),
-        currencies=currencies_in_use(ctx), targets=_TARGETS if ctx.role in ALLOCATING else {},
-    )  # fmt: skip
+    page = paging.Paged(found.payments, found.next_page_token)
+    return ctx.page("rails/suspense.html", page=page, targets=_TARGETS if ctx.role in _RESOLVING else {})
 
 
-@pages.post("/suspense", ALLOCATING, back=_suspense_list)
+@pages.post("/suspense", _RESOLVING, back=_suspense_list)
 def _propose_allocation(ctx: RequestContext) -> Response:
-    if (kind := ctx.text("kind")) not in _TARGETS:
-        raise RefusedError(N_("Choose an option from the list."), field="kind")
+    kind = ctx.choice("kind", _TARGETS)
     account = account_in_form(ctx, kind).account_number if kind != "sender" else 0
     reason = ctx.needed("reason", EVIDENCE_BYTES_MAX)
     request = pb.ProposeAllocationRequest(incoming_id=ctx.text("incoming_id"), account_number=account, reason=reason)
-    there = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", there, reason)
-    return ctx.done(there, N_("The request is pending approval."))
+    return ctx.proposed(ctx.ask(request).proposal_id, reason)
 
 
-_INCOMING_REASONS = {
-    "overdue": N_("Not confirmed in time"),
-    "taken_back": N_("Reversed by the partner"),
-    "unmatched": N_("The partner's message does not match"),
-}
-_INCOMING_RESOLUTIONS = {
-    pb.INCOMING_RESOLUTION_RELEASE: N_("Credit the payment"),
-    pb.INCOMING_RESOLUTION_CANCEL: N_("Cancel the payment"),
-    pb.INCOMING_RESOLUTION_RECOVER: N_("Recover from the payee"),
-    pb.INCOMING_RESOLUTION_WRITE_OFF: N_("Write off the shortfall"),
-    pb.INCOMING_RESOLUTION_CLOSE: N_("Close without moving money"),
-}
-
-
-@pages.get("/incoming", (CARE, *ALLOCATING))
+@pages.get("/incoming", _READING)
 def _incoming_list(ctx: RequestContext) -> Response:
-    found = ctx.ask(
-        pb.ListIncomingPaymentsRequest(currency=ctx.currency.letters, page_token=ctx.text("after"), only_review=True)
-    )
-    return ctx.page(
-        "rails/incoming.html", page=paging.Paged(found.payments, found.next_page_token), reasons=_INCOMING_REASONS,
-        currencies=currencies_in_use(ctx), resolutions=_INCOMING_RESOLUTIONS if ctx.role in ALLOCATING else {},
-    )  # fmt: skip
+    letters = ctx.currency.letters
+    found = ctx.ask(pb.ListIncomingPaymentsRequest(currency=letters, page_token=ctx.text("after"), only_review=True))
+    page = paging.Paged(found.payments, found.next_page_token)
+    resolutions = _INCOMING_RESOLUTIONS if ctx.role in _RESOLVING else {}
+    return ctx.page("rails/incoming.html", page=page, reasons=_INCOMING_REASONS, resolutions=resolutions)
 
 
-@pages.post("/incoming", ALLOCATING, back=_incoming_list)
+@pages.post("/incoming", _RESOLVING, back=_incoming_list)
 def _propose_for_incoming(ctx: RequestContext) -> Response:
     incoming_id, _, chosen = ctx.text("choice").partition("/")
     if (resolution := next((one for one in _INCOMING_RESOLUTIONS if str(one) == chosen), None)) is None:
@@ -176,40 +182,26 @@ def _propose_for_incoming(ctx: RequestContext) -> Response:
     request = pb.ProposeIncomingResolutionRequest(
         incoming_id=incoming_id, resolution=resolution, reason=reason, deposit_reference=ctx.short("deposit_reference")
     )
-    there = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", there, reason)
-    return ctx.done(there, N_("The request is pending approval."))
+    return ctx.proposed(ctx.ask(request).proposal_id, reason)
 
 
-_REPORT_TITLES = (
-    N_("Time"), N_("Direction"), N_("Receipt"), N_("Reference"), N_("To"), N_("Status"), N_("Amount"), N_("Discount"),
-)  # fmt: skip
-
-
-@pages.get("/partners", ALLOCATING)
+@pages.get("/partners", _RESOLVING)
 def _partner_balances(ctx: RequestContext) -> Response:
     found = ctx.ask(pb.ListPartnersRequest(currency=ctx.currency.letters))
     yesterday = ctx.today - timedelta(days=1)
-    return ctx.page("rails/partners.html", partners=found.partners, currencies=currencies_in_use(ctx), day=yesterday)
+    return ctx.page("rails/partners.html", partners=found.partners, day=yesterday)
 
 
-@pages.get("/partners/report", ALLOCATING, back=_partner_balances)
+@pages.get("/partners/report", _RESOLVING, back=_partner_balances)
 def _daily_report(ctx: RequestContext) -> Response:
     partner, day = ctx.needed("partner", 20), ctx.day("day")
-    sheet = Sheet(
-        f"{partner}-{day}", f"{partner} {day}", [*map(ctx.say, _REPORT_TITLES)], _report_rows(ctx, partner, day)
-    )
-    response = download(sheet, ctx.text("as"))
-    ctx.record("downloaded", "/partners", f"report of {partner} for {day}")
-    return response
+    rows, detail = _report_rows(ctx, partner, day), f"report of {partner} for {day}"
+    return ctx.export(f"{partner}-{day}", f"{partner} {day}", _REPORT_TITLES, rows, "/partners", detail)
 
 
 def _report_rows(ctx: RequestContext, partner: str, day: date) -> Iterator[list[Cell]]:
     currency = ctx.currency
-
-    def when(time_ns: int) -> str:
-        return f"{currency.clock.local(time_ns):%Y-%m-%d %H:%M:%S}"
-
+    when = partial(time_text, letters=currency.letters)
     if ctx.text("current") != "yes":
         for entry in partner_days.entries_on(ctx.caller, partner, currency.letters, day):
             yield [
@@ -233,27 +225,9 @@ def _report_rows(ctx: RequestContext, partner: str, day: date) -> Iterator[list[
         ]  # fmt: skip
 
 
-_RECONCILIATION = "/reconciliation"
-_DIFFERENCE_KINDS = {
-    reconciliation_pb2.DIFFERENCE_KIND_ONLY_OURS: N_("Only in our books"),
-    reconciliation_pb2.DIFFERENCE_KIND_ONLY_THEIRS: N_("Only on the statement"),
-    reconciliation_pb2.DIFFERENCE_KIND_AMOUNTS_DIFFER: N_("Different amounts"),
-}
-_SETTLED_BY = {
-    "SETTLED_BY_CUSTOMER": N_("Charge or credit the customer"),
-    "SETTLED_BY_OPERATOR": N_("Charge or credit our fee revenue"),
-    "SETTLED_BY_NOBODY": N_("Close without moving money"),
-}
-_ACCOUNT_KINDS = {"msisdn": N_("Customer"), **OUTLETS}
-_FORMAT_FIELDS = ("columns", "order", "time_zone", "negative_means", "decimal_mark", "sheet")
-_TICKED = "difference:"  # followed by the ID; the value is the open amount that the user saw
-
-
 def _partners(ctx: RequestContext) -> dict[str, reconciliation_pb2.PartnerDays]:
-    return {
-        one.partner: one
-        for one in ctx.ask(reconciliation_pb2.ListReconciledDaysRequest(currency=ctx.currency.letters)).partners
-    }
+    found = ctx.ask(reconciliation_pb2.ListReconciledDaysRequest(currency=ctx.currency.letters))
+    return {one.partner: one for one in found.partners}
 
 
 def _partner(ctx: RequestContext) -> reconciliation_pb2.PartnerDays:
@@ -273,17 +247,17 @@ def _missing_days(partner: reconciliation_pb2.PartnerDays, today: date) -> list[
     return [day for later in range((today - first).days) if str(day := first + timedelta(later)) not in complete]
 
 
-@pages.get(_RECONCILIATION, ALLOCATING)
+@pages.get(_RECONCILIATION, _RESOLVING)
 def _reconciliation_overview(ctx: RequestContext) -> Response:
     counts = Counter(one.partner for one in matching.differences(ctx.caller, ctx.currency.letters))
     rows = [
         (one, _differences_url(one), _missing_days(one, ctx.today), counts[name])
         for name, one in _partners(ctx).items()
     ]
-    return ctx.page("rails/reconciliation.html", rows=rows, currencies=currencies_in_use(ctx))
+    return ctx.page("rails/reconciliation.html", rows=rows)
 
 
-@pages.get(f"{_RECONCILIATION}/{{key}}", ALLOCATING)
+@pages.get(_DIFFERENCES, _RESOLVING)
 def _differences(ctx: RequestContext) -> Response:
     job = ctx.parts.jobs.snapshot(_differences_url(_partner(ctx)))
     partner = _partner(ctx)  # read again, so that a finished import is shown with its days
@@ -298,9 +272,7 @@ def _differences(ctx: RequestContext) -> Response:
     )  # fmt: skip
 
 
-@pages.post(
-    f"{_RECONCILIATION}/{{key}}", ALLOCATING, back=_differences, takes_file=True, file_scale=limits.STREAMED_SCALE
-)
+@pages.post(_DIFFERENCES, _RESOLVING, back=_differences, takes_file=True, file_scale=limits.STREAMED_SCALE)
 def _import_statement(ctx: RequestContext) -> Response:
     file, partner, is_unusual = ctx.file(), _partner(ctx), bool(ctx.text("accept_unusual"))
     first, last = ctx.period(ctx.today - timedelta(days=1), days=1)
@@ -327,7 +299,7 @@ def _import_statement(ctx: RequestContext) -> Response:
     return ctx.done(f"{url}&{urlencode(kept)}")
 
 
-@pages.post(f"{_RECONCILIATION}/{{key}}/settle", ALLOCATING, back=_differences)
+@pages.post(f"{_DIFFERENCES}/settle", _RESOLVING, back=_differences)
 def _settle_differences(ctx: RequestContext) -> Response:
     seen = {name.removeprefix(_TICKED): text for name, text in ctx.form.items() if name.startswith(_TICKED)}
     if not seen:
@@ -345,45 +317,31 @@ def _settle_differences(ctx: RequestContext) -> Response:
             request.settlements.add(difference_id=one.difference_id, by=by, account_number=account, amount_minor=minor)
     if len(request.settlements) < len(seen):
         raise RefusedError(N_("A selected difference has changed. Check the list, and submit it again."))
-    there = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", there, reason)
-    return ctx.done(there, N_("The request is pending approval."))
-
-
-def _bank_account_owner(ctx: RequestContext) -> ledger_pb2.Account:
-    if (kind := ctx.text("kind")) not in OUTLETS:
-        raise RefusedError(N_("Choose an option from the list."), field="kind")
-    return account_in_form(ctx, kind)
-
-
-def _bank_account_page(ctx: RequestContext, **fields: object) -> Response:
-    return ctx.page("rails/bank_account.html", kinds=OUTLETS, currencies=currencies_in_use(ctx), **fields)
+    return ctx.proposed(ctx.ask(request).proposal_id, reason)
 
 
 def _bank_account_search(ctx: RequestContext) -> Response:
-    return _bank_account_page(ctx, owner=None)
+    return ctx.page("rails/bank_account.html", kinds=OUTLETS, owner=None)
 
 
-@pages.get("/settlement-accounts", ALLOCATING, back=_bank_account_search)
+@pages.get("/settlement-accounts", _RESOLVING, back=_bank_account_search)
 def _show_bank_account(ctx: RequestContext) -> Response:
     if not ctx.text("number"):
         return _bank_account_search(ctx)
-    owner = _bank_account_owner(ctx)
+    owner = account_in_form(ctx, ctx.choice("kind", OUTLETS))
     banks = ctx.ask(pb.ListInstitutionsRequest(currency=ctx.currency.letters)).banks
     own = ctx.ask(pb.GetBankAccountRequest(account_number=owner.account_number)).bank_account
     ctx.record("looked", f"/accounts/{owner.account_number}", "bank account for settlement")
-    return _bank_account_page(ctx, owner=owner, own=own, banks={one.institution: one.name for one in banks})
+    names = {one.institution: one.name for one in banks}
+    return ctx.page("rails/bank_account.html", kinds=OUTLETS, owner=owner, own=own, banks=names)
 
 
-@pages.post("/settlement-accounts", ALLOCATING, back=_show_bank_account)
+@pages.post("/settlement-accounts", _RESOLVING, back=_show_bank_account)
 def _propose_bank_account(ctx: RequestContext) -> Response:
-    request = pb.ProposeBankAccountRequest(account_number=_bank_account_owner(ctx).account_number)
+    owner = account_in_form(ctx, ctx.choice("kind", OUTLETS))
+    request = pb.ProposeBankAccountRequest(account_number=owner.account_number)
     if not ctx.text("remove"):
-        request.bank_account.CopyFrom(
-            pb.BankAccount(
-                institution=ctx.needed("institution"), account=ctx.needed("account"), name=ctx.needed("name")
-            )
-        )
-    there = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", there, f"bank account for settlement: {request.bank_account.account or 'none'}")
-    return ctx.done(there, N_("The request is pending approval."))
+        bank = pb.BankAccount(**{name: ctx.needed(name) for name in ("institution", "account", "name")})
+        request.bank_account.CopyFrom(bank)
+    detail = f"bank account for settlement: {request.bank_account.account or 'none'}"
+    return ctx.proposed(ctx.ask(request).proposal_id, detail)

@@ -9,36 +9,37 @@ from __future__ import annotations
 from typing import Any
 
 from kibubu.business.v1 import accounts_pb2, keys_pb2
-from kibubu.business.v1.common_pb2 import Credential, Party
+from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 
 from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext
 from kibubu_client.phones import national, normalised
-from kibubu_shared.admin.access.console_users import secret_of
 
 _HIDDEN_DIGITS, _LAST_DIGITS, _PHONE_DIGITS_MIN = 5, 3, 9
 
 
-def credential_of(ctx: RequestContext) -> Credential:
-    return Credential(key_id=ctx.login.member.person.key_id, secret=secret_of(ctx.login.key))
+def ask_with_key(ctx: RequestContext, request: Any) -> Any:
+    """Send the request to the leader with the user's API key."""
+    request.credential.CopyFrom(ctx.credential)
+    return ctx.ask(request)
 
 
 def own_key(ctx: RequestContext) -> Key:
-    request = keys_pb2.CheckCredentialRequest(credential=credential_of(ctx))
-    key: Key = ctx.ask(request).key
+    key: Key = ask_with_key(ctx, keys_pb2.CheckCredentialRequest()).key
     if not key.accounts or keys_pb2.RIGHT_READ not in key.rights:
         raise RefusedError(N_("Your access is pending approval or has been revoked. Contact the operator."), status=403)
     return key
 
 
-def account_in_form(ctx: RequestContext, key: Key) -> KeyAccount:
-    """Return the account that the form names, or the key's first account if it names none."""
-    found = [one for one in key.accounts if ctx.text("account") in ("", str(one.account_number))]
-    if not found:
-        raise RefusedError(N_("Choose an option from the list."), field="account", status=404)
-    return found[0]
+def own_account(ctx: RequestContext) -> tuple[Key, KeyAccount]:
+    """Return the user's key and the account that the form names, or the key's first account if it names none."""
+    key = own_key(ctx)
+    for account in key.accounts:
+        if ctx.text("account") in ("", str(account.account_number)):
+            return key, account
+    raise RefusedError(N_("Choose an option from the list."), field="account", status=404)
 
 
 def party_of(account: KeyAccount) -> Party:
@@ -46,10 +47,8 @@ def party_of(account: KeyAccount) -> Party:
 
 
 def balance_of(ctx: RequestContext, account: KeyAccount) -> accounts_pb2.Account:
-    request = accounts_pb2.GetAccountRequest(
-        credential=credential_of(ctx), account=party_of(account), currency=account.currency
-    )
-    found: accounts_pb2.Account = accepted(ctx.ask(request)).account
+    request = accounts_pb2.GetAccountRequest(account=party_of(account), currency=account.currency)
+    found: accounts_pb2.Account = accepted(ask_with_key(ctx, request)).account
     return found
 
 

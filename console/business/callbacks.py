@@ -8,7 +8,7 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1 import keys_pb2
 from starlette.responses import Response
 
-from console.business.accounts import accepted, account_in_form, credential_of, own_key
+from console.business.accounts import accepted, ask_with_key, own_account
 from console.errors import RefusedError
 from console.languages import N_
 from console.limits import PAGE_ROWS
@@ -24,19 +24,16 @@ _DIALECT = "daraja"  # this dialect also reports payments that were not made thr
 
 
 def _registration(ctx: RequestContext, account_number: int) -> pb.Registration:
-    request = pb.GetAddressesRequest(credential=credential_of(ctx), account_number=account_number)
-    registration: pb.Registration = ctx.ask(request).registration
+    request = pb.GetAddressesRequest(account_number=account_number)
+    registration: pb.Registration = ask_with_key(ctx, request).registration
     return registration
 
 
 @pages.get("/business/callbacks", _ROLES)
 def _callbacks(ctx: RequestContext) -> Response:
-    key = own_key(ctx)
-    account = account_in_form(ctx, key)
-    request = pb.ListDeliveriesRequest(
-        credential=credential_of(ctx), newest_first=True, page_size=PAGE_ROWS, before_number=paging.position(ctx)
-    )
-    found = accepted(ctx.ask(request))
+    key, account = own_account(ctx)
+    request = pb.ListDeliveriesRequest(newest_first=True, page_size=PAGE_ROWS, before_number=paging.position(ctx))
+    found = accepted(ask_with_key(ctx, request))
     page = paging.Paged(found.deliveries, str(found.next_before_number or ""))
     return ctx.page(
         "business/callbacks.html", key=key, account=account, registration=_registration(ctx, account.account_number),
@@ -49,15 +46,14 @@ def _register(ctx: RequestContext) -> Response:
     """Store the callback URL. Each API edge decides which hosts it may call, and a refusal appears in the
     deliveries.
     """
-    number, url = account_in_form(ctx, own_key(ctx)).account_number, ctx.short("url", _URL_BYTES_MAX)
+    _, account = own_account(ctx)
+    number, url = account.account_number, ctx.short("url", _URL_BYTES_MAX)
     if url and not _is_address(url):
         raise RefusedError(N_("Enter a URL that begins with https://."), field="url")
     registration = _registration(ctx, number)
     registration.confirmation_url, registration.dialect = url, registration.dialect or _DIALECT
-    request = pb.RegisterAddressesRequest(
-        credential=credential_of(ctx), request_id=ctx.request_id, account_number=number, registration=registration
-    )
-    accepted(ctx.ask(request))
+    request = pb.RegisterAddressesRequest(request_id=ctx.request_id, account_number=number, registration=registration)
+    accepted(ask_with_key(ctx, request))
     ctx.record("changed", f"/accounts/{number}", "callbacks")
     return ctx.done(f"/business/callbacks?account={number}", N_("The change has been applied."))
 
@@ -73,7 +69,7 @@ def _is_address(url: str) -> bool:
 
 @pages.post("/business/callbacks/again", _ROLES, back=_callbacks)
 def _resend(ctx: RequestContext) -> Response:
-    request = pb.ResendDeliveriesRequest(credential=credential_of(ctx), number=ctx.number("delivery"))
-    accepted(ctx.ask(request))
+    request = pb.ResendDeliveriesRequest(number=ctx.number("delivery"))
+    accepted(ask_with_key(ctx, request))
     ctx.record("submitted", "/business/callbacks", f"Resend callback {request.number}")
     return ctx.done("/business/callbacks", N_("The request was submitted. Its result appears in the list."))

@@ -17,9 +17,9 @@ from starlette.responses import Response
 from console.access.audit_log import Outcome
 from console.business.accounts import (
     accepted,
-    account_in_form,
+    ask_with_key,
     balance_of,
-    credential_of,
+    own_account,
     own_key,
     party_of,
     rule_of,
@@ -30,7 +30,7 @@ from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.web import paging
 from console.web.context import RequestContext, saved_as, upload_as_file
-from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.downloads import Amount, Cell
 from console.web.routes import Pages
 from kibubu_client.currencies import currency_of
 from kibubu_shared.admin.access.console_users import BUSINESS
@@ -44,6 +44,10 @@ STATES = {
     pb.STATE_COMPLETED: (N_("Paid"), "good"),
     pb.STATE_FAILED: (N_("Failed"), "bad"),
 }
+BATCH_ROWS_MAX = 10_000  # the leader's limit for one order
+_READ_ROWS = 1_000
+_BATCH_TITLES = (N_("Row"), N_("Phone"), N_("Name"), N_("Reference"), N_("Amount"), N_("Status"), N_("Receipt"))
+_QUOTES_MAX = 8  # Each quote is logged.
 
 
 def state_of(operation: pb.Operation) -> tuple[str, str]:
@@ -54,10 +58,9 @@ def state_of(operation: pb.Operation) -> tuple[str, str]:
     return STATES[operation.state]
 
 
-def operations_page(ctx: RequestContext, request: pb.ListOperationsRequest, name: str) -> paging.Paged[pb.Operation]:
-    request.credential.CopyFrom(credential_of(ctx))
+def _operations(ctx: RequestContext, request: pb.ListOperationsRequest, name: str) -> paging.Paged[pb.Operation]:
     request.offset, request.count = paging.position(ctx, name), PAGE_ROWS
-    found, end = accepted(ctx.ask(request)), request.offset + PAGE_ROWS
+    found, end = accepted(ask_with_key(ctx, request)), request.offset + PAGE_ROWS
     return paging.Paged(found.operations, str(end) if found.total > end else "", name)
 
 
@@ -69,12 +72,9 @@ def _is_outgoing(operation: pb.Operation) -> bool:
 
 @pages.get("/business/pay", _ROLES)
 def payouts_page(ctx: RequestContext) -> Response:
-    key = own_key(ctx)
-    account = account_in_form(ctx, key)
-    waiting = operations_page(ctx, pb.ListOperationsRequest(only_awaiting_approval=True), "pending_after")
-    lately = operations_page(
-        ctx, pb.ListOperationsRequest(account=party_of(account), currency=account.currency), "after"
-    )
+    key, account = own_account(ctx)
+    waiting = _operations(ctx, pb.ListOperationsRequest(only_awaiting_approval=True), "pending_after")
+    lately = _operations(ctx, pb.ListOperationsRequest(account=party_of(account), currency=account.currency), "after")
     return ctx.page(
         "business/pay.html", key=key, account=account, found=balance_of(ctx, account), waiting=waiting,
         lately=replace(lately, rows=[*filter(_is_outgoing, lately.rows)]), state_of=state_of,
@@ -85,16 +85,12 @@ def payouts_page(ctx: RequestContext) -> Response:
 
 @pages.post("/business/pay", _ROLES, back=payouts_page)
 def _pay_out(ctx: RequestContext) -> Response:
-    account = account_in_form(ctx, own_key(ctx))
+    _, account = own_account(ctx)
     letters, here = account.currency, f"/business/pay?account={account.account_number}"
     payee = Party(kind="msisdn", number=ctx.phone(letters))
-    amount_minor, reference = (
-        ctx.amount_minor("amount", currency_of(letters)),
-        ctx.short("reference", _REFERENCE_BYTES_MAX),
-    )
-    wanted = accounts_pb2.GetAccountRequest(credential=credential_of(ctx), account=payee, currency=letters)
-    name = ctx.ask(wanted).account.name
-    if not name:
+    amount_minor = ctx.amount_minor("amount", currency_of(letters))
+    reference = ctx.short("reference", _REFERENCE_BYTES_MAX)
+    if not (name := ask_with_key(ctx, accounts_pb2.GetAccountRequest(account=payee, currency=letters)).account.name):
         raise RefusedError(N_("There is no such account in {currency}."), field="phone", currency=letters)
     facts = [
         (N_("Amount"), money(letters, amount_minor)),
@@ -106,15 +102,13 @@ def _pay_out(ctx: RequestContext) -> Response:
         purpose=pb.PURPOSE_PAY_OUT, payer=party_of(account), payee=payee,
         amount_minor=amount_minor, currency=letters, reference=reference,
     )  # fmt: skip
-    return submitted(ctx, submit(ctx, pb.Order(pay=pay)), here)
+    return _submit_and_redirect(ctx, pb.Order(pay=pay), here)
 
 
 def _original(ctx: RequestContext) -> pb.Transaction:
     """Return the payment to refund. The leader returns only the key's own payments."""
-    request = pb.GetOperationsRequest(
-        lookups=[pb.Lookup(credential=credential_of(ctx), receipt=ctx.needed("receipt", 20).upper())]
-    )
-    (answer,) = ctx.ask(request).answers
+    lookup = pb.Lookup(credential=ctx.credential, receipt=ctx.needed("receipt", 20).upper())
+    (answer,) = ctx.ask(pb.GetOperationsRequest(lookups=[lookup])).answers
     if answer.HasField("refusal"):
         raise RefusedError(N_("None of your payments has this receipt."), field="receipt")
     transaction: pb.Transaction = answer.operation.transaction
@@ -133,52 +127,49 @@ def _refund(ctx: RequestContext) -> Response:
     reverse = pb.Reverse(
         receipt=original.receipt, amount_minor=amount_minor, currency=original.currency, is_refund=True
     )
-    return submitted(ctx, submit(ctx, pb.Order(reverse=reverse)), "/business/pay")
+    return _submit_and_redirect(ctx, pb.Order(reverse=reverse), "/business/pay")
 
 
-def operation_of(ctx: RequestContext, order: pb.Order, idempotency_key: str) -> pb.Operation:
+def _operation_of(ctx: RequestContext, order: pb.Order, idempotency_key: str) -> pb.Operation:
     """Submit an order and return its operation. Raises RefusedError."""
     submission = pb.Submission(
-        credential=credential_of(ctx), dialect=_DIALECT, idempotency_key=idempotency_key, order=order
+        credential=ctx.credential, dialect=_DIALECT, idempotency_key=idempotency_key, order=order
     )
     (answer,) = ctx.ask(pb.SubmitOperationsRequest(submissions=[submission])).answers
     operation: pb.Operation = accepted(accepted(answer).operation)
     return operation
 
 
-def submit(ctx: RequestContext, order: pb.Order) -> pb.Operation:
+def _submit(ctx: RequestContext, order: pb.Order) -> pb.Operation:
     """Submit the form's order, and record how far it has come. Raises RefusedError."""
-    operation = operation_of(ctx, order, ctx.request_id.hex())
+    operation = _operation_of(ctx, order, ctx.request_id.hex())
     is_paid = operation.state == pb.STATE_COMPLETED and not operation.batch.rows
     action = "proposed" if operation.wait == pb.WAIT_APPROVAL else "paid" if is_paid else "ordered"
     outcome = Outcome.PENDING if operation.state == pb.STATE_PENDING else Outcome.DONE
-    ctx.record(
-        action, f"/accounts/{operation.account_number}", _described(operation), outcome, about=_payee_of(operation)
-    )
+    _record(ctx, action, operation, outcome=outcome)
     return operation
 
 
-def submitted(ctx: RequestContext, operation: pb.Operation, url: str) -> Response:
-    if operation.wait == pb.WAIT_APPROVAL:
+def _submit_and_redirect(ctx: RequestContext, order: pb.Order, url: str) -> Response:
+    if _submit(ctx, order).wait == pb.WAIT_APPROVAL:
         return ctx.done(url, N_("The request is pending approval."))
     return ctx.done(url, N_("The request was submitted. Its result appears in the list."))
 
 
-def _payee_of(operation: pb.Operation) -> list[int]:
-    return [account] if (account := operation.transaction.payee.account_number) else []
-
-
-def _described(operation: pb.Operation) -> str:
-    """Describe an operation for the audit log."""
-    batch, transaction = operation.batch, operation.transaction
+def _record(
+    ctx: RequestContext, action: str, operation: pb.Operation, *, reason: str = "", outcome: Outcome | None = None
+) -> None:
+    """Describe an operation in the audit log."""
+    batch, transaction, payee = operation.batch, operation.transaction, operation.transaction.payee
     if batch.rows:
         total = f"{money(batch.currency, batch.total_minor)} in " if batch.currency else ""
         what = f"{total}a batch of {batch.accepted_rows} rows"
     else:
         amount = money(transaction.currency, transaction.amount_minor) if transaction.currency else ""
-        payee = transaction.payee
         what = " ".join(filter(None, (amount, "to", payee.name, payee.institution_name, payee.number)))
-    return f"{what} (operation {operation.operation_id.hex()})"
+    detail = f"{what} (operation {operation.operation_id.hex()}) {reason}".strip()
+    about = [payee.account_number] if payee.account_number else []
+    ctx.record(action, f"/accounts/{operation.account_number}", detail, outcome, about=about)
 
 
 @pages.post("/business/pay/{id}", _ROLES, back=payouts_page)
@@ -189,28 +180,22 @@ def _decide(ctx: RequestContext) -> Response:
     }.get(ctx.text("decision"), (pb.DECISION_REJECT, "refused", N_("The request was rejected.")))
     if decision == pb.DECISION_REJECT:
         ctx.require_reason()
-    request = pb.DecideOperationRequest(credential=credential_of(ctx), operation_id=ctx.id_in_path(), decision=decision)
-    operation = accepted(ctx.ask(request).answer).operation
-    detail = f"{_described(operation)} {ctx.reason}".strip()
-    ctx.record(action, f"/accounts/{operation.account_number}", detail, about=_payee_of(operation))
+    request = pb.DecideOperationRequest(operation_id=ctx.id_in_path(), decision=decision)
+    operation = accepted(ask_with_key(ctx, request).answer).operation
+    _record(ctx, action, operation, reason=ctx.reason)
     if operation.batch.rows:
         return ctx.done(f"/business/pay/batches/{operation.operation_id.hex()}", message)
     return ctx.done("/business/pay", message)
 
 
-# This module serves a business's own bulk payments, such as salaries.
-#
-# A file becomes the same operation as a batch of the API. It is stored in the ledger, and pays nothing until a second
-# user of the business has approved it, so its page is also its preview.
-
-BATCH_ROWS_MAX = 10_000  # the leader's limit for one order
-_BATCH_ROLES, _READ_ROWS = (BUSINESS,), 1_000
-_BATCH_TITLES = (N_("Row"), N_("Phone"), N_("Name"), N_("Reference"), N_("Amount"), N_("Status"), N_("Receipt"))
-
-
-@pages.post("/business/pay/batches/new", _BATCH_ROLES, back=payouts_page, takes_file=True)
+@pages.post("/business/pay/batches/new", _ROLES, back=payouts_page, takes_file=True)
 def _upload_batch(ctx: RequestContext) -> Response:
-    account = account_in_form(ctx, own_key(ctx))
+    """Submit a file of bulk payments, such as salaries, as the same operation as a batch of the API.
+
+    It is stored in the ledger, and pays nothing until a second user of the business has approved it, so its page is
+    also its preview.
+    """
+    _, account = own_account(ctx)
     with upload_as_file(ctx.file()) as path:
         salaries = read_salaries(path, account.currency, saved_as(ctx), allow_duplicates=bool(ctx.text("doubles")))
     for line, row in salaries.read:
@@ -226,7 +211,7 @@ def _upload_batch(ctx: RequestContext) -> Response:
         )
         for _, row in salaries.read
     )  # fmt: skip
-    operation = submit(ctx, pb.Order(submit_batch=accounts_pb2.SubmitBatch(rows=rows)))
+    operation = _submit(ctx, pb.Order(submit_batch=accounts_pb2.SubmitBatch(rows=rows)))
     message = N_("The request is pending approval.")
     if not operation.batch.accepted_rows:
         message = N_("There is nothing to pay in this file.")
@@ -237,11 +222,11 @@ def _read_batch(
     ctx: RequestContext, offset: int, limit: int, *, only_rejected: bool
 ) -> accounts_pb2.GetPayoutBatchResponse:
     request = accounts_pb2.GetPayoutBatchRequest(
-        credential=credential_of(ctx), batch_id=ctx.id_in_path().hex(), with_rejected=True,
-        with_paid=not only_rejected, with_waiting=not only_rejected, with_repeats=limit == PAGE_ROWS,
+        batch_id=ctx.id_in_path().hex(), with_rejected=True, with_paid=not only_rejected,
+        with_waiting=not only_rejected, with_repeats=limit == PAGE_ROWS,
         window=accounts_pb2.Window(offset=offset, limit=limit),
     )  # fmt: skip
-    found: accounts_pb2.GetPayoutBatchResponse = accepted(ctx.ask(request))
+    found: accounts_pb2.GetPayoutBatchResponse = accepted(ask_with_key(ctx, request))
     return found
 
 
@@ -250,21 +235,17 @@ def _row_state(row: accounts_pb2.BatchRow) -> tuple[str, str]:
     return STATES[state]
 
 
-@pages.get("/business/pay/batches/{id}", _BATCH_ROLES)
+@pages.get("/business/pay/batches/{id}", _ROLES)
 def _batch(ctx: RequestContext) -> Response:
     key = own_key(ctx)
-    lookup = pb.Lookup(credential=credential_of(ctx), operation_id=ctx.id_in_path())
+    lookup = pb.Lookup(credential=ctx.credential, operation_id=ctx.id_in_path())
     operation = ctx.ask(pb.GetOperationsRequest(lookups=[lookup])).answers[0].operation
     if not operation.order.HasField("submit_batch"):
         raise not_found()
     account = next((one for one in key.accounts if one.account_number == operation.account_number), key.accounts[0])
     subject, batch_id = f"/accounts/{account.account_number}", operation.batch.batch_id
-    if ending := ctx.text("as"):
-        response = download(
-            Sheet(f"batch-{batch_id}", batch_id, [*map(ctx.say, _BATCH_TITLES)], _all_rows(ctx)), ending
-        )
-        ctx.record("downloaded", subject, f"Batch {batch_id}")
-        return response
+    if ctx.text("as"):
+        return ctx.export(f"batch-{batch_id}", batch_id, _BATCH_TITLES, _all_rows(ctx), subject, f"Batch {batch_id}")
     offset, only_rejected = min(paging.position(ctx), BATCH_ROWS_MAX), ctx.text("show") == "failed"
     found = _read_batch(ctx, offset, PAGE_ROWS, only_rejected=only_rejected)
     return ctx.page(
@@ -287,33 +268,29 @@ def _all_rows(ctx: RequestContext) -> Iterator[list[Cell]]:
             return
 
 
-# This module serves the settlement of a business's balance to its registered bank account.
-#
-# Only the operator's staff can register that account, with a second approver, so a stolen login cannot redirect money.
-
-_SETTLEMENT_ROLES = (BUSINESS,)
-_QUOTES_MAX = 8  # Each quote is logged.
-
-
 def _bank_account(ctx: RequestContext, account: keys_pb2.KeyAccount) -> rails_pb2.BankAccount:
-    request = rails_pb2.GetBankAccountRequest(account_number=account.account_number, credential=credential_of(ctx))
-    found: rails_pb2.BankAccount = ctx.ask(request).bank_account
+    request = rails_pb2.GetBankAccountRequest(account_number=account.account_number)
+    found: rails_pb2.BankAccount = ask_with_key(ctx, request).bank_account
     return found
 
 
-@pages.get("/business/settle", _SETTLEMENT_ROLES)
+@pages.get("/business/settle", _ROLES)
 def _settlement(ctx: RequestContext) -> Response:
-    key = own_key(ctx)
-    account = account_in_form(ctx, key)
+    key, account = own_account(ctx)
     return ctx.page(
         "business/settle.html", key=key, account=account, bank=_bank_account(ctx, account),
         found=balance_of(ctx, account), may_pay=keys_pb2.RIGHT_PAY_OUT in key.rights,
     )  # fmt: skip
 
 
-@pages.post("/business/settle", _SETTLEMENT_ROLES, back=_settlement)
+@pages.post("/business/settle", _ROLES, back=_settlement)
 def _settle(ctx: RequestContext) -> Response:
-    account = account_in_form(ctx, own_key(ctx))
+    """Settle the business's balance to its registered bank account.
+
+    Only the operator's staff can register that account, with a second approver, so a stolen login cannot redirect
+    money.
+    """
+    _, account = own_account(ctx)
     bank, letters = _bank_account(ctx, account), account.currency
     if not bank.institution_name:
         raise RefusedError(N_("No bank account is registered for settlement. Contact the operator."))
@@ -337,8 +314,7 @@ def _settle(ctx: RequestContext) -> Response:
         (N_("Pay to"), f"{bank.name}, {bank.institution_name} {bank.account}"),
     ]
     ctx.confirm(N_("Confirm this settlement?"), facts, f"/business/settle?account={account.account_number}")
-    operation = submit(ctx, pb.Order(pay=pay))
-    return submitted(ctx, operation, f"/business/pay?account={account.account_number}")
+    return _submit_and_redirect(ctx, pb.Order(pay=pay), f"/business/pay?account={account.account_number}")
 
 
 def _most_minor(ctx: RequestContext, pay: pb.Pay, available_minor: int) -> int:
@@ -352,5 +328,5 @@ def _most_minor(ctx: RequestContext, pay: pb.Pay, available_minor: int) -> int:
 
 
 def _quote(ctx: RequestContext, pay: pb.Pay) -> pb.Transaction:
-    quotation = operation_of(ctx, pb.Order(quotation=pay), f"{ctx.request_id.hex()}-quote-{pay.amount_minor}")
+    quotation = _operation_of(ctx, pb.Order(quotation=pay), f"{ctx.request_id.hex()}-quote-{pay.amount_minor}")
     return quotation.transaction

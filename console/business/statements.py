@@ -16,21 +16,12 @@ from typing import NamedTuple
 from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_REVERSE, Key, KeyAccount
-from kibubu.ledger.v1 import ledger_pb2
-from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_PAID, StatementLine
+from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_PAID, LINE_STATE_RESERVED, StatementLine
 from starlette.responses import Response
 
 from console import labels
-from console.business.accounts import (
-    accepted,
-    account_in_form,
-    balance_of,
-    credential_of,
-    masked,
-    own_key,
-    party_of,
-    shortened,
-)
+from console.business.accounts import accepted, ask_with_key, balance_of, masked, own_account, party_of, shortened
+from console.care.search import newest_first, parties_of
 from console.care.statements import tax_titles
 from console.database.audit_chain import ANYBODY
 from console.errors import RefusedError
@@ -40,7 +31,7 @@ from console.languages import N_
 from console.limits import PAGE_ROWS, PDF_ROWS_MAX, QUERY_CHARACTERS_MAX, REPORT_DAYS_MAX, SHEET_ROWS_MAX
 from console.web import paging
 from console.web.context import RequestContext
-from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.downloads import Amount, Cell
 from console.web.routes import Pages
 from console.web.templates import time_text
 from kibubu_client.currencies import currency_of
@@ -51,17 +42,12 @@ from node.ledger.statuses import PaymentKind
 
 pages = Pages()
 _READ_LINES = 1_000  # in one call; the page shows the totals of a period with at most this many lines
-_STATES: dict[int, tuple[str, str]] = {
-    ledger_pb2.LINE_STATE_PAID: (N_("Paid"), "good"),
-    ledger_pb2.LINE_STATE_RESERVED: (N_("On hold"), "wait"),
-    ledger_pb2.LINE_STATE_CANCELLED: (N_("Cancelled"), ""),
-}
 # Programs read the CSV, so its first eight titles and its states do not follow the labels on the pages.
 _TITLES = (
     N_("Time"), N_("Receipt"), N_("Kind"), N_("Name"), N_("Number"), N_("Reference"), N_("State"), N_("Amount"),
     N_("Fee"), N_("Commission"), N_("Balance"), N_("Reserved"),
 )  # fmt: skip
-_CSV_STATES: dict[int, str] = {ledger_pb2.LINE_STATE_RESERVED: N_("Reserved")}
+_CSV_STATES: dict[int, str] = {LINE_STATE_RESERVED: N_("Reserved")}
 
 
 class BusinessStatement:
@@ -74,10 +60,10 @@ class BusinessStatement:
 
     def _read(self, from_ns: int, to_ns: int, limit: int, token: int) -> accounts_pb2.ListStatementLinesResponse:
         request = accounts_pb2.ListStatementLinesRequest(
-            credential=credential_of(self._ctx), account=party_of(self._account), currency=self._account.currency,
+            account=party_of(self._account), currency=self._account.currency,
             window=accounts_pb2.Window(from_time_ns=from_ns, to_time_ns=to_ns, limit=limit), page_token=token,
         )  # fmt: skip
-        page: accounts_pb2.ListStatementLinesResponse = accepted(self._ctx.ask(request))
+        page: accounts_pb2.ListStatementLinesResponse = accepted(ask_with_key(self._ctx, request))
         return page
 
     def _lines(self, from_ns: int, to_ns: int, limit: int = _READ_LINES) -> Iterator[StatementLine]:
@@ -112,19 +98,17 @@ class BusinessStatement:
         lines_max = PDF_ROWS_MAX if ending == "pdf" else SHEET_ROWS_MAX
         lines = list(islice(self._lines(self.from_ns, self.to_ns), lines_max + 1))  # `download` refuses the extra line
         totals = self._summed(lines)
-        rows, taxes = [self._row(line, ending, totals) for line in reversed(lines)], tax_titles(self._ctx, totals)
+        rows, taxes = [self._row(line, ending, totals) for line in reversed(lines)], tax_titles(totals)
         if with_balances:
             opening, closing = (Amount(minor, currency) for minor in (totals.opening_minor, totals.closing_minor))
             rows.insert(0, ["", "", say(N_("Opening balance")), *[""] * 7, opening, "", *[""] * len(taxes)])
             rows.append(["", "", say(N_("Closing balance")), *[""] * 7, closing, "", *[""] * len(taxes)])
         heading = f"{account.kind} {account.number}, {account.currency}, {self._period.replace('_', ' – ')}"
         name = f"{account.kind}-{account.account_number}-{self._period}"
-        response = download(Sheet(name, heading, [*map(say, _TITLES), *taxes], rows), ending)
-        self._ctx.record("downloaded", f"/accounts/{account.account_number}", heading)
-        return response
+        return self._ctx.export(name, heading, [*_TITLES, *taxes], rows, f"/accounts/{account.account_number}", heading)
 
     def _row(self, line: StatementLine, ending: str, totals: Totals) -> list[Cell]:
-        state = (ending != "pdf" and _CSV_STATES.get(line.state)) or _STATES[line.state][0]
+        state = (ending != "pdf" and _CSV_STATES.get(line.state)) or labels.LINE_STATES[line.state][0]
         figures = (
             line.in_minor - line.out_minor, line.fee_minor, line.commission_minor, line.balance_minor,
             line.reserved_minor, *totals.taxes_in(line),
@@ -142,13 +126,12 @@ def line_helpers(key: Key) -> dict[str, object]:
     def is_refundable(line: StatementLine) -> bool:
         return RIGHT_REVERSE in key.rights and bool(line.kind and line.in_minor) and line.kind not in RETURNS
 
-    return {"LINE_STATES": _STATES, "masked": masked, "is_refundable": is_refundable}
+    return {"masked": masked, "is_refundable": is_refundable}
 
 
 @pages.get("/business/statement", (BUSINESS,))
 def _statement(ctx: RequestContext) -> Response:
-    key = own_key(ctx)
-    account = account_in_form(ctx, key)
+    key, account = own_account(ctx)
     last_day = ctx.day("to", currency_of(account.currency).clock.date_of(ctx.parts.time_ns()))
     first_day = ctx.day("from", last_day.replace(day=1))
     if not 0 <= (last_day - first_day).days < REPORT_DAYS_MAX:
@@ -170,8 +153,7 @@ def _statement(ctx: RequestContext) -> Response:
 
 @pages.get("/business/today", (BUSINESS,))
 def today(ctx: RequestContext) -> Response:
-    key = own_key(ctx)
-    account = account_in_form(ctx, key)
+    key, account = own_account(ctx)
     clock = currency_of(account.currency).clock
     now = clock.date_of(ctx.parts.time_ns())
     day = ctx.day("day", now)
@@ -206,15 +188,15 @@ class Found(NamedTuple):
 
 @pages.get("/business/search", (BUSINESS,))
 def _search(ctx: RequestContext) -> Response:
-    key = own_key(ctx)
-    account, words = account_in_form(ctx, key), ctx.short("q", QUERY_CHARACTERS_MAX)
+    key, account = own_account(ctx)
+    words = ctx.short("q", QUERY_CHARACTERS_MAX)
     page: paging.Paged[Found] = paging.Paged([])
     if words:
         indexed = _in_index(ctx, account, words)
         rows = [_found(row, account) for row in indexed.rows]
         of_receipt = [] if ctx.text("after") else _by_receipt(ctx, account, words)
         page = paging.Paged([*of_receipt, *(one for one in rows if one not in of_receipt)], indexed.next_after)
-        about = {row[side] for row in indexed.rows for side in ("payer", "payee") if row[side]} or [ANYBODY]
+        about = parties_of(indexed.rows) or [ANYBODY]
         ctx.record("searched", f"/accounts/{account.account_number}", words, about=about)
     return ctx.page(
         "business/search.html", key=key, account=account, words_typed=words, page=page,
@@ -224,8 +206,7 @@ def _search(ctx: RequestContext) -> Response:
 
 def _by_receipt(ctx: RequestContext, account: KeyAccount, words: str) -> list[Found]:
     """Ask the leader, so that a payment is found the moment that it is made."""
-    request = accounts_pb2.GetEntryRequest(credential=credential_of(ctx), entry_id=words.upper().replace(" ", ""))
-    entry = ctx.ask(request).entry
+    entry = ask_with_key(ctx, accounts_pb2.GetEntryRequest(entry_id=words.upper().replace(" ", ""))).entry
     is_in = entry.payee.account_number == account.account_number
     if entry.state != LINE_STATE_PAID or not (is_in or entry.payer.account_number == account.account_number):
         return []
@@ -239,17 +220,13 @@ def _in_index(ctx: RequestContext, account: KeyAccount, words: str) -> paging.Pa
     own = queries.PaymentFilter(accounts=[account.account_number], states=tuple(PAID), only_with_receipt=True)
     filters = [replace(own, reference=words)]
     if phone := normalised(words, account.currency):
-        holder = Party(kind="msisdn", number=phone)
-        request = accounts_pb2.GetAccountRequest(
-            credential=credential_of(ctx), account=holder, currency=account.currency
-        )
-        if other := ctx.ask(request).account.party.account_number:
+        request = accounts_pb2.GetAccountRequest(account=Party(kind="msisdn", number=phone), currency=account.currency)
+        if other := ask_with_key(ctx, request).account.party.account_number:
             # The customer's payments are read, because they are far fewer than the business's.
             filters.append(replace(own, accounts=[other], involving=account.account_number))
     with ctx.parts.index.reading() as db:
-        found = {row["place"]: row for one in filters for row in queries.payments(db, one, after=ctx.text("after"))}
-    rows = sorted(found.values(), key=lambda row: (row["time_ns"], row["place"]), reverse=True)
-    return paging.by_key(rows[: PAGE_ROWS + 1], queries.position_of)
+        found = [row for one in filters for row in queries.payments(db, one, after=ctx.text("after"))]
+    return paging.by_key(newest_first(found), queries.position_of)
 
 
 def _found(row: queries.Row, account: KeyAccount) -> Found:

@@ -12,8 +12,7 @@ from typing import Any
 
 from kibubu.config.v1 import config_pb2
 from kibubu.customers.v1 import customers_pb2
-from kibubu.fraud_reports.v1 import fraud_reports_pb2
-from kibubu.fraud_reports.v1.fraud_reports_pb2 import FraudReport, ListFraudReportsRequest
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import FraudReport, ListFraudReportsRequest, ReportFraudRequest
 from kibubu.holdings.v1 import holdings_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from starlette.responses import Response
@@ -46,36 +45,46 @@ ID_KINDS = {
     "national_id": N_("National ID"), "passport": N_("Passport"), "alien_id": N_("Foreign resident's ID"),
     "refugee_id": N_("Refugee ID"), "voter_card": N_("Voter's card"), "driving_licence": N_("Driving licence"),
 }  # fmt: skip
+_COURT_REFERENCE_BYTES_MAX = 32
+_REPORT_HOURS_MAX = 366 * 24
+_DISPUTED = {
+    "receipt": N_("Receipt"),
+    "payee": N_("All payments to this number"),
+    "hours": N_("All payments of this many hours"),
+}
+_REPORT_REFUSALS = {
+    "reports_not_offered": N_("Fraud reports are turned off. Freeze the account or request a reversal instead."),
+    "nothing_to_report": N_("No such payment can be reported. It may be too old, or already reported."),
+}
 
 
-def account_numbered(ctx: RequestContext, number: int) -> ledger_pb2.Account:
-    request = ledger_pb2.LookupAccountsRequest(account_numbers=[number])
+def account_in_path(ctx: RequestContext) -> ledger_pb2.Account:
+    request = ledger_pb2.LookupAccountsRequest(account_numbers=[ctx.number_in_path()])
     account: ledger_pb2.Account = ctx.ask(request).accounts[0]
     if not account.account_number:
         raise not_found()
     return account
 
 
-def account_in_path(ctx: RequestContext) -> ledger_pb2.Account:
-    return account_numbered(ctx, ctx.number_in_path())
+def letters_of(account: ledger_pb2.Account) -> str:
+    return currency_of_ledger(account.ledger).letters
+
+
+def title_of(account: ledger_pb2.Account) -> str:
+    return f"{account.name} {handle_of(account)}"
 
 
 @pages.get("/accounts/{number}", READERS)
 def account_page(ctx: RequestContext) -> Response:
     account = account_in_path(ctx)
-    number, letters, is_holder = (
-        account.account_number,
-        currency_of_ledger(account.ledger).letters,
-        account.kind in HOLDERS,
-    )
+    number, letters, is_holder = account.account_number, letters_of(account), account.kind in HOLDERS
     statement = statement_page(ctx, number, "older", _STATEMENT_LINES) if is_holder else paging.Paged([])
     with ctx.parts.index.reading() as db:
         not_made = queries.not_made_lately(db, number)
     is_care = ctx.role == CARE and is_holder
     registration = customers_pb2.GetRegistrationResponse()
     if is_care:
-        wanted = customers_pb2.GetRegistrationRequest(account_number=number)
-        registration = ctx.ask(wanted)
+        registration = ctx.ask(customers_pb2.GetRegistrationRequest(account_number=number))
     try:
         holdings, reports = holdings_of(ctx, number) if is_holder else [], _fraud_reports(ctx, number)
     except UnknownCallError:  # The leader still runs release 0.3.0.
@@ -83,7 +92,7 @@ def account_page(ctx: RequestContext) -> Response:
     before = paging.position(ctx, "visits")
     seen = ctx.parts.audit_log.newest(subject=f"/accounts/{number}", before=before, count=_VISITS_SHOWN + 1)
     visits = paging.by_key(seen, lambda row: row["number"], "visits", _VISITS_SHOWN)
-    ctx.record("looked", f"/accounts/{number}", f"{account.name} {handle_of(account)}")
+    ctx.record("looked", f"/accounts/{number}", title_of(account))
     return ctx.page(
         "care/account.html", account=account, letters=letters, handle=handle_of(account), statement=statement,
         not_made=not_made, registration=registration, visits=visits, flags=AccountFlag(account.flags), FLAG=AccountFlag,
@@ -131,13 +140,11 @@ def _change(ctx: RequestContext, action: str, done: str, *, secret: str = "", **
     update = ledger_pb2.AccountUpdate(account_number=number, **{"request_id": ctx.request_id} | change)
     (result,) = ctx.ask(ledger_pb2.UpdateAccountsRequest(updates=[update])).results
     if result.status == COMMAND_WAITS:
-        ctx.record("proposed", f"/proposals/{result.proposal_id}", reason, about=[number])
-        waits = (
-            N_("The request is pending approval. After approval, the temporary PIN is:")
-            if secret
-            else N_("The request is pending approval.")
-        )
-        return ctx.done(f"/proposals/{result.proposal_id}", waits, secret=secret)
+        if not secret:
+            return ctx.proposed(result.proposal_id, reason, about=[number])
+        ctx.record("proposed", there := f"/proposals/{result.proposal_id}", reason, about=[number])
+        notice = N_("The request is pending approval. After approval, the temporary PIN is:")
+        return ctx.done(there, notice, secret=secret)
     if result.status not in COMMAND_DONE:
         raise refused_by_ledger(result.status_name)
     ctx.record(action, f"/accounts/{number}", reason)
@@ -175,7 +182,7 @@ def _reset_pin(ctx: RequestContext) -> Response:
 @pages.post("/accounts/{number}/tier", (CARE,), back=account_page)
 def _propose_tier(ctx: RequestContext) -> Response:
     tier = ctx.number("tier", high=TIER_MAX)
-    if tier not in _tiers(ctx, currency_of_ledger(account_in_path(ctx).ledger).letters):
+    if tier not in _tiers(ctx, letters_of(account_in_path(ctx))):
         raise RefusedError(N_("Choose an option from the list."), field="tier")
     return _change(ctx, "changed", N_("The change has been applied."), set_tier=tier)
 
@@ -193,17 +200,15 @@ def _record_sim_swap(ctx: RequestContext) -> Response:
 @pages.post("/accounts/{number}/new-number", (CARE,), back=account_page)
 def _propose_number(ctx: RequestContext) -> Response:
     account, reason = account_in_path(ctx), ctx.needed("phone_reason")
-    number, phone = account.account_number, ctx.phone(currency_of_ledger(account.ledger).letters)
+    number, phone = account.account_number, ctx.phone(letters_of(account))
     request = holdings_pb2.ProposeNumberChangeRequest(request_id=ctx.request_id, account_number=number, msisdn=phone)
-    proposal = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", proposal, reason, about=[number])
-    return ctx.done(proposal, N_("The request is pending approval."))
+    return ctx.proposed(ctx.ask(request).proposal_id, reason, about=[number])
 
 
 @pages.post("/accounts/{number}/close", (CARE,), back=account_page)
 def _close(ctx: RequestContext) -> Response:
     account, reason = account_in_path(ctx), ctx.needed("closed_reason")
-    letters = currency_of_ledger(account.ledger).letters
+    letters = letters_of(account)
     holdings = holdings_of(ctx, account.account_number)
     if owed_minor := total_minor(holdings, holdings_pb2.HOLDING_KIND_DEBT):
         raise RefusedError(
@@ -214,7 +219,7 @@ def _close(ctx: RequestContext) -> Response:
             N_("Only an account without a balance or pending payments can be closed. This one holds {amount}."),
             amount=money(letters, total_minor(holdings)),
         )
-    facts = [(N_("Account"), f"{account.name} {handle_of(account)}"), (N_("Reason"), reason)]
+    facts = [(N_("Account"), title_of(account)), (N_("Reason"), reason)]
     remark = N_("A closed account cannot be opened again.")
     ctx.confirm(N_("Close this account?"), facts, f"/accounts/{account.account_number}", remark=remark)
     flags = ledger_pb2.FlagChange(add=AccountFlag.CLOSED)
@@ -229,8 +234,7 @@ def _correct_id(ctx: RequestContext) -> Response:
     )
     answer = ctx.ask(customers_pb2.RecordIdRequest(request_id=ctx.request_id, account_number=number, identity=identity))
     if answer.proposal_id:
-        ctx.record("proposed", f"/proposals/{answer.proposal_id}", reason, about=[number])
-        return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
+        return ctx.proposed(answer.proposal_id, reason, about=[number])
     if answer.status:
         raise refused_by_ledger(answer.status_name)
     ctx.record("corrected_id", f"/accounts/{number}", reason)
@@ -259,18 +263,13 @@ def _complaints(ctx: RequestContext) -> Response:
     return ctx.page("care/complaints.html", complaints=found, is_open=is_open)
 
 
-_COURT_REFERENCE_BYTES_MAX = 32
-
-
 @pages.post("/accounts/{number}/court-hold", COURT_HOLD_ROLES, back=account_page)
 def _place_court_hold(ctx: RequestContext) -> Response:
     account, reference = account_in_path(ctx), ctx.needed("court_reference", _COURT_REFERENCE_BYTES_MAX)
     number, currency = account.account_number, currency_of_ledger(account.ledger)
     amount_minor, here = ctx.amount_minor("court_amount", currency), f"/accounts/{number}"
-    facts = [
-        (N_("Account"), f"{account.name} {handle_of(account)}"), (N_("Reference"), reference),
-        (N_("Amount"), wanted := money(currency.letters, amount_minor)),
-    ]  # fmt: skip
+    wanted = money(currency.letters, amount_minor)
+    facts = [(N_("Account"), title_of(account)), (N_("Reference"), reference), (N_("Amount"), wanted)]
     ctx.confirm(N_("Hold money for a court order"), facts, here)
     request = holdings_pb2.PlaceCourtHoldRequest(
         request_id=ctx.request_id, account_number=number, reference=reference, amount_minor=amount_minor
@@ -287,21 +286,7 @@ def _end_court_hold(ctx: RequestContext) -> Response:
         request_id=ctx.request_id, account_number=number, reference=reference,
         pays_out=ctx.choice("end", ("release", "pay")) == "pay",
     )  # fmt: skip
-    proposal = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", proposal, reference, about=[number])
-    return ctx.done(proposal, N_("The request is pending approval."))
-
-
-_REPORT_HOURS_MAX = 366 * 24
-_DISPUTED = {
-    "receipt": N_("Receipt"),
-    "payee": N_("All payments to this number"),
-    "hours": N_("All payments of this many hours"),
-}
-_REPORT_REFUSALS = {
-    "reports_not_offered": N_("Fraud reports are turned off. Freeze the account or request a reversal instead."),
-    "nothing_to_report": N_("No such payment can be reported. It may be too old, or already reported."),
-}
+    return ctx.proposed(ctx.ask(request).proposal_id, reference, about=[number])
 
 
 @pages.post("/accounts/{number}/fraud-report", (CARE,), back=account_page)
@@ -309,21 +294,17 @@ def _take_fraud_report(ctx: RequestContext) -> Response:
     account = account_in_path(ctx)
     if len(given := [*filter(ctx.text, _DISPUTED)]) != 1:
         raise RefusedError(N_("Fill in exactly one of the receipt, the number and the hours."), field="receipt")
-    request = fraud_reports_pb2.ReportFraudRequest(account_number=account.account_number)
+    request = ReportFraudRequest(account_number=account.account_number)
     if (field := given[0]) == "hours":
         request.since_s = ctx.number(field, low=1, high=_REPORT_HOURS_MAX) * 3_600
     else:
         setattr(request, field, ctx.short(field))
-    facts = [(N_("Account"), f"{account.name} {handle_of(account)}"), (_DISPUTED[field], ctx.text(field))]
+    facts = [(N_("Account"), title_of(account)), (_DISPUTED[field], ctx.text(field))]
     return report_fraud(ctx, request, facts, f"/accounts/{account.account_number}", field)
 
 
 def report_fraud(
-    ctx: RequestContext,
-    request: fraud_reports_pb2.ReportFraudRequest,
-    facts: list[tuple[str, str]],
-    back: str,
-    field: str,
+    ctx: RequestContext, request: ReportFraudRequest, facts: list[tuple[str, str]], back: str, field: str
 ) -> Response:
     """Complete the request from the form, and file it once the user has confirmed. A refusal is shown at `field`."""
     kinds, reason = {str(one): one for one in FRAUD_KINDS}, ctx.needed("reported_fraud_reason")
@@ -348,6 +329,4 @@ def _propose_release(ctx: RequestContext) -> Response:
 def propose_release(ctx: RequestContext, payment_id: bytes, accounts: list[int]) -> Response:
     reason = ctx.needed(f"{payment_id.hex()}_reason")
     request = holdings_pb2.ProposeWaitReleaseRequest(request_id=ctx.request_id, payment_id=payment_id, reason=reason)
-    proposal = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", proposal, reason, about=accounts)
-    return ctx.done(proposal, N_("The request is pending approval."))
+    return ctx.proposed(ctx.ask(request).proposal_id, reason, about=accounts)

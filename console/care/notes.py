@@ -7,7 +7,7 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from console.database.columns import insert_new
 from console.database.tables.care import account_notes
-from console.errors import RefusedError, not_found
+from console.errors import already_decided, not_found
 from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.web import paging
@@ -42,7 +42,7 @@ def resolve(ctx: RequestContext, account: int, number: int, resolution: str) -> 
             db.execute(account_notes.update().where(*own).values(status=RESOLVED, **change))
             ctx.record("resolved", f"/accounts/{account}", resolution)
         elif (row.resolver, row.resolution) != (ctx.login.name, resolution):
-            raise RefusedError(N_("This has already been decided. Nothing was changed."))
+            raise already_decided()
 
 
 def of_account(ctx: RequestContext, account: int) -> paging.Paged[sa.RowMapping]:
@@ -61,5 +61,4 @@ def _page(
     query = account_notes.select().where(wanted).order_by(_c.number.desc() if newest_first else _c.number)
     if after := paging.position(ctx, name):
         query = query.where(_c.number < after if newest_first else _c.number > after)
-    with ctx.parts.records.reading() as db:
-        return paging.by_key(db.execute(query.limit(size + 1)).mappings().all(), lambda row: row["number"], name, size)
+    return paging.by_key(ctx.parts.records.rows(query.limit(size + 1)), lambda row: row["number"], name, size)

@@ -5,7 +5,6 @@ The facts come from the ledger, the search index, the SMS outboxes and the callb
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
@@ -17,15 +16,16 @@ from kibubu.review.v1 import review_pb2
 from kibubu.staff.v1 import staff_pb2
 from starlette.responses import Response
 
-from console.care.timeline import Facts, SmsRecord, state_of, steps_of
+from console.care.search import parties_of
+from console.care.timeline import Facts, state_of, steps_of
 from console.database.audit_chain import ANYBODY
-from console.errors import RefusedError, not_found
+from console.errors import RefusedError
 from console.index import queries
-from console.index.tables import place_of, position_and_offset
+from console.index.tables import position_and_offset
 from console.index.writer import PAID, RETURNS
 from console.languages import N_, catalogue
 from console.limits import DELIVERY_PAGES_MAX
-from console.monitoring import fetch_all
+from console.monitoring import fetch_sms, sms_records
 from console.navigation import READ_ONLY, READERS
 from console.web.context import RequestContext
 from console.web.routes import Pages
@@ -51,7 +51,9 @@ def _story(ctx: RequestContext) -> Response:
     facts = _facts(ctx)
     payment, outcome, state = facts.found.payment, facts.found.outcome, state_of(facts.found)
     last = facts.events[-1] if facts.events else None
-    has_outboxes = _add_texts(ctx, facts)
+    places = [*_places(facts.events), *(row["place"] for row in facts.copies)]
+    answers = fetch_sms(ctx.parts.config.file.watch.outboxes, places)
+    facts.texts = sms_records(answers)
     if outcome.status == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED:
         with suppress(InvalidRequestError):  # The simulated airtime provider is no partner.
             facts.outgoing = ctx.ask(rails_pb2.GetOutgoingPaymentRequest(payment_id=payment.payment_id))
@@ -59,27 +61,23 @@ def _story(ctx: RequestContext) -> Response:
     if last is not None and outcome.receipt and ctx.role not in READ_ONLY:
         facts.deliveries += _deliveries(ctx, facts, {last["payer"], last["payee"]})
     detail = f"{outcome.receipt} {facts.payer} → {facts.payee}".strip()
-    about = {row[side] for row in facts.events for side in ("payer", "payee") if row[side]} or [ANYBODY]
-    ctx.record("looked", f"/stories/{payment.payment_id.hex()}", detail, about=about)
+    ctx.record("looked", f"/stories/{payment.payment_id.hex()}", detail, about=parties_of(facts.events) or [ANYBODY])
+    steps = steps_of(facts, refusal_text(ctx, outcome, payment.currency))
     return ctx.page(
-        "care/story.html", facts=facts, payment=payment, outcome=outcome, state=state, row=last,
-        steps=steps_of(facts, told(ctx, outcome, payment.currency)), has_outboxes=has_outboxes,
+        "care/story.html", facts=facts, payment=payment, outcome=outcome, state=state, row=last, steps=steps,
+        has_outboxes=bool(answers) and all(answers), is_held=outcome.status == PaymentStatus.HELD_FOR_REVIEW,
         may_reverse=ctx.role == CARE and state in PAID and payment.kind not in _FINAL and not is_through_partner,
         to_text=_parties_to_text(facts) if ctx.role == CARE else [],
-        is_held=outcome.status == PaymentStatus.HELD_FOR_REVIEW,
         waits_as_reversal=outcome.status == PaymentStatus.REVERSAL_IS_RESERVED and state == feed_pb2.PAYMENT_STATE_HELD,
     )  # fmt: skip
 
 
 def _facts(ctx: RequestContext) -> Facts:
     payment_id = ctx.id_in_path()
-    found = ctx.ask(payments_pb2.LookupPaymentRequest(payment_id=payment_id))
-    if not found.found:
-        raise not_found()
+    found = ctx.ask_existing(payments_pb2.LookupPaymentRequest(payment_id=payment_id))
     with ctx.parts.index.reading() as db:
-        events = queries.events_of(
-            db, payment_id, found.outcome.position, was_asked=found.outcome.decision > FraudDecision.CHALLENGE
-        )
+        was_asked = found.outcome.decision > FraudDecision.CHALLENGE
+        events = queries.events_of(db, payment_id, found.outcome.position, was_asked=was_asked)
         later, copies = queries.payments_about(db, payment_id), queries.copies_of(db, _places(events))
     payment = found.payment
     payer = (events[0]["payer_name"] if events else "") or payment.payer_msisdn or payment.payer
@@ -90,7 +88,7 @@ def _places(events: Sequence[queries.Row]) -> list[int]:
     return [place for row in events for place in (row["place"], row["end_place"]) if place]
 
 
-def told(ctx: RequestContext, outcome: payments_pb2.Outcome, letters: str) -> str:
+def refusal_text(ctx: RequestContext, outcome: payments_pb2.Outcome, letters: str) -> str:
     """Return the sentence that the USSD menu shows for a refusal."""
     if outcome.status == PaymentStatus.PIN_WRONG:
         return ctx.say(N_("Wrong PIN."))
@@ -101,32 +99,14 @@ def told(ctx: RequestContext, outcome: payments_pb2.Outcome, letters: str) -> st
     return refused(Words(currency_of(letters), Sentences(menu.gettext, menu.ngettext)), answer)
 
 
-def _add_texts(ctx: RequestContext, facts: Facts) -> bool:
-    """Add the payment's SMS outcomes to `facts`. Returns False if an outbox did not answer or none is configured."""
-    places = [*_places(facts.events), *(row["place"] for row in facts.copies)]
-    query = "&".join("event={}.{}".format(*position_and_offset(place)) for place in places)
-    answers = fetch_all(ctx.parts.config.file.watch.outboxes, f"/texts?{query}")
-    texts = {}
-    for answer in answers:
-        for text_id, outcome, time_ns in json.loads(answer) if answer and answer.startswith(b"[") else ():
-            position, offset, party = text_id.split(".")
-            if text_id not in texts or outcome == "sent":
-                texts[text_id] = SmsRecord(place_of(int(position), int(offset)), party, outcome, time_ns)
-    facts.texts = list(texts.values())
-    return bool(answers) and all(answers)
-
-
 def _parties_to_text(facts: Facts) -> list[str]:
     """Return the parties whose SMS about the last event can be resent: those on record, or both if none is on
     record.
     """
     places = _places(facts.events)
     known = {text.party for text in facts.texts if places and text.place == places[-1]}
-    return [
-        party
-        for party in ("payer", "payee")
-        if party in known or (not known and places and facts.found.outcome.receipt)
-    ]
+    are_both_possible = not known and places and facts.found.outcome.receipt
+    return [party for party in ("payer", "payee") if party in known or are_both_possible]
 
 
 def _deliveries(ctx: RequestContext, facts: Facts, accounts: set[int]) -> Iterator[callbacks_pb2.Delivery]:
@@ -171,18 +151,15 @@ def _propose_reversal(ctx: RequestContext) -> Response:
     amount_minor = ctx.amount_minor("amount", currency_of(letters), may_be_zero=True)
     received = money(letters, facts.found.outcome.payee_amount_minor or payment.amount_minor)
     whole = ctx.say(N_("The remainder of {amount}"), amount=received)
-    ctx.confirm(
-        N_("Request this reversal?"),
-        [
-            (N_("Amount"), money(letters, amount_minor) if amount_minor else whole),
-            (N_("Debited from"), f"{facts.payee} {payment.payee}"),
-            (N_("Returned to"), f"{facts.payer} {payment.payer or payment.payer_msisdn}"),
-            (N_("Also refund the fee"), ctx.say(N_("Yes") if ctx.text("fee") else N_("No"))),
-            (N_("Reason"), reason),
-        ],
-        here,
-        remark=N_("The money is put on hold now, and moves when another user approves."),
-    )
+    summary = [
+        (N_("Amount"), money(letters, amount_minor) if amount_minor else whole),
+        (N_("Debited from"), f"{facts.payee} {payment.payee}"),
+        (N_("Returned to"), f"{facts.payer} {payment.payer or payment.payer_msisdn}"),
+        (N_("Also refund the fee"), ctx.say(N_("Yes") if ctx.text("fee") else N_("No"))),
+        (N_("Reason"), reason),
+    ]
+    remark = N_("The money is put on hold now, and moves when another user approves.")
+    ctx.confirm(N_("Request this reversal?"), summary, here, remark=remark)
     request = review_pb2.ProposeReversalRequest(
         payment_id=ctx.request_id, original_payment_id=payment.payment_id, amount_minor=amount_minor,
         return_fee=bool(ctx.text("fee")),
@@ -190,7 +167,8 @@ def _propose_reversal(ctx: RequestContext) -> Response:
     outcome = ctx.ask(request).outcome
     if outcome.status != PaymentStatus.REVERSAL_IS_RESERVED:
         raise RefusedError(
-            N_("The ledger rejected the request: {rule}."), rule=told(ctx, outcome, payment.currency).rstrip(".")
+            N_("The ledger rejected the request: {rule}."),
+            rule=refusal_text(ctx, outcome, payment.currency).rstrip("."),
         )
     there = f"/reversals/{request.payment_id.hex()}"
     ctx.record("proposed", there, reason)

@@ -88,9 +88,8 @@ def read_query(text: str, currencies: Sequence[str], today: date) -> Query:
         else:
             rest.append(token)
     spaced = _SPACED_THOUSANDS if " " in current_operator().marks else _SPACED_AMOUNT
-    rest = spaced.sub(
-        lambda found: found[0].replace(" ", ""), " ".join(_without_phone(rest, currencies, query))
-    ).split()
+    without_phone = " ".join(_without_phone(rest, currencies, query))
+    rest = spaced.sub(lambda found: found[0].replace(" ", ""), without_phone).split()
     words = _without_amounts(rest, currencies, query)
     is_alone = not (query.phones or query.numbers or query.day or query.account_number)
     query.words = [word for word in words if word not in _FILLERS] or (words if is_alone else [])

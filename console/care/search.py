@@ -7,6 +7,7 @@ amounts and dates are looked up in the search index. A single result redirects t
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -29,7 +30,6 @@ from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_client.currencies import BY_NUMBER, Currency, currency_of
 from kibubu_client.errors import InvalidRequestError
-from kibubu_client.operator import current_operator
 from kibubu_shared.admin.access.console_users import CARE
 from kibubu_shared.tables import values
 
@@ -49,7 +49,7 @@ class SearchResults:
 
 def _empty(ctx: RequestContext) -> Response:
     lately = ctx.parts.audit_log.newest(person=ctx.login.name, action="looked", count=100)
-    seen = {row["subject"]: row for row in reversed(lately) if row["action"] == "looked" and row["detail"]}
+    seen = {row["subject"]: row for row in reversed(lately) if row["detail"]}
     newest = sorted(seen.values(), key=lambda row: -row["number"])[:8]
     return ctx.page("care/search.html", query=None, found=SearchResults(), lately=newest, currency=ctx.currency.letters)
 
@@ -68,7 +68,7 @@ def _search(ctx: RequestContext) -> Response:
 
 def _results(ctx: RequestContext, text: str, holders: list[dict[str, Any]], shown: set[int]) -> Response:
     """Return the page of results, and add their accounts to `shown`."""
-    query = read_query(text, currencies_in_use(ctx), ctx.today)
+    query = read_query(text, ctx.currencies, ctx.today)
     if payment_id := _payment_named(ctx, query):
         return ctx.done(f"/stories/{payment_id.hex()}")
     currency = currency_of(query.currency or ctx.currency.letters)
@@ -77,15 +77,14 @@ def _results(ctx: RequestContext, text: str, holders: list[dict[str, Any]], show
         found = _found(db, query, accounts, currency, after, paging.position(ctx, "names"))
         if not (accounts or holders):  # A phone or till number is often a reference too, but then means its account.
             by_reference = queries.payments(db, PaymentFilter(reference=text), after=after, count=_FETCHED)
-            found.payments = _newest([*found.payments, *by_reference])
+            found.payments = newest_first([*found.payments, *by_reference])
     found.accounts += [one for one in holders if one not in found.accounts]
     shown.update(row["number"] for row in found.accounts)
-    shown.update(row[side] for row in found.payments for side in ("payer", "payee") if row[side])
+    shown.update(parties_of(found.payments))
     if len(found.accounts) + len(found.payments) == 1 and not (after or ctx.text("names")):
-        is_account = bool(found.accounts)
-        return ctx.done(
-            f"/accounts/{found.accounts[0]['number']}" if is_account else f"/stories/{found.payments[0]['id'].hex()}"
-        )
+        if found.accounts:
+            return ctx.done(f"/accounts/{found.accounts[0]['number']}")
+        return ctx.done(f"/stories/{found.payments[0]['id'].hex()}")
     return ctx.page(
         "care/search.html", query=query, found=found, lately=[], currency=currency.letters,
         accounts=paging.by_key(found.accounts, lambda row: row["number"], "names", ROWS_SHOWN_MAX),
@@ -114,9 +113,7 @@ def _row_of(account: ledger_pb2.Account) -> dict[str, Any]:
 
 def currencies_in_use(ctx: RequestContext) -> list[str]:
     """Return the currencies that have accounts, the default first."""
-    with ctx.parts.index.reading() as db:
-        others = [BY_NUMBER[ledger].letters for ledger in queries.ledgers(db) if ledger in BY_NUMBER]
-    return list(dict.fromkeys((ctx.parts.config.file.currency or current_operator().currency, *others)))
+    return ctx.currencies
 
 
 def _payment_named(ctx: RequestContext, query: Query) -> bytes:
@@ -141,7 +138,7 @@ def _accounts_by_number(ctx: RequestContext, query: Query) -> list[dict[str, Any
         for letters, phone in query.phones.items()
     ]
     if not (query.phones or query.words or query.account_number or (query.currency and len(query.numbers) == 1)):
-        ledgers = [currency_of(letters).number for letters in currencies_in_use(ctx)]
+        ledgers = [currency_of(letters).number for letters in ctx.currencies]
         handles += [
             ledger_pb2.Handle(key=key, value=code, ledger=ledger)
             for code in query.short_codes[:2] for key in ("till", "paybill", "agent") for ledger in ledgers
@@ -162,8 +159,9 @@ def _found(
     """Search the index. `after` and `before_account` are the positions in the lists of payments and of accounts."""
 
     def payments(own: Currency, amount_minor: int, numbers: list[int]) -> Rows:
+        span = Span(own.clock.start_ns(query.day), own.clock.end_ns(query.day)) if query.day else Span()
         wanted = PaymentFilter(
-            _span(query, own), 0 if numbers else own.number, accounts=numbers, amount_min_minor=amount_minor,
+            span, 0 if numbers else own.number, accounts=numbers, amount_min_minor=amount_minor,
             amount_max_minor=amount_minor,
         )  # fmt: skip
         return queries.payments(db, wanted, after=after, count=_FETCHED)
@@ -186,11 +184,15 @@ def _found(
         if amount_minor or is_only_a_code or not query.numbers:
             found.payments += payments(own, amount_minor, numbers)
             found.amount_minor = amount_minor
-    found.payments = _newest(found.payments)
+    found.payments = newest_first(found.payments)
     return found
 
 
-def _newest(payments: Rows) -> Rows:
+def parties_of(payments: Iterable[queries.Row]) -> set[int]:
+    return {row[side] for row in payments for side in ("payer", "payee") if row[side]}
+
+
+def newest_first(payments: Rows) -> Rows:
     different = {row["place"]: row for row in payments}.values()
     return sorted(different, key=lambda row: (row["time_ns"], row["place"]), reverse=True)
 
@@ -200,7 +202,3 @@ def _amount_minor(query: Query, currency: Currency) -> int:
     with suppress(ValueError, IndexError):
         return values.amount_minor(query.numbers[-1], currency.letters, ".")
     return 0
-
-
-def _span(query: Query, currency: Currency) -> Span:
-    return Span(currency.clock.start_ns(query.day), currency.clock.end_ns(query.day)) if query.day else Span()

@@ -4,7 +4,7 @@ same time.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -16,6 +16,7 @@ from kibubu.rails.v1 import rails_pb2
 from console import labels
 from console.index.writer import PAID, RETURNS
 from console.languages import N_, Sentence
+from console.monitoring import SmsRecord
 from kibubu_shared.admin.money import money
 from node.ledger.statuses import FraudDecision, PaymentStatus
 
@@ -41,17 +42,14 @@ _RESERVED: dict[int, str] = {
 }
 _PAID = N_("{payee} received {amount}.")
 _ENDED = {
-    pb.PAYMENT_END_POSTED: (_PAID, "good", feed_pb2.PAYMENT_STATE_RELEASED),
-    pb.PAYMENT_END_VOIDED: (
-        N_("The payment was cancelled. The money was returned to {payer}."),
-        "",
-        feed_pb2.PAYMENT_STATE_CANCELLED,
-    ),
-    pb.PAYMENT_END_EXPIRED: (
-        N_("The payment expired without a decision. The money was returned to {payer}."),
-        "",
-        feed_pb2.PAYMENT_STATE_EXPIRED,
-    ),
+    pb.PAYMENT_END_POSTED: feed_pb2.PAYMENT_STATE_RELEASED,
+    pb.PAYMENT_END_VOIDED: feed_pb2.PAYMENT_STATE_CANCELLED,
+    pb.PAYMENT_END_EXPIRED: feed_pb2.PAYMENT_STATE_EXPIRED,
+}
+_ENDINGS = {
+    pb.PAYMENT_END_POSTED: _PAID,
+    pb.PAYMENT_END_VOIDED: N_("The payment was cancelled. The money was returned to {payer}."),
+    pb.PAYMENT_END_EXPIRED: N_("The payment expired without a decision. The money was returned to {payer}."),
 }
 _TEXTED = {
     "sent": (N_("An SMS to {name} was accepted by the SMS gateway."), "good"),
@@ -67,19 +65,17 @@ _CALLED = {
 }
 
 
-class TimelineEvent(NamedTuple):
+class Step(NamedTuple):
     time_ns: int  # 0 if not known yet
     title: str
-    sentence: Sentence
+    template: str
     tone: str = ""
+    values: Mapping[str, object] | None = None
     link: str = ""
 
-
-class SmsRecord(NamedTuple):
-    place: int  # the feed place of the event that the SMS is about
-    party: str
-    outcome: str
-    time_ns: int
+    @property
+    def sentence(self) -> Sentence:
+        return Sentence(self.template, self.values or {})
 
 
 @dataclass(slots=True)
@@ -103,7 +99,7 @@ class Facts:
 
 def state_of(found: pb.LookupPaymentResponse) -> int:
     if found.end in _ENDED:
-        return _ENDED[found.end][2]
+        return _ENDED[found.end]
     if found.outcome.status == PaymentStatus.PAYMENT_CHALLENGED:
         return feed_pb2.PAYMENT_STATE_CHALLENGED
     if found.outcome.status in _RESERVED:
@@ -111,51 +107,44 @@ def state_of(found: pb.LookupPaymentResponse) -> int:
     return feed_pb2.PAYMENT_STATE_REFUSED if found.outcome.status else feed_pb2.PAYMENT_STATE_DONE
 
 
-def steps_of(facts: Facts, told: str) -> list[TimelineEvent]:
+def steps_of(facts: Facts, told: str) -> list[Step]:
     """Return the timeline in order of time. `told` is the refusal that the phone showed."""
     steps = [*_of_the_ledger(facts, told), *_of_the_partner(facts), *_of_later_payments(facts), *_of_messages(facts)]
     return sorted(steps, key=lambda step: step.time_ns or float("inf"))
 
 
-def _of_the_ledger(facts: Facts, told: str) -> Iterator[TimelineEvent]:
+def _of_the_ledger(facts: Facts, told: str) -> Iterator[Step]:
     payment, outcome = facts.found.payment, facts.found.outcome
     fields = {"payer": facts.payer, "payee": facts.payee, "amount": money(payment.currency, payment.amount_minor)}
     if facts.moves_to_payer:
         fields |= {"payer": facts.payee, "payee": facts.payer}
-    paid = fields | (
-        {"amount": money(outcome.payee_currency, outcome.payee_amount_minor)} if outcome.payee_currency else {}
-    )
+    paid = dict(fields)
+    if outcome.payee_currency:
+        paid["amount"] = money(outcome.payee_currency, outcome.payee_amount_minor)
     questions = [row["time_ns"] for row in facts.events if row["state"] == feed_pb2.PAYMENT_STATE_CHALLENGED]
     is_open = outcome.status == PaymentStatus.PAYMENT_CHALLENGED
     time_ns = outcome.timestamp_ns
     asked_ns = min([time_ns, *questions])
-    yield TimelineEvent(asked_ns, N_("Initiated"), Sentence(N_("Payment of {amount} from {payer} to {payee}."), fields))
+    yield Step(asked_ns, N_("Initiated"), N_("Payment of {amount} from {payer} to {payee}."), values=fields)
     if questions or is_open:
-        yield TimelineEvent(
-            asked_ns, N_("Fraud check"), Sentence(N_("The fraud check sent the payer a step-up challenge.")), "wait"
-        )
+        yield Step(asked_ns, N_("Fraud check"), N_("The fraud check sent the payer a step-up challenge."), "wait")
     if outcome.decision in _SCORED:
-        yield TimelineEvent(
-            time_ns, N_("Fraud check"), Sentence(_SCORED[outcome.decision][0]), _SCORED[outcome.decision][1]
-        )
+        yield Step(time_ns, N_("Fraud check"), *_SCORED[outcome.decision])
     if is_open:
-        yield TimelineEvent(
-            time_ns, N_("Not paid"), Sentence(N_("The payer has not answered, so nothing was paid.")), "wait"
-        )
+        yield Step(time_ns, N_("Not paid"), N_("The payer has not answered, so nothing was paid."), "wait")
     elif outcome.status in _RESERVED:
-        yield TimelineEvent(time_ns, N_("On hold"), Sentence(_RESERVED[outcome.status], fields), "wait")
+        yield Step(time_ns, N_("On hold"), _RESERVED[outcome.status], "wait", fields)
     elif outcome.status:
-        sentence = Sentence(N_("Nothing was paid. The payer saw: “{told}”"), {"told": told})
-        yield TimelineEvent(time_ns, N_("Failed"), sentence, "bad")
+        yield Step(time_ns, N_("Failed"), N_("Nothing was paid. The payer saw: “{told}”"), "bad", {"told": told})
     else:
-        yield TimelineEvent(time_ns, N_("Paid"), Sentence(_PAID, paid), "good")
+        yield Step(time_ns, N_("Paid"), _PAID, "good", paid)
     if facts.found.end in _ENDED:
-        template, tone, state = _ENDED[facts.found.end]
+        title, tone = labels.STATES[_ENDED[facts.found.end]]
         end_ns = next((row["end_ns"] for row in facts.events if row["end_ns"]), 0)
-        yield TimelineEvent(end_ns, labels.STATES[state][0], Sentence(template, paid), tone)
+        yield Step(end_ns, title, _ENDINGS[facts.found.end], tone, paid)
 
 
-def _of_the_partner(facts: Facts) -> Iterator[TimelineEvent]:
+def _of_the_partner(facts: Facts) -> Iterator[Step]:
     if facts.outgoing is None:
         return
     payment, before = facts.outgoing.payment, rails_pb2.STATE_RESERVED
@@ -163,10 +152,10 @@ def _of_the_partner(facts: Facts) -> Iterator[TimelineEvent]:
         if change.state != before:
             title, tone = labels.PARTNER_STATES[before := change.state]
             fields = {"partner": payment.partner, "detail": change.detail or payment.provider_reference or "–"}
-            yield TimelineEvent(change.time_ns, title, Sentence(N_("Partner {partner}: {detail}"), fields), tone)
+            yield Step(change.time_ns, title, N_("Partner {partner}: {detail}"), tone, fields)
 
 
-def _of_later_payments(facts: Facts) -> Iterator[TimelineEvent]:
+def _of_later_payments(facts: Facts) -> Iterator[Step]:
     for row in facts.later:
         fields = {"receipt": row["receipt"], "amount": money(facts.found.payment.currency, row["amount_minor"])}
         template = N_("{receipt} refers to this payment: {amount}.")
@@ -177,26 +166,22 @@ def _of_later_payments(facts: Facts) -> Iterator[TimelineEvent]:
         elif row["state"] in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
             template = N_("{receipt} tried to return {amount}, but did not succeed.")
         tone, link = labels.STATES[row["state"]][1], f"/stories/{row['id'].hex()}"
-        yield TimelineEvent(
-            row["end_ns"] or row["time_ns"], labels.kind(row["kind"]), Sentence(template, fields), tone, link
-        )
+        yield Step(row["end_ns"] or row["time_ns"], labels.kind(row["kind"]), template, tone, fields, link)
 
 
-def _of_messages(facts: Facts) -> Iterator[TimelineEvent]:
+def _of_messages(facts: Facts) -> Iterator[Step]:
     names = {"payer": facts.payer, "payee": facts.payee}
     for row in facts.copies:
         fields = {"person": row["author"], "name": names[row["party"]]}
-        yield TimelineEvent(
-            row["time_ns"], N_("SMS copy requested"), Sentence(N_("{person} requested a copy for {name}."), fields)
-        )
+        yield Step(row["time_ns"], N_("SMS copy requested"), N_("{person} requested a copy for {name}."), "", fields)
     for text in facts.texts:
         template, tone = _TEXTED.get(text.outcome, _NOT_TEXTED_YET)
         title = N_("SMS sent") if text.outcome == "sent" else N_("SMS not sent")
-        yield TimelineEvent(text.time_ns, title, Sentence(template, {"name": names.get(text.party, text.party)}), tone)
+        yield Step(text.time_ns, title, template, tone, {"name": names.get(text.party, text.party)})
     for delivery in (one for one in facts.deliveries if one.state in _CALLED):
         template, tone = _CALLED[delivery.state]
         # omit the path, which may be a secret
         host = delivery.event.url.partition("://")[2].partition("/")[0].partition("?")[0]
         title = N_("Callback delivered") if tone == "good" else N_("Callback not delivered")
         time_ns = delivery.last_attempt.send_time_ns or delivery.queue_time_ns
-        yield TimelineEvent(time_ns, title, Sentence(template, {"host": host, "count": delivery.attempts}), tone)
+        yield Step(time_ns, title, template, tone, {"host": host, "count": delivery.attempts})

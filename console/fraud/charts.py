@@ -20,6 +20,7 @@ WIDTH, HEIGHT, MARGIN = 640, 160, 12
 HEAD, FOOT = 18, 24  # margins for the highest balance above and the times below
 GRAPH, RING, DOT = 460, 165, 7
 NAME_LETTERS_MAX = 16
+_BOX_HEIGHT = 102  # five lines
 
 
 class BalanceChart(NamedTuple):
@@ -82,9 +83,8 @@ def link_graph(
 
 def _places(accounts: list[int], payer: int, payee: int) -> dict[int, tuple[float, float]]:
     others = [account for account in accounts if account not in (payer, payee)]
-    upper = others[: (len(others) + 1) // 2]
-    lower = others[len(upper) :]
-    ring = [payer, *upper, payee, *lower]
+    half = (len(others) + 1) // 2
+    ring = [payer, *others[:half], payee, *others[half:]]
     step = 2 * math.pi / len(ring)
     middle = GRAPH / 2
     return {
@@ -101,9 +101,6 @@ def _arrow(link: review_pb2.Link, places: dict[int, tuple[float, float]], most: 
     middle = (x1 + x2) / 2 + (y2 - y1) * bend, (y1 + y2) / 2 - (x2 - x1) * bend
     path = f"M{x1:.0f} {y1:.0f}Q{middle[0]:.0f} {middle[1]:.0f} {x2:.0f} {y2:.0f}"
     return ChartArrow(link, path, width=1 + 4 * link.amount_minor / most)
-
-
-_BOX_HEIGHT = 102  # five lines
 
 
 def money_path_of(report: FraudReport) -> tuple[flows.Picture, dict[flows.Key, list[PathStep]]]:

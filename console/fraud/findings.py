@@ -11,8 +11,7 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 from starlette.responses import Response
 
-from console.care.search import currencies_in_use
-from console.errors import RefusedError, not_found, refused_by_ledger
+from console.errors import RefusedError, already_decided, refused_by_ledger
 from console.fraud import charts
 from console.languages import N_
 from console.limits import PAGE_ROWS
@@ -36,16 +35,9 @@ LISTS = {"refuse": (N_("Block list"), "bad"), "hold": (N_("Hold list"), "wait"),
 _LABEL, _LISTED_DAYS = "fraud_label", 30
 
 
-def _payment(ctx: RequestContext) -> payments_pb2.LookupPaymentResponse:
-    found: payments_pb2.LookupPaymentResponse = ctx.ask(payments_pb2.LookupPaymentRequest(payment_id=ctx.id_in_path()))
-    if not found.found:
-        raise not_found()
-    return found
-
-
 @pages.get("/labels/{id}", (ANALYST,))
 def _label_form(ctx: RequestContext) -> Response:
-    found = _payment(ctx)
+    found = ctx.ask_existing(payments_pb2.LookupPaymentRequest(payment_id=ctx.id_in_path()))
     stored = ctx.ask(config_pb2.GetDocumentRequest(kind=_LABEL, key=found.payment.payment_id.hex())).document
     return ctx.page(
         "fraud/label.html", payment=found.payment, outcome=found.outcome, stored=stored,
@@ -56,13 +48,13 @@ def _label_form(ctx: RequestContext) -> Response:
 @pages.post("/labels/{id}", (ANALYST,), back=_label_form)
 def _label(ctx: RequestContext) -> Response:
     label, source = ctx.choice("label", LABELS), ctx.choice("source", SOURCES)
-    comment, found = ctx.needed("comment"), _payment(ctx)
+    comment = ctx.needed("comment")
+    found = ctx.ask_existing(payments_pb2.LookupPaymentRequest(payment_id=ctx.id_in_path()))
     key, amount = found.payment.payment_id.hex(), money(found.payment.currency, found.payment.amount_minor)
     body = tomli_w.dumps({"label": label, "source": source, "comment": comment}).encode()
     answer = ctx.ask(config_pb2.PutDocumentRequest(request_id=ctx.request_id, kind=_LABEL, key=key, body=body))
     if answer.status == COMMAND_WAITS:
-        ctx.record("proposed", f"/proposals/{answer.proposal_id}", comment)
-        return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
+        return ctx.proposed(answer.proposal_id, comment)
     if answer.status not in COMMAND_DONE:
         raise refused_by_ledger(answer.status_name)
     ctx.record(f"marked_{label}", f"/stories/{key}", f"{found.outcome.receipt} {amount}: {comment}".strip())
@@ -72,13 +64,10 @@ def _label(ctx: RequestContext) -> Response:
 @pages.get("/lists", (ANALYST,))
 def _lists(ctx: RequestContext) -> Response:
     entries, typed = ctx.ask(config_pb2.GetFraudListsRequest()).entries, ctx.text("find")
-    currencies = currencies_in_use(ctx)
-    phones = {normalised(typed, letters) for letters in currencies}
+    phones = {normalised(typed, letters) for letters in ctx.currencies}
     wanted = [one for one in entries if not typed or one.msisdn in phones or typed in one.msisdn]
-    return ctx.page(
-        "fraud/lists.html", entries=paging.by_offset(ctx, wanted[::-1]), LISTS=LISTS, currencies=currencies,
-        until=ctx.today + timedelta(days=_LISTED_DAYS),
-    )  # fmt: skip
+    until = ctx.today + timedelta(days=_LISTED_DAYS)
+    return ctx.page("fraud/lists.html", entries=paging.by_offset(ctx, wanted[::-1]), LISTS=LISTS, until=until)
 
 
 @pages.post("/lists", (ANALYST,), back=_lists)
@@ -100,8 +89,7 @@ def _remove(ctx: RequestContext) -> Response:
 def _change(ctx: RequestContext, entry: config_pb2.FraudListEntry, reason: str) -> Response:
     proposal_id = ctx.ask(config_pb2.ChangeFraudListRequest(request_id=ctx.request_id, entry=entry)).proposal_id
     if proposal_id:
-        ctx.record("proposed", f"/proposals/{proposal_id}", reason)
-        return ctx.done(f"/proposals/{proposal_id}", N_("The request is pending approval."))
+        return ctx.proposed(proposal_id, reason)
     change = f"{entry.verdict} until {entry.until}" if entry.verdict else "removed"
     ctx.record("changed_list", "/lists", f"{entry.msisdn} {change}: {reason}")
     return ctx.done("/lists", N_("The change has been applied."))
@@ -117,10 +105,8 @@ def _report_queue(ctx: RequestContext) -> Response:
 
 
 def _found_report(ctx: RequestContext) -> pb.FraudReport:
-    answer: pb.GetFraudReportResponse = ctx.ask(pb.GetFraudReportRequest(number=ctx.number_in_path()))
-    if not answer.found:
-        raise not_found()
-    return answer.report
+    report: pb.FraudReport = ctx.ask_existing(pb.GetFraudReportRequest(number=ctx.number_in_path())).report
+    return report
 
 
 def _accounts_of(report: pb.FraudReport) -> set[int]:
@@ -136,11 +122,11 @@ def _recipients(report: pb.FraudReport) -> dict[int, pb.PathStep]:
 def _report(ctx: RequestContext) -> Response:
     report = _found_report(ctx)
     here, (picture, received) = f"/fraud-reports/{report.number}", charts.money_path_of(report)
-    calls = ctx.parts.audit_log.newest(subject=here, action="reported_fraud", count=1)
+    statement = ctx.parts.audit_log.last_detail(here, "reported_fraud")
     ctx.record("looked", here, report.name, about=[report.account_number])
     return ctx.page(
         "fraud/report.html", report=report, here=here, flows=flows, picture=picture, received=received,
-        recipients=_recipients(report), statement=calls[0]["detail"] if calls else "", pb=pb,
+        recipients=_recipients(report), statement=statement, pb=pb,
     )  # fmt: skip
 
 
@@ -150,7 +136,7 @@ def _decide_report(ctx: RequestContext) -> Response:
     report, comment = _found_report(ctx), ctx.needed("comment")
     here, upholds = f"/fraud-reports/{report.number}", ctx.choice("decision", ("approve", "refuse")) == "approve"
     if report.analyst not in ("", ctx.login.name) and ctx.text("decided_ns") != str(report.decide_time_ns):
-        raise RefusedError(N_("This has already been decided. Nothing was changed."))
+        raise already_decided()
     request = pb.DecideFraudReportRequest(
         request_id=ctx.request_id, number=report.number, comment=comment,
         state=pb.REPORT_STATE_UPHELD if upholds else pb.REPORT_STATE_REJECTED,
@@ -171,6 +157,4 @@ def _propose_payout(ctx: RequestContext) -> Response:
     request = pb.ProposeFraudPayoutRequest(request_id=ctx.request_id, number=report.number)
     if payout == "reimburse":
         request.reimburses, request.amount_minor = True, ctx.amount_minor("amount", currency_of(report.currency))
-    proposal = f"/proposals/{ctx.ask(request).proposal_id}"
-    ctx.record("proposed", proposal, reason, about=_accounts_of(report))
-    return ctx.done(proposal, N_("The request is pending approval."))
+    return ctx.proposed(ctx.ask(request).proposal_id, reason, about=_accounts_of(report))

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 
 from kibubu.bulk.v1 import bulk_pb2
 from starlette.responses import Response
 
-from console.care.search import currencies_in_use
 from console.errors import RefusedError, not_found, refused_by_ledger
 from console.finance.setting_pages import allowances_minor
 from console.jobs import Job
 from console.languages import N_
 from console.web import paging
 from console.web.context import RequestContext
-from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.downloads import Amount, Cell
 from console.web.routes import Pages
 from kibubu_client.currencies import currency_of
 from kibubu_shared.admin import batches
@@ -27,6 +27,7 @@ from kibubu_shared.admin.money import money
 pages = Pages()
 _ROLES = (FINANCE, OPERATIONS)
 _REVIEW_KEPT_S = 120.0
+_TITLES = (N_("Row"), N_("Phone"), N_("Name"), N_("Reference"), N_("Amount"), N_("State"), N_("Receipt"))
 STATES = {
     bulk_pb2.BATCH_STATE_SUBMITTED: (N_("Pending approval"), "wait"),
     bulk_pb2.BATCH_STATE_APPROVED: (N_("Approved"), "good"),
@@ -52,9 +53,7 @@ class BatchOverview:
 @pages.get("/bulk", _ROLES)
 def listed(ctx: RequestContext) -> Response:
     newest = sorted(batches.all_batches(ctx.caller), key=lambda one: -one.submit_time_ns)
-    return ctx.page(
-        "operations/bulk.html", batches=paging.by_offset(ctx, newest), STATES=STATES, currencies=currencies_in_use(ctx)
-    )
+    return ctx.page("operations/bulk.html", batches=paging.by_offset(ctx, newest), STATES=STATES)
 
 
 def _batch(ctx: RequestContext) -> bulk_pb2.Batch:
@@ -65,7 +64,7 @@ def _batch(ctx: RequestContext) -> bulk_pb2.Batch:
     return batch
 
 
-def _look_through(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> BatchOverview:
+def _overview_of(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> BatchOverview:
     review, tally = review_of(caller, batch), batches.BatchProgress()
     for one in review.rows:
         tally.add(one)
@@ -84,10 +83,10 @@ def _review(ctx: RequestContext) -> Response:
     job = paying
     if paying is None or not paying.is_running:  # review again after each payment run and after the decision
         key = f"review {batch.batch_id} {batch.state} {paying.began_s if paying else 0}"
-        job = ctx.start_job(key, partial(_look_through, batch), fresh_s=_REVIEW_KEPT_S + batch.rows / 100).snapshot()
+        job = ctx.start_job(key, partial(_overview_of, batch), fresh_s=_REVIEW_KEPT_S + batch.rows / 100).snapshot()
     seen = job.result if job is not None and isinstance(job.result, BatchOverview) else None
     if seen is not None and ctx.text("as"):
-        return _download(ctx, seen)
+        return ctx.export(batch.batch_id, batch.batch_id, _TITLES, _exported(seen), f"/bulk/{batch.batch_id}", "")
     waits, is_own = batch.state == bulk_pb2.BATCH_STATE_SUBMITTED, batch.maker == ctx.login.name
     if not ctx.is_view_recorded:
         ctx.record("looked", f"/bulk/{batch.batch_id}", batch.batch_id)
@@ -99,25 +98,11 @@ def _review(ctx: RequestContext) -> Response:
     )  # fmt: skip
 
 
-def _download(ctx: RequestContext, seen: BatchOverview) -> Response:
-    batch = seen.review.batch
-    currency = currency_of(batch.currency)
-    rows: list[list[Cell]] = [
-        [
-            one.row.row,
-            one.row.payee,
-            batches.name_of(one),
-            one.row.reference,
-            Amount(one.row.amount_minor, currency),
-            batches.status_of(one),
-            one.outcome.receipt,
-        ]
-        for one in seen.review.rows
-    ]
-    titles = (N_("Row"), N_("Phone"), N_("Name"), N_("Reference"), N_("Amount"), N_("State"), N_("Receipt"))
-    response = download(Sheet(batch.batch_id, batch.batch_id, [*map(ctx.say, titles)], rows), ctx.text("as"))
-    ctx.record("downloaded", f"/bulk/{batch.batch_id}")
-    return response
+def _exported(seen: BatchOverview) -> Iterator[list[Cell]]:
+    currency = currency_of(seen.review.batch.currency)
+    for one in seen.review.rows:
+        row, name, status = one.row, batches.name_of(one), batches.status_of(one)
+        yield [row.row, row.payee, name, row.reference, Amount(row.amount_minor, currency), status, one.outcome.receipt]
 
 
 @pages.post("/bulk/{batch}", _ROLES, back=_review)
@@ -136,16 +121,13 @@ def _decide(ctx: RequestContext) -> Response:
         )
     if status != bulk_pb2.BULK_STATUS_OK:
         raise refused_by_ledger(batches.SENTENCES.get(status, str(status)))
-    ctx.record(
-        "approved" if approve else "refused",
-        f"/bulk/{batch.batch_id}",
-        f"{_described(batch)}; {ctx.reason}".rstrip("; "),
-    )
-    return _go_on(ctx) if approve else ctx.done(f"/bulk/{batch.batch_id}", N_("The request was rejected."))
+    here = f"/bulk/{batch.batch_id}"
+    ctx.record("approved" if approve else "refused", here, f"{_described(batch)}; {ctx.reason}".rstrip("; "))
+    return _start_paying(ctx) if approve else ctx.done(here, N_("The request was rejected."))
 
 
 @pages.post("/bulk/{batch}/pay", _ROLES, back=_review)
-def _go_on(ctx: RequestContext) -> Response:
+def _start_paying(ctx: RequestContext) -> Response:
     batch = _batch(ctx)
 
     def paid(tally: batches.BatchProgress) -> str:

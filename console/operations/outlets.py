@@ -15,8 +15,7 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.qr.v1.qr_pb2 import GetQrCodeRequest
 from starlette.responses import Response
 
-from console.business.accounts import accepted, account_in_form, credential_of, own_key, party_of
-from console.care.search import currencies_in_use
+from console.business.accounts import accepted, own_account, party_of
 from console.errors import RefusedError, refused_by_ledger
 from console.finance.floats import OUTLETS
 from console.index import queries
@@ -25,7 +24,7 @@ from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.web import paging
 from console.web.context import RequestContext
-from console.web.downloads import Amount, Cell, Sheet, download
+from console.web.downloads import Amount, Cell
 from console.web.routes import Pages
 from kibubu_shared.admin.access.console_users import BUSINESS, FINANCE, OPERATIONS
 from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
@@ -39,16 +38,14 @@ _EXPORT_PAGE_ROWS = 500
 @pages.get("/outlets", (OPERATIONS, FINANCE))
 def _listed(ctx: RequestContext) -> Response:
     kind = ctx.text("of") if ctx.text("of") in OUTLETS else "agent"
-    if ending := ctx.text("as"):
-        titles = [*map(ctx.say, (N_("Name"), N_("Number"), N_("Status"), N_("On hold"), N_("Available")))]
+    if ctx.text("as"):
+        titles = N_("Name"), N_("Number"), N_("Status"), N_("On hold"), N_("Available")
         heading = f"{ctx.say(OUTLETS[kind])}: {ctx.say(N_('Float'))}, {ctx.currency.letters}, {ctx.today}"
-        response = download(Sheet(f"{kind}-float-{ctx.today}", heading, titles, _exported(ctx, kind)), ending)
-        ctx.record("downloaded", "/outlets", heading)
-        return response
+        return ctx.export(f"{kind}-float-{ctx.today}", heading, titles, _exported(ctx, kind), "/outlets", heading)
     found = _outlets(ctx, kind, paging.position(ctx), PAGE_ROWS + 1)
     ctx.record("looked", "/outlets")
     return ctx.page(
-        "operations/outlets.html", kinds=OUTLETS, shown=kind, currencies=currencies_in_use(ctx), handle_of=handle_of,
+        "operations/outlets.html", kinds=OUTLETS, shown=kind, handle_of=handle_of,
         outlets=paging.by_key(found, lambda one: one.account_number), state_of=_state_of,
     )  # fmt: skip
 
@@ -81,15 +78,11 @@ def _exported(ctx: RequestContext, kind: str) -> Iterator[list[Cell]]:
 
 @pages.post("/outlets", (OPERATIONS,), back=_listed)
 def _propose(ctx: RequestContext) -> Response:
-    currency, kind, number = ctx.currency, ctx.text("kind"), ctx.needed("number").replace(" ", "")
-    if kind not in OUTLETS:
-        raise RefusedError(N_("Choose an option from the list."), field="kind")
+    currency, number, kind = ctx.currency, ctx.needed("number").replace(" ", ""), ctx.choice("kind", OUTLETS)
     if not (number.isascii() and number.isdecimal() and len(number) <= _DIGITS_MAX):
         raise RefusedError(N_("Enter at most {count} digits."), field="number", count=_DIGITS_MAX)
-    name, handles = (
-        ctx.needed("name", _NAME_BYTES_MAX),
-        {"number": ledger_pb2.Handle(key=kind, value=number, ledger=currency.number)},
-    )
+    name = ctx.needed("name", _NAME_BYTES_MAX)
+    handles = {"number": ledger_pb2.Handle(key=kind, value=number, ledger=currency.number)}
     if ctx.text("phone"):
         handles["phone"] = ledger_pb2.Handle(key="msisdn", value=ctx.phone(currency.letters), ledger=currency.number)
     taken = ctx.ask(ledger_pb2.LookupAccountsRequest(handles=handles.values()))
@@ -103,15 +96,13 @@ def _propose(ctx: RequestContext) -> Response:
     (result,) = ctx.ask(ledger_pb2.CreateAccountsRequest(accounts=[new])).results
     if not result.proposal_id:
         raise refused_by_ledger(result.status_name)
-    ctx.record("proposed", f"/proposals/{result.proposal_id}", ctx.reason)
-    return ctx.done(f"/proposals/{result.proposal_id}", N_("The request is pending approval."))
+    return ctx.proposed(result.proposal_id, ctx.reason)
 
 
 @pages.get("/business/poster", (BUSINESS,))
 def _own_poster(ctx: RequestContext) -> Response:
-    key = own_key(ctx)
-    account = account_in_form(ctx, key)
-    request = GetQrCodeRequest(credential=credential_of(ctx), account=party_of(account), currency=account.currency)
+    key, account = own_account(ctx)
+    request = GetQrCodeRequest(credential=ctx.credential, account=party_of(account), currency=account.currency)
     return _poster(ctx, request, key=key, account=account)
 
 

@@ -22,7 +22,6 @@ from kibubu.feed.v1 import feed_pb2
 from starlette.responses import Response
 
 from console.access.audit_log import Outcome
-from console.care.search import currencies_in_use
 from console.errors import RefusedError
 from console.index import queries
 from console.index.writer import PAID
@@ -41,13 +40,16 @@ from kibubu_shared.admin.remote_layout import RemoteLayout
 pages = Pages()
 _ROLES = (OPERATIONS,)
 _JOB = "nodes"  # a single job key, so that two users cannot stop two nodes at once
-_WELL_S = 10.0
+_HEALTHY_WAIT_S = 10.0
 QUEUES = {
     "payments": N_("Payments"), "transfers": N_("Transfers"), "commands": N_("Changes"),
     "scoring": N_("Awaiting fraud check"), "callbacks": N_("Callbacks"), "texts": N_("SMS"),
     "held": N_("Held payments"),
 }  # fmt: skip
 Statuses = dict[str, admin_pb2.GetStatusResponse | None]
+_SPANS = {"1": N_("24 hours"), "7": N_("7 days"), "30": N_("30 days"), "90": N_("90 days")}
+_HOUR_NS, _EPOCH, _REASONS_DRAWN = 3_600 * 10**9, date(1970, 1, 1), 4
+_RETURNED = (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED)
 
 
 def _statuses(ctx: RequestContext) -> Statuses:
@@ -105,34 +107,26 @@ def _begin(ctx: RequestContext, work: Work, action: str, detail: str) -> Respons
 
 @pages.post("/nodes/restart", _ROLES, back=_nodes)
 def _restart(ctx: RequestContext) -> Response:
-    layout, node, command = (
-        _layout(ctx, _statuses(ctx)),
-        ctx.text("node"),
-        ctx.parts.config.file.restart.command,
-    )
-    if node and node not in layout.node_ids:
-        raise RefusedError(N_("Choose an option from the list."), field="node")
-    nodes = [node] if node else list(layout.node_ids)
+    layout, command = _layout(ctx, _statuses(ctx)), ctx.parts.config.file.restart.command
+    nodes = [ctx.choice("node", layout.node_ids)] if ctx.text("node") else list(layout.node_ids)
     remark = N_("Nodes restart one at a time, and only while all nodes are healthy. Payments continue.")
     ctx.confirm(N_("Restart?"), [(N_("Nodes"), ", ".join(nodes))], "/nodes", remark=remark)
-    return _begin(
-        ctx,
-        lambda caller, job: services.rolling_restart(layout, caller, nodes, job.lines.append, command),
-        "restarted",
-        ", ".join(nodes),
-    )
+
+    def work(caller: Caller, job: Job) -> None:
+        services.rolling_restart(layout, caller, nodes, job.lines.append, command)
+
+    return _begin(ctx, work, "restarted", ", ".join(nodes))
 
 
 @pages.post("/nodes/hand-over", _ROLES, back=_nodes)
 def _hand_over(ctx: RequestContext) -> Response:
-    layout, node = _layout(ctx, _statuses(ctx)), ctx.text("node")
-    if node not in layout.node_ids:
-        raise RefusedError(N_("Choose an option from the list."), field="node")
+    layout = _layout(ctx, _statuses(ctx))
+    node = ctx.choice("node", layout.node_ids)
     return _begin(ctx, partial(_lead_to, layout, node), "handed_over", node)
 
 
 def _lead_to(layout: Layout, node: str, caller: Caller, job: Job) -> None:
-    if ailments := wait_for_healthy_nodes(layout, caller, _WELL_S, job.lines.append):
+    if ailments := wait_for_healthy_nodes(layout, caller, _HEALTHY_WAIT_S, job.lines.append):
         raise ClusterError(f"{'; '.join(map(str, ailments))} (leadership was not transferred)")
     if (leader := find_leader(caller, layout)) != node:
         request = admin_pb2.TransferLeadershipRequest(target_node_id=node)
@@ -149,11 +143,6 @@ def _rebuild_index(ctx: RequestContext) -> Response:
     ctx.parts.index.request_rebuild()
     ctx.record("restarted", "/nodes", "search index", Outcome.PENDING)
     return ctx.done("/nodes", N_("The search index is being rebuilt."))
-
-
-_SPANS = {"1": N_("24 hours"), "7": N_("7 days"), "30": N_("30 days"), "90": N_("90 days")}
-_HOUR_NS, _EPOCH, _REASONS_DRAWN = 3_600 * 10**9, date(1970, 1, 1), 4
-_RETURNED = (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED)
 
 
 @dataclass(slots=True)
@@ -212,5 +201,5 @@ def _overview(ctx: RequestContext) -> Response:
     periods, total = summed(labels, rows)
     return ctx.page(
         "operations/overview.html", periods=periods, total=total, span=span, SPANS=_SPANS, first=first,
-        drawn=[status for status, _ in total.failures.most_common(_REASONS_DRAWN)], currencies=currencies_in_use(ctx),
+        drawn=[status for status, _ in total.failures.most_common(_REASONS_DRAWN)],
     )  # fmt: skip

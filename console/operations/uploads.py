@@ -71,14 +71,12 @@ def _key(ctx: RequestContext, batch_id: str) -> str:
     return f"upload {ctx.login.name} {batch_id}"
 
 
-def _read(
-    upload: Upload, saved: ReadOptions, allow_duplicates: bool, payer: ledger_pb2.Account, named: tuple[str, str, str],
-    caller: Caller, job: Job,
-) -> Draft:  # fmt: skip
-    letters = named[2]
-    with upload_as_file(upload) as path:
-        salaries = read_salaries(path, letters, saved, allow_duplicates=allow_duplicates)
-    submission = Submission(caller, *named, salaries)
+def _read(batch_id: str, upload: PendingUpload, caller: Caller, job: Job) -> Draft:
+    form, letters = upload.form, upload.form["currency"]
+    with upload_as_file(Upload(upload.name, upload.content)) as path:
+        options = ReadOptions(decimal_mark=form["decimal_mark"])
+        salaries = read_salaries(path, letters, options, allow_duplicates=bool(form["doubles"]))
+    submission = Submission(caller, batch_id, form["payer"], letters, salaries)
     submission.validate()
     good, rows = salaries.good(), []
     fees_minor = _fees_minor(caller, sorted({row.amount_minor for _, row in good}), letters)
@@ -90,7 +88,7 @@ def _read(
             salaries.table.refuse(line, AMOUNT, "the tariff has no fee for this amount")
         else:
             rows.append((line, row, account.name, fees_minor[row.amount_minor]))
-    return Draft(submission, upload.name, payer, rows)
+    return Draft(submission, upload.name, ledger_pb2.Account.FromString(bytes.fromhex(form["payer_account"])), rows)
 
 
 def _fees_minor(caller: Caller, amounts_minor: Sequence[int], letters: str) -> dict[int, int]:
@@ -113,9 +111,8 @@ def _flat_fees_minor(caller: Caller, amounts_minor: Sequence[int], letters: str)
 def _accounts(caller: Caller, rows: Sequence[bulk_pb2.Row], letters: str, job: Job) -> list[ledger_pb2.Account]:
     found, ledger = [], currency_of(letters).number
     for at in range(0, len(rows), _LOOKUPS_MAX):
-        handles = [
-            ledger_pb2.Handle(key="msisdn", value=row.payee, ledger=ledger) for row in rows[at : at + _LOOKUPS_MAX]
-        ]
+        some = rows[at : at + _LOOKUPS_MAX]
+        handles = [ledger_pb2.Handle(key="msisdn", value=row.payee, ledger=ledger) for row in some]
         found += ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=handles)).accounts
         job.done = len(found)
     return found
@@ -128,10 +125,7 @@ def _job(ctx: RequestContext) -> Job:
         return job
     if (kept := ctx.parts.uploads.find(ctx.login.name, key)) is None:
         raise RefusedError(N_("This upload has expired. Upload the file again."), status=404)
-    form, payer = kept.form, ledger_pb2.Account.FromString(bytes.fromhex(kept.form["payer_account"]))
-    options = Upload(kept.name, kept.content), ReadOptions(decimal_mark=form["decimal_mark"]), bool(form["doubles"])
-    work = partial(_read, *options, payer, (batch_id, form["payer"], form["currency"]))
-    return ctx.start_job(key, work, fresh_s=UPLOAD_KEPT_S)
+    return ctx.start_job(key, partial(_read, batch_id, kept), fresh_s=UPLOAD_KEPT_S)
 
 
 @pages.get("/bulk/uploads/{batch}", _ROLES)
@@ -159,11 +153,9 @@ def _sign(ctx: RequestContext) -> Response:
         raise RefusedError(N_("There is nothing to pay in this file."))
     if draft.submission.salaries.table.problems and not ctx.text("leave_out"):
         raise RefusedError(N_("Fix the file, or tick the box to skip the lines with errors."), field="leave_out")
-    ctx.start_recorded_job(
-        f"submit {batch_id}",
-        lambda caller, job: replace(draft.submission, caller=caller).submit(),
-        "proposed",
-        f"/bulk/{batch_id}",
-        draft.file_name[:200],
-    )
+
+    def work(caller: Caller, _: Job) -> object:
+        return replace(draft.submission, caller=caller).submit()
+
+    ctx.start_recorded_job(f"submit {batch_id}", work, "proposed", f"/bulk/{batch_id}", draft.file_name[:200])
     return ctx.done(f"/bulk/uploads/{batch_id}")

@@ -1,6 +1,9 @@
 """This module serves the list of console users, and stores and carries out the requests for new ones.
 
 The operator sees all users, and a business sees its own.
+
+A login can be somebody's second approver, so no single person may create one. One user requests it, and a user of the
+operator approves. Each of them is shown half of the invitation code, so neither can use it alone.
 """
 
 from __future__ import annotations
@@ -8,8 +11,7 @@ from __future__ import annotations
 import shlex
 
 import sqlalchemy as sa
-from kibubu.business.v1 import keys_pb2
-from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_READ, Key, KeyAccount, Right
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_READ, Key, PutKeyRequest, Right
 from starlette.responses import Response
 
 from console import labels
@@ -17,14 +19,13 @@ from console.access import roster
 from console.access.audit_log import Outcome
 from console.access.roster import Member
 from console.business.accounts import own_key
-from console.care.search import currencies_in_use
 from console.database.columns import insert_new
 from console.database.tables.care import user_requests
-from console.errors import RefusedError, not_found
-from console.finance.floats import OUTLETS, outlet_in_form
+from console.errors import RefusedError, already_decided, not_found
+from console.finance.floats import OUTLETS
 from console.languages import N_
 from console.limits import USER_REQUEST_DAYS
-from console.operations.keys import active_keys, put_key
+from console.operations.keys import active_keys, key_account_in_form, revoke
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
@@ -32,30 +33,26 @@ from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import InvalidRequestError
 from kibubu_shared.admin.access import console_users
 from kibubu_shared.admin.access.certificate_authority import CertificateError
-from kibubu_shared.admin.access.console_users import (
-    AUDITOR,
-    BUSINESS,
-    COMPLIANCE,
-    FINANCE,
-    OPERATIONS,
-    ConsoleUser,
-    ConsoleUserError,
-    secret_of,
-)
+from kibubu_shared.admin.access.console_users import AUDITOR, BUSINESS, COMPLIANCE, FINANCE, OPERATIONS, secret_of
 from kibubu_shared.admin.money import plain
 from kibubu_shared.admin.vocabulary import CONSOLE_KEY_PREFIX, CONSOLE_ROLES, INVITATION_DAYS, RIGHT_NAMES
-
-# This module stores requests for new console users, and carries out the approved ones.
-#
-# A login can be somebody's second approver, so no single person may create one. One user requests it, and a user of the
-# operator approves. Each of them is shown half of the invitation code, so neither can use it alone.
 
 REQUEST_PENDING, REQUEST_APPROVED, REQUEST_REJECTED = "pending", "approved", "rejected"
 _DAY_NS, _LOCK = 86_400 * 10**9, "user requests"
 _c = user_requests.c
+pages = Pages()
+# Only the holder of the certificate authority invites compliance officers. Otherwise two members of staff could make
+# themselves a login that reads the cases, which may be about them.
+_REQUESTED_ROLES = [role for role in CONSOLE_ROLES if role != COMPLIANCE]
+_STAFF_ROLES = {role: labels.ROLES[role] for role in _REQUESTED_ROLES if role != BUSINESS}
+_REQUEST_STATES = {
+    REQUEST_PENDING: (N_("Pending approval"), "wait"),
+    REQUEST_APPROVED: (N_("Approved"), "good"),
+    REQUEST_REJECTED: (N_("Rejected"), "bad"),
+}
 
 
-def submit_request(ctx: RequestContext, name: str, role: str, key: Key) -> str:
+def _submit_request(ctx: RequestContext, name: str, role: str, key: Key) -> str:
     """Store a request, and return the first half of its invitation code, or "" if this console cannot invite.
 
     `key` has the business, accounts and rights of a business user, and is empty for staff. Raises RefusedError.
@@ -87,19 +84,18 @@ def _check_name_is_free(ctx: RequestContext, name: str, role: str, business: str
         raise RefusedError(N_("This name belongs to another user."), field="name")
 
 
+def _is_recent(ctx: RequestContext) -> sa.ColumnElement[bool]:
+    return _c.time_ns > ctx.parts.time_ns() - USER_REQUEST_DAYS * _DAY_NS
+
+
 def _is_pending(ctx: RequestContext) -> sa.ColumnElement[bool]:
-    return (_c.status == REQUEST_PENDING) & (_c.time_ns > ctx.parts.time_ns() - USER_REQUEST_DAYS * _DAY_NS)
+    return (_c.status == REQUEST_PENDING) & _is_recent(ctx)
 
 
-def recent_requests(ctx: RequestContext, business: str) -> list[sa.RowMapping]:
+def _recent_requests(ctx: RequestContext, business: str) -> list[sa.RowMapping]:
     """Return the requests that could still be pending, with the pending ones first. An empty `business` means all."""
-    wanted = [
-        _c.time_ns > ctx.parts.time_ns() - USER_REQUEST_DAYS * _DAY_NS,
-        *[_c.business == business] * bool(business),
-    ]
-    query = user_requests.select().where(*wanted).order_by(_c.status != REQUEST_PENDING, _c.time_ns.desc())
-    with ctx.parts.records.reading() as db:
-        return [*db.execute(query).mappings()]
+    query = user_requests.select().where(_is_recent(ctx)).order_by(_c.status != REQUEST_PENDING, _c.time_ns.desc())
+    return ctx.parts.records.rows(query.where(_c.business == business) if business else query)
 
 
 def may_approve(ctx: RequestContext, request: sa.RowMapping) -> bool:
@@ -114,10 +110,10 @@ def _pending_request(ctx: RequestContext, db: sa.Connection, request_id: bytes) 
         return request
     if db.execute(own).first() is None:
         raise not_found()
-    raise RefusedError(N_("This has already been decided. Nothing was changed."))
+    raise already_decided()
 
 
-def reject_request(ctx: RequestContext, request_id: bytes) -> None:
+def _reject_request(ctx: RequestContext, request_id: bytes) -> None:
     """Reject a request, or cancel the user's own. Raises RefusedError."""
     with ctx.parts.records.transaction(_LOCK) as db:
         request = _pending_request(ctx, db, request_id)
@@ -128,7 +124,7 @@ def reject_request(ctx: RequestContext, request_id: bytes) -> None:
         _record_decision(ctx, db, request, REQUEST_REJECTED)
 
 
-def approve_request(ctx: RequestContext, request_id: bytes) -> sa.RowMapping:
+def _approve_request(ctx: RequestContext, request_id: bytes) -> sa.RowMapping:
     """Approve a request and, if this console has the certificate authority, invite the user.
 
     The request stays pending until the last step, and every step can be repeated. Raises RefusedError and KibubuError.
@@ -149,26 +145,26 @@ def approve_request(ctx: RequestContext, request_id: bytes) -> sa.RowMapping:
     return request
 
 
-def code_end(ctx: RequestContext, request: sa.RowMapping) -> str:
+def _code_end(ctx: RequestContext, request: sa.RowMapping) -> str:
     """Return the approver's half of the invitation code."""
     return secret_of(ctx.login.key, request["request_id"])
 
 
 def _invite(ctx: RequestContext, request: sa.RowMapping, key_id: str) -> bytes:
     """Add the user unless an earlier attempt did, and return the user's private key."""
-    config, name, code = ctx.parts.config.file, request["name"], request["code_start"] + code_end(ctx, request)
+    config, name, code = ctx.parts.config.file, request["name"], request["code_start"] + _code_end(ctx, request)
     if config.people_file is None or config.authority_dir is None:
-        raise ConsoleUserError("authority_dir: every console needs this setting if one has it")
+        raise console_users.ConsoleUserError("authority_dir: every console needs this setting if one has it")
     member = ctx.parts.roster.named(name)
     if member is None or member.person.invitation_hash != console_users.hash_of(code):
-        person = ConsoleUser(
+        person = console_users.ConsoleUser(
             request["role"], console_users.hash_of(code), request["business"], key_id,
             invitation_expire_time_ns=ctx.parts.time_ns() + INVITATION_DAYS * _DAY_NS,
         )  # fmt: skip
         try:
             console_users.add(config.people_file, config.authority_dir, name, person, code)
         except (CertificateError, OSError) as error:
-            raise ConsoleUserError(str(error)) from error
+            raise console_users.ConsoleUserError(str(error)) from error
     return console_users.own_key(config.people_file, name, code)
 
 
@@ -178,22 +174,21 @@ def _invite_to_business(ctx: RequestContext, request: sa.RowMapping) -> None:
     key.key_id = CONSOLE_KEY_PREFIX + secret_of(ctx.login.key, b"key ID" + request["request_id"])[:16]
     key.holder = request["name"]
     if former is not None and former.person.key_id != key.key_id:
-        revoke_key(ctx, former.person)
+        _revoke_key(ctx, former.person)
     secret = secret_of(_invite(ctx, request, key.key_id))
     try:
-        proposal_id = ctx.ask(keys_pb2.PutKeyRequest(key=key, secret=secret)).proposal_id
+        proposal_id = ctx.ask(PutKeyRequest(key=key, secret=secret)).proposal_id
     except InvalidRequestError:
         console_users.remove(ctx.login.member.file, request["name"])
         raise
     ctx.record("proposed", f"/proposals/{proposal_id}", request["reason"])
 
 
-def revoke_key(ctx: RequestContext, person: ConsoleUser) -> bool:
+def _revoke_key(ctx: RequestContext, person: console_users.ConsoleUser) -> bool:
     """Revoke a business user's API key. Return False if it is not among the keys that the caller may manage."""
     key = next((one for one in active_keys(ctx, person.business) if one.key_id == person.key_id), None)
     if key is not None:
-        key.withdrawn = True
-        put_key(ctx, keys_pb2.PutKeyRequest(key=key))
+        revoke(ctx, key)
     return key is not None
 
 
@@ -217,18 +212,6 @@ def command_for(request: sa.RowMapping) -> str:
     return " ".join(words)
 
 
-pages = Pages()
-# Only the holder of the certificate authority invites compliance officers. Otherwise two members of staff could make
-# themselves a login that reads the cases, which may be about them.
-_REQUESTED_ROLES = [role for role in CONSOLE_ROLES if role != COMPLIANCE]
-_STAFF_ROLES = {role: labels.ROLES[role] for role in _REQUESTED_ROLES if role != BUSINESS}
-_REQUEST_STATES = {
-    REQUEST_PENDING: (N_("Pending approval"), "wait"),
-    REQUEST_APPROVED: (N_("Approved"), "good"),
-    REQUEST_REJECTED: (N_("Rejected"), "bad"),
-}
-
-
 def _here(ctx: RequestContext) -> str:
     return "/business/users" if ctx.role == BUSINESS else "/users"
 
@@ -245,9 +228,9 @@ def _users(ctx: RequestContext) -> Response:
     page = paging.by_offset(ctx, sorted(members, key=lambda one: (one.person.business, one.name)))
     return ctx.page(
         "operations/users.html", users=page, states={one.name: _state(ctx, one) for one in page.rows}, own=own,
-        requests=paging.by_offset(ctx, recent_requests(ctx, own.business if own else ""), "requests"),
+        requests=paging.by_offset(ctx, _recent_requests(ctx, own.business if own else ""), "requests"),
         here=_here(ctx), may_change=ctx.role == OPERATIONS or (own is not None and RIGHT_APPROVE in own.rights),
-        STAFF_ROLES=_STAFF_ROLES, REQUEST_STATES=_REQUEST_STATES, kinds=OUTLETS, currencies=currencies_in_use(ctx),
+        STAFF_ROLES=_STAFF_ROLES, REQUEST_STATES=_REQUEST_STATES, kinds=OUTLETS,
         key_of=Key.FromString, may_approve=may_approve, command_for=command_for,
     )  # fmt: skip
 
@@ -279,11 +262,9 @@ def _request(ctx: RequestContext) -> Response:
         granted = sorted(rights & set(own.rights))
         key = Key(business=own.business, accounts=own.accounts, rights=granted, daily_max_minor=own.daily_max_minor)
     elif (role := ctx.choice("role", _REQUESTED_ROLES)) == BUSINESS:
-        business, kind = ctx.needed("business", 32).lower(), ctx.choice("kind", OUTLETS)
-        outlet_in_form(ctx, kind)
-        account = KeyAccount(kind=kind, number=ctx.text("number").replace(" ", ""), currency=ctx.currency.letters)
-        key = Key(business=business, accounts=[account], rights=sorted(rights))
-    if not (code_start := submit_request(ctx, ctx.needed("name").lower(), role, key)):
+        business = ctx.needed("business", 32).lower()
+        key = Key(business=business, accounts=[key_account_in_form(ctx)], rights=sorted(rights))
+    if not (code_start := _submit_request(ctx, ctx.needed("name").lower(), role, key)):
         return ctx.done(_here(ctx), N_("The request is pending approval."))
     notice = N_("The request is pending approval. Give the new user this first half of the invitation code:")
     return ctx.done(_here(ctx), notice, secret=code_start)
@@ -293,14 +274,14 @@ def _request(ctx: RequestContext) -> Response:
 @pages.post("/business/users/requests/{id}", (BUSINESS,), back=_users)
 def _decide(ctx: RequestContext) -> Response:
     if ctx.choice("decision", ("approve", "refuse")) == "refuse":
-        reject_request(ctx, ctx.id_in_path())
+        _reject_request(ctx, ctx.id_in_path())
         return ctx.done(_here(ctx), N_("The request was rejected."))
-    request = approve_request(ctx, ctx.id_in_path())
+    request = _approve_request(ctx, ctx.id_in_path())
     if not request["code_start"]:
         notice = N_("The request is approved. The holder of the certificate authority must now run:")
         return ctx.done(_here(ctx), notice, secret=command_for(request))
     notice = N_("Give {name} this second half of the invitation code. Do not send it through the requester:")
-    return ctx.done(_here(ctx), notice, secret=code_end(ctx, request), name=request["name"])
+    return ctx.done(_here(ctx), notice, secret=_code_end(ctx, request), name=request["name"])
 
 
 @pages.post("/users/disable", (OPERATIONS,), back=_users)
@@ -313,7 +294,7 @@ def _disable(ctx: RequestContext) -> Response:
         raise RefusedError(N_("You cannot change your own login."))
     remark = N_("The user is logged out at once, and needs a new invitation to log in again.")
     ctx.confirm(N_("Disable this user?"), [(N_("Name"), member.name)], _here(ctx), remark=remark, asks_reason=True)
-    if member.person.key_id and not revoke_key(ctx, member.person) and ctx.role == BUSINESS:
+    if member.person.key_id and not _revoke_key(ctx, member.person) and ctx.role == BUSINESS:
         raise RefusedError(N_("This user has more rights than you, or has no access now. Contact the operator."))
     with ctx.parts.records.transaction():
         roster.disable_user(ctx.parts.records, member)

@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from kibubu.business.v1.common_pb2 import Credential
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
@@ -24,16 +25,19 @@ from console import languages
 from console.access.audit_log import Outcome, usual_outcome
 from console.access.logins import Login
 from console.errors import RefusedError, not_found
+from console.index import queries
 from console.jobs import Job, Work
 from console.languages import N_, Sentence
 from console.limits import NOTE_BYTES_MAX
 from console.state import AppState
 from console.web import templates
+from console.web.downloads import RowSource, Sheet, download
 from console.web.guards import Upload
-from kibubu_client.currencies import CURRENCIES, Currency, currency_of
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES, Currency, currency_of
 from kibubu_client.errors import UnknownOutcomeError
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import normalised
+from kibubu_shared.admin.access.console_users import secret_of
 from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.ids import new_id
 from kibubu_shared.tables import values
@@ -95,9 +99,20 @@ class RequestContext:
     def caller(self) -> Caller:
         return self.login.caller
 
+    @property
+    def credential(self) -> Credential:
+        """The API key of a business user."""
+        return Credential(key_id=self.login.member.person.key_id, secret=secret_of(self.login.key))
+
     def ask(self, request: Any) -> Any:
         """Send the request to the leader, through the RPC that it is named after."""
         return ask_leader(self.caller, request)
+
+    def ask_existing(self, request: Any) -> Any:
+        """Send a lookup to the leader, and answer with 404 if it finds nothing."""
+        if not (answer := self.ask(request)).found:
+            raise not_found()
+        return answer
 
     def start_job(self, key: str, work: Work, *, fresh_s: float = 0.0) -> Job:
         return self.parts.jobs.start(key, self.login.connect, work, fresh_s=fresh_s)
@@ -173,9 +188,18 @@ class RequestContext:
     @property
     def currency(self) -> Currency:
         letters = self.text("currency")
-        return currency_of(
-            letters if letters in CURRENCIES else self.parts.config.file.currency or current_operator().currency
-        )
+        return currency_of(letters if letters in CURRENCIES else self._default_currency)
+
+    @property
+    def _default_currency(self) -> str:
+        return self.parts.config.file.currency or current_operator().currency
+
+    @property
+    def currencies(self) -> list[str]:
+        """The currencies that have accounts, the default first."""
+        with self.parts.index.reading() as db:
+            others = [BY_NUMBER[ledger].letters for ledger in queries.ledgers(db) if ledger in BY_NUMBER]
+        return list(dict.fromkeys((self._default_currency, *others)))
 
     @property
     def today(self) -> date:
@@ -192,13 +216,9 @@ class RequestContext:
         except ValueError:
             amount_minor = -1
         if amount_minor < (not may_be_zero):
+            shown = N_("Enter an amount in {currency}, such as {example}.")
             example = "49.50" if currency.exponent else "500"
-            raise RefusedError(
-                N_("Enter an amount in {currency}, such as {example}."),
-                field=name,
-                currency=currency.letters,
-                example=example,
-            )
+            raise RefusedError(shown, field=name, currency=currency.letters, example=example)
         return amount_minor
 
     def phone(self, letters: str) -> str:
@@ -248,8 +268,7 @@ class RequestContext:
         return int(text)
 
     def id_in_path(self) -> bytes:
-        raw = _from_hex(self.in_path("id"))
-        if len(raw) != 16:
+        if not (raw := _parsed_id(self.in_path("id"))):
             raise not_found()
         return raw
 
@@ -259,8 +278,7 @@ class RequestContext:
 
         It begins with a timestamp.
         """
-        raw = _from_hex(self.form.get("id", ""))
-        if len(raw) != 16:
+        if not (raw := _parsed_id(self.form.get("id", ""))):
             raise RefusedError(N_("Invalid request. Reload the page and try again."))
         own = f"{self.login.name} {self.request.url.path}".encode()
         return raw[:6] + hashlib.blake2b(raw + own, digest_size=10).digest()
@@ -279,6 +297,19 @@ class RequestContext:
         if template:
             self.login.notice = self.say(template, **fields), secret
         return RedirectResponse(url, 303)
+
+    def proposed(self, proposal_id: str, detail: str, *, about: Iterable[int] = ()) -> Response:
+        """Record that the user has requested an approval, and redirect to the proposal."""
+        self.record("proposed", page := f"/proposals/{proposal_id}", detail, about=about)
+        return self.done(page, N_("The request is pending approval."))
+
+    def export(
+        self, name: str, heading: str, titles: Iterable[str | Sentence], rows: RowSource, subject: str, detail: str
+    ) -> Response:
+        """Return a table in the format that the field `as` names, and record the download. Titles are translated."""
+        response = download(Sheet(name, heading, [*map(self.say, titles)], rows), self.text("as"))
+        self.record("downloaded", subject, detail)
+        return response
 
     def confirm(
         self, title: str, facts: Sequence[tuple[str, str]], back: str, *, remark: str = "", asks_reason: bool = False
@@ -299,9 +330,10 @@ class RequestContext:
             raise ConfirmationRequiredError(page)
 
 
-def _from_hex(text: str) -> bytes:
+def _parsed_id(text: str) -> bytes:
+    """Return the 16 bytes of an ID in hexadecimal, or b"" for any other text."""
     try:
-        return bytes.fromhex(text)
+        return raw if len(raw := bytes.fromhex(text)) == 16 else b""
     except ValueError:
         return b""
 

@@ -31,6 +31,7 @@ _INTERNATIONAL_NUMBER = re.compile(r"\+[0-9]{7,15}")  # starts like a formula, b
 _SPREADSHEET_DIGITS_MAX = 15  # a spreadsheet rounds longer numbers
 _COLUMN_WIDTH_MAX = 50
 _XLSX = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
+_MEDIA_TYPES = {"csv": "text/csv", "xlsx": _XLSX, "pdf": "application/pdf"}
 _FORMULA_WITHIN = re.compile(r';(?="?[=+@-])')  # a French spreadsheet starts a new cell at each semicolon
 _NOT_OF_FILE_NAME = re.compile(r"[^0-9A-Za-z._-]")
 
@@ -54,6 +55,7 @@ class Percent:
 
 Cell = str | int | Amount | Percent  # an identifier is a str, even if it has only digits
 Rows = Sequence[Sequence[Cell]]
+RowSource = Iterable[Sequence[Cell]]  # may be a generator, which is read only up to the format's limit
 
 
 class Total(list[Cell]):
@@ -65,7 +67,7 @@ class Sheet:
     name: str  # the file name without its extension
     heading: str
     titles: Sequence[str]
-    rows: Iterable[Sequence[Cell]]  # may be a generator, which is read only up to the format's limit
+    rows: RowSource
 
 
 def download(sheet: Sheet, ending: str) -> Response:
@@ -77,12 +79,8 @@ def download(sheet: Sheet, ending: str) -> Response:
         raise RefusedError(
             N_("A download in this format is limited to {count} rows. Choose a shorter period."), count=f"{rows_max:,}"
         )
-    write, media_type = {
-        "csv": (_csv, "text/csv"),
-        "xlsx": (_xlsx, _XLSX),
-        "pdf": (_pdf, "application/pdf"),
-    }[ending]
-    return attachment(write(sheet, rows), media_type, f"{sheet.name}.{ending}")
+    write = {"csv": _csv, "xlsx": _xlsx, "pdf": _pdf}[ending]
+    return attachment(write(sheet, rows), _MEDIA_TYPES[ending], f"{sheet.name}.{ending}")
 
 
 def download_workbook(name: str, sheets: Sequence[Sheet]) -> Response:
@@ -191,11 +189,9 @@ def _for_people(cell: Cell) -> str:
         return cell.currency.plain(cell.minor)
     if isinstance(cell, Percent):
         return f"{cell.rounded} %"
-    return _one_line(cell) if isinstance(cell, str) else f"{cell:,}".replace(",", current_operator().marks[0])
-
-
-def _one_line(text: str) -> str:
-    return " ".join(_CONTROL.sub(" ", text).split())
+    if isinstance(cell, str):
+        return " ".join(_CONTROL.sub(" ", cell).split())
+    return f"{cell:,}".replace(",", current_operator().marks[0])
 
 
 def _shortened(text: str) -> str:

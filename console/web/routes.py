@@ -18,7 +18,6 @@ from pathlib import Path
 
 import sqlalchemy as sa
 from kibubu.business.v1 import operations_pb2
-from kibubu.business.v1.common_pb2 import Credential
 from kibubu.config.v1 import config_pb2
 from kibubu.fraud_reports.v1.fraud_reports_pb2 import ListFraudReportsRequest
 from sqlalchemy.exc import SQLAlchemyError
@@ -40,29 +39,33 @@ from console.web import guards
 from console.web.context import ConfirmationRequiredError, RequestContext
 from kibubu_client import reason
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
-from kibubu_shared.admin.access.console_users import (
-    ANALYST,
-    BUSINESS,
-    CARE,
-    COMPLIANCE,
-    FINANCE,
-    OPERATIONS,
-    ConsoleUserError,
-    secret_of,
-)
+from kibubu_shared.admin.access import console_users
+from kibubu_shared.admin.access.console_users import ANALYST, BUSINESS, CARE, COMPLIANCE, FINANCE, OPERATIONS
 from kibubu_shared.admin.calls import UnknownCallError, method_for
 from kibubu_shared.tables.problems import TableError
 
-# This module counts the pending work that the menu shows beside its items.
-#
-# The ledger's count is cached for a few seconds and shared by the users of a role, so that most pages make no call for
-# it. The cache holds nothing that another console would need.
-
 _COUNTED_PAGES = {"fraud": "/payments"}  # by approval policy; the others are listed under /approvals
+Page = Callable[[RequestContext], Response]
+ANYBODY = None
+_ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
+_EXPECTED = (RefusedError, KibubuError, TableError, console_users.ConsoleUserError, SQLAlchemyError)
+_UNKNOWN = N_("The ledger did not respond in time, so the outcome is unknown. The request may have been applied.")
+_INTERNAL = N_("The console had an internal error. Check whether your change was applied before you try again.")
+_STORAGE_FAILED = N_(
+    "The console could not read or write its database or a file. Check whether your change was applied "
+    "before you try again. The console's log has the details."
+)
+_MAY_BE_DONE = "may_be_done"  # marks a form that was sent before with an unknown outcome
+_FRAMES_LOGGED = 8
+_log = logging.getLogger("kibubu.console")
 
 
 def menu_counts(ctx: RequestContext) -> dict[str, int]:
-    """Return the counts by the path of their menu item. Those of the ledger are missing if it does not respond."""
+    """Return the counts by the path of their menu item. Those of the ledger are missing if it does not respond.
+
+    The ledger's count is cached for a few seconds and shared by the users of a role, so that most pages make no call
+    for it. The cache holds nothing that another console would need.
+    """
     if ctx.role in ("", *READ_ONLY):
         return _in_database(ctx)
     cache, key = ctx.parts.menu_counts, f"{ctx.role} {ctx.login.member.person.key_id}"
@@ -74,15 +77,18 @@ def menu_counts(ctx: RequestContext) -> dict[str, int]:
             counts = _of_business(ctx) if ctx.role == BUSINESS else _of_staff(ctx)
         cache[key] = time.monotonic() + COUNT_FRESH_S, counts
     counts = counts | _in_database(ctx)
-    if ctx.role in (FINANCE, OPERATIONS) and (adjustments := _bank_adjustments(ctx)):
+    if ctx.role in (FINANCE, OPERATIONS) and (adjustments := _count(ctx, _is_pending_adjustment(ctx))):
         counts["/approvals"] = counts.get("/approvals", 0) + adjustments
     return counts
 
 
-def _bank_adjustments(ctx: RequestContext) -> int:
-    since_ns, c = ctx.parts.time_ns() - ADJUSTMENT_DAYS_MAX * 86_400 * 10**9, bank_adjustments.c
-    with ctx.parts.records.reading() as db:
-        return db.execute(sa.select(sa.func.count()).where(c.state == "pending", c.time_ns > since_ns)).scalar_one()
+def _is_pending_adjustment(ctx: RequestContext) -> sa.ColumnElement[bool]:
+    since_ns = ctx.parts.time_ns() - ADJUSTMENT_DAYS_MAX * 86_400 * 10**9
+    return (bank_adjustments.c.state == "pending") & (bank_adjustments.c.time_ns > since_ns)
+
+
+def _count(ctx: RequestContext, wanted: sa.ColumnElement[bool]) -> int:
+    return int(ctx.parts.records.scalar(sa.select(sa.func.count()).where(wanted)))
 
 
 def _of_staff(ctx: RequestContext) -> dict[str, int]:
@@ -98,33 +104,19 @@ def _of_staff(ctx: RequestContext) -> dict[str, int]:
 
 
 def _of_business(ctx: RequestContext) -> dict[str, int]:
-    credential = Credential(key_id=ctx.login.member.person.key_id, secret=secret_of(ctx.login.key))
-    request = operations_pb2.ListOperationsRequest(credential=credential, only_awaiting_approval=True)
+    request = operations_pb2.ListOperationsRequest(credential=ctx.credential, only_awaiting_approval=True)
     return {"/business/pay": len(ctx.caller.leader(method_for(request), request, COUNT_DEADLINE_S).operations)}
 
 
 def _in_database(ctx: RequestContext) -> dict[str, int]:
     if ctx.role == CARE:
-        path, wanted = "/complaints", account_notes.c.status == "open"
-    elif ctx.role == COMPLIANCE:
-        path, wanted = "/compliance/cases", cases.c.status.in_(("open", "reporting"))
-    elif ctx.role in (OPERATIONS, FINANCE):
+        return {"/complaints": _count(ctx, account_notes.c.status == "open")}
+    if ctx.role == COMPLIANCE:
+        return {"/compliance/cases": _count(ctx, cases.c.status.in_(("open", "reporting")))}
+    if ctx.role in (OPERATIONS, FINANCE):
         since_ns = ctx.parts.time_ns() - USER_REQUEST_DAYS * 86_400 * 10**9
-        path, wanted = "/users", (user_requests.c.status == "pending") & (user_requests.c.time_ns > since_ns)
-    else:
-        return {}
-    with ctx.parts.records.reading() as db:
-        return {path: db.execute(sa.select(sa.func.count()).where(wanted)).scalar_one()}
-
-
-Page = Callable[[RequestContext], Response]
-ANYBODY = None
-_ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
-_EXPECTED = (RefusedError, KibubuError, TableError, ConsoleUserError, SQLAlchemyError)
-_UNKNOWN = N_("The ledger did not respond in time, so the outcome is unknown. The request may have been applied.")
-_MAY_BE_DONE = "may_be_done"  # marks a form that was sent before with an unknown outcome
-_FRAMES_LOGGED = 8
-_log = logging.getLogger("kibubu.console")
+        return {"/users": _count(ctx, (user_requests.c.status == "pending") & (user_requests.c.time_ns > since_ns))}
+    return {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,29 +134,34 @@ class PageRoute:
             ctx = RequestContext(parts, request)
             try:
                 guards.admit(request, parts.config.host_names)
-                await _find_login(ctx)
-                if self.roles is not ANYBODY and not ctx.role:
+                if not await self._may_proceed(ctx):
                     return RedirectResponse("/login", 303)
-                await self._check(ctx)
-                if request.method == "POST":
-                    await _find_login(ctx)  # again, because the sender can delay a form until the session has ended
-                    if self.roles is not ANYBODY and not ctx.role:
-                        return RedirectResponse("/login", 303)
             except _EXPECTED as error:
                 return await run_in_threadpool(self._finish, ctx, partial(_refuse, ctx, error))
             return await run_in_threadpool(self._finish, ctx, partial(self._answer, ctx))
 
         return Route(self.path, endpoint, methods=_ALL_METHODS if self.method == "*" else [self.method])
 
-    async def _check(self, ctx: RequestContext) -> None:
+    async def _may_proceed(self, ctx: RequestContext) -> bool:
+        """Check the session and the role, and read the form. Returns False if the user must log in first."""
+        if not await self._has_login(ctx):
+            return False
         if self.roles is not None and not ctx.login.may_enter(self.roles):
             raise RefusedError(N_("Your role does not have access to this page."), status=403)
-        if ctx.request.method == "POST":
-            ctx.form, ctx.upload = await guards.read_form(
-                ctx.request, takes_file=self.takes_file, file_scale=self.file_scale
-            )
-            if self.roles is not ANYBODY:
-                check_own_form(ctx)
+        if ctx.request.method != "POST":
+            return True
+        ctx.form, ctx.upload = await guards.read_form(
+            ctx.request, takes_file=self.takes_file, file_scale=self.file_scale
+        )
+        if self.roles is not ANYBODY:
+            check_own_form(ctx)
+        return await self._has_login(ctx)  # again, because the sender can delay a form until the session has ended
+
+    async def _has_login(self, ctx: RequestContext) -> bool:
+        """Look up the session, and return whether it is finished or the page needs none."""
+        if session := ctx.request.session.get("login", ""):
+            ctx.found = await run_in_threadpool(ctx.parts.logins.find, session, is_use=not ctx.is_refresh)
+        return self.roles is ANYBODY or bool(ctx.role)
 
     def _finish(self, ctx: RequestContext, respond: Callable[[], Response]) -> Response:
         """Return the response, once the audit log and the session are up to date."""
@@ -200,9 +197,7 @@ class PageRoute:
                 _log_secretly(ctx, error)
             else:
                 _log.exception("a page failed: %s %s", self.method, self.path)
-            ctx.problem = ctx.say(
-                N_("The console had an internal error. Check whether your change was applied before you try again.")
-            )
+            ctx.problem = ctx.say(_INTERNAL)
             return _error_page(ctx, 500)
         if is_ledger_away and ctx.form:  # offer the same form with the same ID, which the ledger applies only once
             if is_unknown or _MAY_BE_DONE in ctx.form:
@@ -235,11 +230,6 @@ class Pages:
     def _add(self, page_route: PageRoute) -> Page:
         self.page_routes.append(page_route)
         return page_route.page
-
-
-async def _find_login(ctx: RequestContext) -> None:
-    if session := ctx.request.session.get("login", ""):
-        ctx.found = await run_in_threadpool(ctx.parts.logins.find, session, is_use=not ctx.is_refresh)
 
 
 def check_own_form(ctx: RequestContext) -> None:
@@ -286,27 +276,19 @@ def _note(ctx: RequestContext, error: Exception) -> int:
     elif isinstance(error, NotAppliedError):
         ctx.problem = ctx.say(N_("The ledger is not available. Nothing was changed. Try again in a moment."))
     else:
-        ctx.problem = ctx.say(
-            N_(
-                "The console could not read or write its database or a file. Check whether your change was applied "
-                "before you try again. The console's log has the details."
-            )
-        )
+        ctx.problem = ctx.say(_STORAGE_FAILED)
         return 500
     return 503
 
 
 def _log_secretly(ctx: RequestContext, error: Exception) -> None:
     """Log a failure of a compliance officer's page. Only the compliance log says where, which could reveal a case."""
-    _log.log(
-        logging.WARNING if isinstance(error, _EXPECTED) else logging.ERROR, "a page failed: %s", type(error).__name__
-    )
+    name = type(error).__name__
+    _log.log(logging.WARNING if isinstance(error, _EXPECTED) else logging.ERROR, "a page failed: %s", name)
     frames = traceback.extract_tb(error.__traceback__)[-_FRAMES_LOGGED:]
     where = ", ".join(f"{Path(frame.filename).name}:{frame.lineno}" for frame in frames)
     with suppress(SQLAlchemyError):
-        ctx.record(
-            "asked_for", ctx.request.url.path[:NOTE_BYTES_MAX], f"{type(error).__name__}: {where}", Outcome.UNKNOWN
-        )
+        ctx.record("asked_for", ctx.request.url.path[:NOTE_BYTES_MAX], f"{name}: {where}", Outcome.UNKNOWN)
 
 
 def _error_page(ctx: RequestContext, status: int) -> Response:

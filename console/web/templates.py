@@ -20,6 +20,7 @@ from kibubu_client.phones import example_phone, national, normalised
 from kibubu_shared.admin.money import money
 
 STATIC = {path.name: path.read_bytes() for path in (Path(__file__).parents[1] / "static").iterdir()}
+_NO_BREAK = "\N{NO-BREAK SPACE}"
 _VERSION = hashlib.sha256(b"".join(STATIC[name] for name in sorted(STATIC))).hexdigest()[:12]
 
 
@@ -38,15 +39,11 @@ def _environment(language: str) -> Environment:
         words=labels, navigation=navigation, operator=current_operator, example_phone=example_phone,
     )  # fmt: skip
     environment.filters.update(
-        money=lambda amount_minor, letters: money(letters, amount_minor).replace(" ", "\N{NO-BREAK SPACE}"),
+        money=lambda amount_minor, letters: money(letters, amount_minor).replace(" ", _NO_BREAK),
         decimal=lambda amount_minor, letters: currency_of(letters).decimal(amount_minor),
-        amount=lambda amount_minor, letters: (
-            currency_of(letters).plain(amount_minor).replace(" ", "\N{NO-BREAK SPACE}")
-        ),
+        amount=lambda amount_minor, letters: currency_of(letters).plain(amount_minor).replace(" ", _NO_BREAK),
         letters=lambda ledger: currency_of_ledger(ledger).letters,
-        count=lambda number: f"{number:,.0f}".replace(
-            ",", current_operator().marks[0].replace(" ", "\N{NO-BREAK SPACE}")
-        ),
+        count=lambda number: f"{number:,.0f}".replace(",", current_operator().marks[0].replace(" ", _NO_BREAK)),
         phone=_phone,
         time=time_text,
         labelled=_labelled,

@@ -5,7 +5,6 @@ from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 
-from console.business import accounts, payouts
 from kibubu_shared.admin.access.console_users import BUSINESS
 from node.ledger.columns import AccountKind
 from tests.console.conftest import database_table
@@ -42,8 +41,7 @@ def test_the_approver_sees_the_institution_and_the_whole_number(office, monkeypa
     submission = pb.Submission(credential=maker, idempotency_key="a", order=pb.Order(pay=pay))
     (answer,) = office.run(bank.call("SubmitOperations", "api/a", submissions=[submission])).answers
     assert answer.operation.wait == pb.WAIT_APPROVAL
-    for module in (accounts, payouts):
-        monkeypatch.setattr(module, "credential_of", lambda _: checker)
+    monkeypatch.setattr("console.web.context.RequestContext.credential", checker)
     pending = office.user("rehema", BUSINESS).get("/business/pay").partition("Recently sent")[0]
     assert shown in pending
     assert answer.operation.transaction.payee.institution_name in pending

@@ -10,8 +10,6 @@ from cluster.commands import wallet_services as command
 from cluster.commands.pay import pay
 from cluster.setup import products as demo
 from cluster.setup.demo import CUSTOMERS
-from console import overdrafts
-from console.business import accounts
 from node.ledger.columns import AccountKind
 from tests.console.office import Office, _Caller
 from tests.service.one_node import PIN
@@ -65,8 +63,7 @@ def test_finance_downloads_the_reports_and_proposes_a_write_off(office, world):
 
 def test_lender_uploads_limits_and_a_file_with_an_error_changes_none(office, world, monkeypatch):
     credential = put_key(world.town.node, "credit", [world.lender.account])
-    for module in (accounts, overdrafts):
-        monkeypatch.setattr(module, "credential_of", lambda ctx: credential)
+    monkeypatch.setattr("console.web.context.RequestContext.credential", credential)
     lender, page = office.user("zuri", "business"), "/business/overdrafts"
     assert "50.50" in lender.get(page)
     good = f"phone,limit\n{world.me.phone},3000\n"

@@ -8,8 +8,7 @@ from kibubu.rails.v1.rails_pb2 import BankAccount
 
 from cluster.setup import products
 from cluster.setup.products import QR_SAMPLE as SAMPLE
-from console.business import accounts, payouts
-from console.operations import outlets as poster
+from console.business import payouts
 from node.ledger.columns import AccountKind
 from node.products.qr import rules
 from node.products.qr.terms import TERMS
@@ -28,8 +27,7 @@ def outlets(office):
 def credential(office, outlets, monkeypatch):
     """The key of a business that has only the till."""
     made = put_key(office.bank.town.node, "kiosk", [outlets[0].account])
-    for module in (accounts, poster, payouts):
-        monkeypatch.setattr(module, "credential_of", lambda _: made)
+    monkeypatch.setattr("console.web.context.RequestContext.credential", made)
     return made
 
 

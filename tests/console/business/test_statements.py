@@ -4,6 +4,7 @@ import csv
 import io
 from datetime import date
 from decimal import Decimal
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -14,7 +15,9 @@ from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_PAID, LINE_STATE_RESERVED, St
 
 from console.business import statements
 from console.errors import RefusedError
+from console.languages import say
 from console.web import downloads
+from console.web.context import RequestContext
 
 DAY = date(2027, 1, 31)
 OLDEST_FIRST = [
@@ -28,13 +31,14 @@ OLDEST_FIRST = [
 
 
 @pytest.fixture
-def download(monkeypatch):
+def download():
     def ask(request):
         at = request.page_token or len(OLDEST_FIRST)
         return ListStatementLinesResponse(lines=[OLDEST_FIRST[at - 1]], next_page_token=at - 1)
 
-    monkeypatch.setattr(statements, "credential_of", lambda _: Credential())
-    ctx = SimpleNamespace(say=str.format, ask=ask, record=lambda *_: None)
+    ctx = SimpleNamespace(say=partial(say, "en"), text={"as": "csv"}.get, ask=ask, record=lambda *_: None)
+    ctx.credential = Credential()
+    ctx.export = partial(RequestContext.export, ctx)
     statement = statements.BusinessStatement(ctx, KeyAccount(currency="KES"), DAY, DAY)
     return lambda **how: list(csv.DictReader(io.StringIO(statement.download("csv", **how).body.decode("utf-8-sig"))))
 
