@@ -2,6 +2,9 @@
 
 The pending transfers are the only record of outstanding purchases, so a new leader resumes where the previous one
 stopped. The provider may then be called twice for a purchase, and deduplicates by payment ID.
+
+This job runs only if `airtime.provider` is `simulated`. With `instant`, the operator sells airtime itself, and a
+purchase is complete once the money has moved. With `connectors`, the rails product delivers it.
 """
 
 from __future__ import annotations
@@ -10,9 +13,10 @@ import asyncio
 import heapq
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import IntEnum
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
+
+from kibubu.payments.v1.payments_pb2 import Payment
 
 from node.consensus.contract import Consensus
 from node.ledger import layout
@@ -27,10 +31,11 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-# Defines the airtime providers.
-#
-# With `instant`, the operator sells airtime itself, and a purchase is complete once the money has moved. With any other
-# provider, the money is reserved while the provider is called, as often as needed, with the payment's ID.
+_log = logging.getLogger("kibubu.service")
+POLL_S = 0.2
+CALLS_AT_ONCE_MAX = 16
+ANSWER_S = 5.0  # after this the provider's outcome counts as unknown
+PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 60.0  # the backoff between attempts for one purchase
 
 
 class TopUp(IntEnum):
@@ -39,18 +44,7 @@ class TopUp(IntEnum):
     UNKNOWN = 3  # no clear response; retry with the same ID
 
 
-@dataclass(frozen=True, slots=True)
-class Purchase:
-    payment_id: bytes  # 16 bytes; the provider's idempotency key
-    msisdn: str
-    amount_minor: int
-    currency: str
-
-
-class AirtimeProvider(Protocol):
-    async def top_up(self, purchase: Purchase) -> TopUp:
-        """Top up the phone. Repeated calls with one payment ID must top up once. An exception counts as UNKNOWN."""
-        ...
+_END = {TopUp.DONE: TransferFlag.POST, TopUp.REFUSED: TransferFlag.VOID}
 
 
 class SimulatedProvider:
@@ -64,25 +58,14 @@ class SimulatedProvider:
         self.topped_up: dict[bytes, int] = {}  # payment id -> minor units
         self._attempts: dict[bytes, int] = {}
 
-    async def top_up(self, purchase: Purchase) -> TopUp:
+    async def top_up(self, purchase: Payment) -> TopUp:
+        """Top up the phone, once for each payment ID. An exception counts as UNKNOWN."""
         await asyncio.sleep(0)
-        if purchase.msisdn.endswith("8"):
+        if purchase.payee.endswith("8"):
             return TopUp.REFUSED
         self.topped_up.setdefault(purchase.payment_id, purchase.amount_minor)
         attempts = self._attempts[purchase.payment_id] = self._attempts.get(purchase.payment_id, 0) + 1
-        return TopUp.UNKNOWN if purchase.msisdn.endswith("9") and attempts <= 2 else TopUp.DONE
-
-
-PROVIDERS: dict[str, type[SimulatedProvider] | None] = {"instant": None, "simulated": SimulatedProvider}
-"""The providers, by their name in the setting `airtime.provider`."""
-
-
-_log = logging.getLogger("kibubu.service")
-POLL_S = 0.2
-CALLS_AT_ONCE_MAX = 16
-ANSWER_S = 5.0  # after this the provider's outcome counts as unknown
-PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 60.0  # the backoff between attempts for one purchase
-_END = {TopUp.DONE: TransferFlag.POST, TopUp.REFUSED: TransferFlag.VOID}
+        return TopUp.UNKNOWN if purchase.payee.endswith("9") and attempts <= 2 else TopUp.DONE
 
 
 class _Waiting(NamedTuple):
@@ -99,13 +82,11 @@ class AirtimeRunner:
         store: LedgerStore,
         view: LedgerView,
         admission: Admission,
-        provider: AirtimeProvider,
+        provider: SimulatedProvider,
         monotonic: Callable[[], float] = sources.monotonic,
     ) -> None:
         self._consensus = consensus
-        self._store = store
         self._view = view
-        self._stored = StoredPayments(view)
         self._admission = admission
         self._provider = provider
         self._monotonic = monotonic
@@ -137,8 +118,7 @@ class AirtimeRunner:
         if self._view.time_ns() >= stored.timestamp_ns + (int(stored.transfers["timeout_s"][0]) - ANSWER_S) * 1e9:
             return 0  # The reservation would expire before the answer, and the airtime would then be free.
         answer = await self._ask(stored)
-        end = _END.get(answer)
-        if end is None:
+        if (end := _END.get(answer)) is None:
             later = one._replace(due_at=self._monotonic() + one.pause_s, pause_s=min(2 * one.pause_s, PAUSE_S_MAX))
             heapq.heappush(self._waiting, later)
             return 0
@@ -165,8 +145,7 @@ class AirtimeRunner:
         return 1
 
     async def _ask(self, stored: StoredPayment) -> TopUp:
-        request = self._stored.described(stored).payment
-        purchase = Purchase(request.payment_id, request.payee, request.amount_minor, request.currency)
+        purchase = StoredPayments(self._view).described(stored).payment
         try:
             async with asyncio.timeout(ANSWER_S):
                 return await self._provider.top_up(purchase)

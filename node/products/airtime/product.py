@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.consensus.contract import Consensus
-from node.products.airtime.jobs import POLL_S, PROVIDERS, AirtimeRunner
+from node.products.airtime.jobs import POLL_S, AirtimeRunner, SimulatedProvider
 from node.service.config import NodeConfig
 from node.service.payments.holdings import Holdings
 from node.service.product import NodeParts, Product
@@ -11,9 +11,10 @@ from node.service.supervision import Job
 
 
 def _job(parts: NodeParts, consensus: Consensus, config: NodeConfig) -> Job | None:
-    if (provider := PROVIDERS.get(config.airtime_provider)) is None:
+    if config.airtime_provider != "simulated":
         return None
-    return Job(AirtimeRunner(consensus, parts.view.store, parts.view, parts.admission, provider()).poll, POLL_S)
+    runner = AirtimeRunner(consensus, parts.view.store, parts.view, parts.admission, SimulatedProvider())
+    return Job(runner.poll, POLL_S)
 
 
 PRODUCT = Product(holdings=Holdings(none_because="it keeps only reserved payments"), jobs={"simulated-airtime": _job})

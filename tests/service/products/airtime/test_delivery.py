@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,16 +13,8 @@ from node.ledger.entry import encode_entry
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import AIRTIME_WAITS_S
 from node.payments.plan import Leg, derived_id, pack_chain
-from node.products.airtime.jobs import (
-    PAUSE_S_MAX,
-    PAUSE_S_MIN,
-    PROVIDERS,
-    AirtimeProvider,
-    AirtimeRunner,
-    Purchase,
-    SimulatedProvider,
-    TopUp,
-)
+from node.products.airtime.jobs import PAUSE_S_MAX, PAUSE_S_MIN, AirtimeRunner, SimulatedProvider, TopUp
+from node.products.airtime.product import PRODUCT
 from node.service.payments.stored import StoredPayments
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode
@@ -39,7 +32,7 @@ class Kiosk:
         self.provider = SimulatedProvider()
         self.runner = self.run_with(self.provider)
 
-    def run_with(self, provider: AirtimeProvider) -> AirtimeRunner:
+    def run_with(self, provider: SimulatedProvider) -> AirtimeRunner:
         """A leader that has just taken over."""
         return AirtimeRunner(
             self.node, self.node.store, self.leader.view, self.leader.admission, provider, lambda: self.now_s
@@ -136,11 +129,11 @@ async def test_an_end_that_the_ledger_refused_is_tried_under_another_id(kiosk: K
     assert (kiosk.has(), len(kiosk.provider.topped_up)) == ([995_000, 5_000], 1)
 
 
-class Broken:
+class Broken(SimulatedProvider):
     def __init__(self) -> None:
         self.asked = 0
 
-    async def top_up(self, purchase: Purchase) -> TopUp:
+    async def top_up(self, purchase: payments_pb2.Payment) -> TopUp:
         self.asked += 1
         raise ConnectionError("no route")
 
@@ -168,7 +161,7 @@ async def test_the_operators_own_airtime_is_done_at_once(kiosk: Kiosk) -> None:
     told = await Leader(kiosk.node).pay(1, kind=AIRTIME, payee=DONE, amount_minor=5_000)
     assert (told.status_name, kiosk.has()) == ("ok", [995_000, 5_000])
     assert await kiosk.runner.poll() == 0
-    assert PROVIDERS["instant"] is None
+    assert PRODUCT.jobs["simulated-airtime"](None, kiosk.node, SimpleNamespace(airtime_provider="instant")) is None
 
 
 async def test_what_waits_for_its_provider_is_not_looked_through_again(
