@@ -32,15 +32,16 @@ from node.service.rpc.errors import ServiceError
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.memtable import id_key, id_words
 
-# Processes a batch in slices, and yields the event loop to other work between them.
-#
-# A payment needs about ten iterations of the loop, and the Raft thread needs the GIL. While other payments are in
-# progress, a batch therefore sleeps after each slice for as long as the slice took.
-
 _Item = TypeVar("_Item")
 
 
 class TimeSlicer:
+    """Processes a batch in slices, and yields the event loop to other work between them.
+
+    A payment needs about ten iterations of the loop, and the Raft thread needs the GIL. While other payments are in
+    progress, a batch therefore sleeps after each slice for as long as the slice took.
+    """
+
     def __init__(self, queue_length: Callable[[], int], cpu_s: Callable[[], float] = sources.thread_time) -> None:
         """`queue_length` returns the number of payments in progress, including the rows of batches."""
         self._queue_length = queue_length
@@ -180,9 +181,9 @@ class Engine:
         tables = self._pipeline.fast_path.tables()
         if not read or tables.add(TERMS, currency) is None:
             return None
-        taken, ids, packed, names = zip(*read, strict=True)
+        read_numbers, ids, packed, names = zip(*read, strict=True)
         batch, kept = self._pipeline.fast_path.validate(packed, tables, names, [_NO_REQUEST] * len(read))
-        return FastPathRows(batch, taken, unused(self._store, {at: ids[at] for at in kept}))
+        return FastPathRows(batch, read_numbers, unused(self._store, {at: ids[at] for at in kept}))
 
 
 def _packed(payouts: Iterable[tuple[int, Payout]]) -> Iterator[tuple[int, int, bytes, str]]:

@@ -21,7 +21,6 @@ from node.service.payments.order import Order
 from node.service.payments.rules import StagedPayment
 from node.service.payments.stages.outcome import STATUS_NAMES, refusal
 from node.service.payments.stages.validation import dry_run
-from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 
@@ -29,13 +28,12 @@ _PAYABLE = (PaymentStatus.OK, TERMS.too_little)  # These rows can fail only for 
 _NOT_TRIED = "this row was not attempted, because an earlier row's outcome is unknown; request it again"
 
 
-class BatchPayer:
-    """Pays the requested rows of an approved CLI or console batch."""
+class BatchRows:
+    """Pays or reports the requested rows of a CLI or console batch."""
 
-    def __init__(
-        self, bulk: Batches, view: LedgerView, engine: Engine, admission: Admission, time_ns: Callable[[], int]
-    ) -> None:
-        self._bulk, self._view, self._engine, self._admission, self._time_ns = bulk, view, engine, admission, time_ns
+    def __init__(self, bulk: Batches, engine: Engine, admission: Admission, time_ns: Callable[[], int]) -> None:
+        self._bulk, self._view, self._engine, self._admission = bulk, bulk.view, engine, admission
+        self._turns, self._time_ns = engine.turns, time_ns
 
     async def pay(self, stored: BatchHeader, numbers: Sequence[int]) -> bulk_pb2.PayRowsResponse:
         """Pay the rows, or none of them if the payer cannot afford all that are payable now."""
@@ -44,7 +42,7 @@ class BatchPayer:
         response, paid_elsewhere = bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_OK), set[int]()
         first_tries, prepare = partial(self._bulk.first_tries, stored), partial(self._prepare, stored, paid_elsewhere)
         results = await self._engine.pay(stored.batch.currency, numbers, first_tries, prepare)
-        async for some in self._engine.turns.slices(numbers, BULK_SLICE_ROWS_MAX):
+        async for some in self._turns.slices(numbers, BULK_SLICE_ROWS_MAX):
             response.rows.extend(
                 self._bulk.shown(stored, one) if one in paid_elsewhere else self._outcome(stored, one, results.get(one))
                 for one in some
@@ -59,10 +57,10 @@ class BatchPayer:
         if sum(amounts_minor) + fees_minor <= self._view.history.available_minor(payer):
             return True
         cost_minor = 0
-        async for some in self._engine.turns.slices(numbers, BULK_SLICE_ROWS_MAX):
+        async for some in self._turns.slices(numbers, BULK_SLICE_ROWS_MAX):
             tries = self._bulk.tries_of(stored, some)
             orders = self._bulk.orders(stored, {number: one for number, one in tries.items() if not one.is_paid})
-            payable = (one for one in self._judged(orders).values() if one.refusal in _PAYABLE)
+            payable = (one for one in self._dry_run(orders).values() if one.refusal in _PAYABLE)
             cost_minor += sum(one.order.amount_minor + one.fee.fee_minor for one in payable)
         return cost_minor <= max(self._view.history.available_minor(payer), 0)
 
@@ -97,8 +95,8 @@ class BatchPayer:
     ) -> dict[int, payments_pb2.Outcome]:
         """Return the last refusal of each row that would get the same one again, so that it is logged only once."""
         last = {number: outcome for number in orders if (outcome := tries[number].refused) is not None}
-        dry_run_rows = self._judged({number: orders[number] for number in last})
-        return {one: last[one] for one, now in dry_run_rows.items() if now.refusal and now.refusal == last[one].status}
+        checked = self._dry_run({number: orders[number] for number in last})
+        return {one: last[one] for one, now in checked.items() if now.refusal and now.refusal == last[one].status}
 
     def _outcome(self, stored: BatchHeader, number: int, result: Result | None) -> bulk_pb2.RowOutcome:
         result = UnknownOutcomeError(_NOT_TRIED) if result is None else result
@@ -109,29 +107,15 @@ class BatchPayer:
             return shown  # Another leader's attempt, or a correction, may have paid it.
         return bulk_pb2.RowOutcome(row=row, decided=True, outcome=result)
 
-    def _judged(self, orders: Mapping[int, Order | PaymentStatus]) -> dict[int, StagedPayment]:
-        return dry_run_rows(self._view, orders, self._time_ns())
+    def _dry_run(self, orders: Mapping[int, Order | PaymentStatus]) -> dict[int, StagedPayment]:
+        """Return what would happen to each row that has an order, without paying anything."""
+        made = {number: order for number, order in orders.items() if isinstance(order, Order)}
+        return dict(zip(made, dry_run(self._view, list(made.values()), self._time_ns()), strict=True))
 
-
-def dry_run_rows(
-    view: LedgerView, orders: Mapping[int, Order | PaymentStatus], now_ns: int
-) -> dict[int, StagedPayment]:
-    """Return what would happen to each row that has an order, without paying anything."""
-    made = {number: order for number, order in orders.items() if isinstance(order, Order)}
-    return dict(zip(made, dry_run(view, list(made.values()), now_ns), strict=True))
-
-
-_OK = STATUS_NAMES[PaymentStatus.OK]
-
-
-class RowReports:
-    def __init__(self, bulk: Batches, view: LedgerView, engine: Engine, time_ns: Callable[[], int]) -> None:
-        self._bulk, self._view, self._engine, self._turns, self._time_ns = bulk, view, engine, engine.turns, time_ns
-
-    async def rows(
+    async def report(
         self, stored: BatchHeader, numbers: Sequence[int], *, with_prospects: bool
     ) -> list[bulk_pb2.RowOutcome]:
-        rows = await self._of_plain(stored, numbers) if with_prospects else {}
+        rows = await self._fast_path_prospects(stored, numbers) if with_prospects else {}
         async for some in self._turns.slices([one for one in numbers if one not in rows], BULK_SLICE_ROWS_MAX):
             tries = self._bulk.untried(stored, some)
             if len(tries) == len(some):
@@ -143,7 +127,7 @@ class RowReports:
                 self._add_prospects(stored, tries, rows)
         return [rows[number] for number in numbers]
 
-    async def _of_plain(self, stored: BatchHeader, numbers: Sequence[int]) -> dict[int, bulk_pb2.RowOutcome]:
+    async def _fast_path_prospects(self, stored: BatchHeader, numbers: Sequence[int]) -> dict[int, bulk_pb2.RowOutcome]:
         plain = await self._engine.validate(stored.batch.currency, numbers, partial(self._bulk.first_tries, stored))
         if plain is None:
             return {}
@@ -153,7 +137,7 @@ class RowReports:
             for at in places:
                 row = rows[plain.numbers[at]] = bulk_pb2.RowOutcome(row=self._bulk.message(stored, plain.numbers[at]))
                 prospect = row.prospect
-                prospect.payee_name, prospect.status_name = names[at], _OK
+                prospect.payee_name, prospect.status_name = names[at], STATUS_NAMES[PaymentStatus.OK]
                 prospect.payee_account, prospect.fee_minor = figures[at]
         return rows
 
@@ -170,7 +154,7 @@ class RowReports:
         for number, status in orders.items():
             if isinstance(status, PaymentStatus):
                 rows[number].prospect.status_name = STATUS_NAMES[status]
-        for number, payment in dry_run_rows(self._view, orders, self._time_ns()).items():
+        for number, payment in self._dry_run(orders).items():
             prospect, order = rows[number].prospect, payment.order
             prospect.payee_name, prospect.payee_account = order.payee_name, order.payee_account
             prospect.fee_minor, prospect.status_name = payment.fee.fee_minor, STATUS_NAMES[payment.refusal]

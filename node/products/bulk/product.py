@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.bulk.v1 import bulk_pb2_grpc
 
 from node.products.bulk.api import DecideBatchKind, SubmitBatchKind
-from node.products.bulk.jobs import TERMS, Engine
+from node.products.bulk.jobs import TERMS
 from node.products.bulk.records import Batches
 from node.products.bulk.servicer import BULK, BulkServicer
 from node.service.payments.holdings import Holdings
@@ -30,10 +30,5 @@ PRODUCT = Product(
             "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches": APPROVERS,
         }
     },
-    api_orders=lambda parts: {
-        "submit_batch": SubmitBatchKind(
-            parts.view, Engine(parts.view.store, parts.pipeline, parts.admission), parts.operations, parts.keys
-        ),
-        "decide_batch": DecideBatchKind(parts.operations),
-    },
+    api_orders=lambda parts: {"submit_batch": SubmitBatchKind(parts), "decide_batch": DecideBatchKind(parts)},
 )

@@ -4,6 +4,17 @@ A row's IDs are derived from the batch, the row number and the number of earlier
 refusals, and the first leg's ID counts only those of the ledger. A refused row can therefore be retried, and only one
 of several concurrent attempts moves money. A row that corrects another row uses that row's first leg ID, so the ledger
 pays only one of the two.
+
+A batch is stored as records of the type `bulk`: its rows in parts, a header, and one decision.
+
+The records are written in this order:
+- `ID/rows/N` holds one part's rows as JSON, in at most BODY_BYTES_MAX bytes.
+- `ID` is the header, with the payer, currency, row count, total and digest. Its author is the maker, and the batch
+  exists once it is written.
+- `ID/decision` holds approve or reject, with the digest. Its author is the checker, and it is written only once.
+
+None of these is ever changed or deleted. A batch that corrects others has version 2. Its rows have a fourth value, on
+which release 0.1.0 fails instead of paying them under other IDs. Other batches are written without a version.
 """
 
 from __future__ import annotations
@@ -14,6 +25,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from json.encoder import encode_basestring_ascii as _quoted
 from typing import NamedTuple
 
@@ -32,7 +44,6 @@ from node.products.bulk.jobs import TERMS, Payout, TimeSlicer, unused
 from node.service.approvals.maker_checker import derived_request_id, write_once
 from node.service.limits import BULK_ROWS_REMEMBERED_MAX
 from node.service.payments import history, plain_orders
-from node.service.payments.history import payment_id_of
 from node.service.payments.order import Order, Posting, Request, Signing
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -40,20 +51,14 @@ from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType, RecordVersion
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-# Stores a batch as records of the type `bulk`: its rows in parts, a header, and one decision.
-#
-# The records are written in this order:
-# - `ID/rows/N` holds one part's rows as JSON, in at most BODY_BYTES_MAX bytes.
-# - `ID` is the header, with the payer, currency, row count, total and digest. Its author is the maker, and the batch
-#   exists once it is written.
-# - `ID/decision` holds approve or reject, with the digest. Its author is the checker, and it is written only once.
-#
-# None of these is ever changed or deleted. A batch that corrects others has version 2. Its rows have a fourth value, on
-# which release 0.1.0 fails instead of paying them under other IDs. Other batches are written without a version.
-
 BATCH = RecordType("bulk", TEXT_KEY, BYTES)
 WITH_CORRECTIONS = 2
 _PART_BYTES = BODY_BYTES_MAX - 2_048  # leaves space for one more row
+ID_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
+_STATES = {"approve": bulk_pb2.BATCH_STATE_APPROVED, "reject": bulk_pb2.BATCH_STATE_REJECTED}
+# A till and a paybill may have the same number, so a batch names which of them pays.
+_TERMS_BY_KEY = {key: dataclasses.replace(TERMS, payer_keys=(key,)) for key in TERMS.payer_keys}
+_LISTED_AT_ONCE = 32
 
 
 class StoredRow(NamedTuple):
@@ -61,6 +66,10 @@ class StoredRow(NamedTuple):
     amount_minor: int
     reference: str
     corrects: str = ""
+
+    def origin(self, batch_id: str, number: int) -> str:
+        """Return a name that the row shares with all its corrections."""
+        return self.corrects or f"{batch_id}/row-{number}"
 
 
 def part_key(batch_id: str, number: int) -> str:
@@ -117,13 +126,6 @@ def put_record(key: str, body: bytes, author: str) -> raft_pb2.Command:
     return write_once(BATCH, key, body, author, BATCH.name)
 
 
-ID_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
-_STATES = {"approve": bulk_pb2.BATCH_STATE_APPROVED, "reject": bulk_pb2.BATCH_STATE_REJECTED}
-# A till and a paybill may have the same number, so a batch names which of them pays.
-_TERMS_BY_KEY = {key: dataclasses.replace(TERMS, payer_keys=(key,)) for key in TERMS.payer_keys}
-_LISTED_AT_ONCE = 32
-
-
 @dataclass(frozen=True, slots=True)
 class BatchHeader:
     """A stored batch's header and decision, without its rows."""
@@ -161,9 +163,8 @@ def _stored(store: LedgerStore, header: RecordVersion[bytes]) -> BatchHeader:
 
 
 def row_id(batch_id: str, row: int | str, refused: int = 0) -> int:
-    return int.from_bytes(
-        derived_request_id(BATCH.name, "row", batch_id, str(row), *([str(refused)] if refused else [])), "big"
-    )
+    attempt = [str(refused)] if refused else []
+    return int.from_bytes(derived_request_id(BATCH.name, "row", batch_id, str(row), *attempt), "big")
 
 
 class RowAttempts(Struct, frozen=True, gc=False):
@@ -180,7 +181,7 @@ class RowAttempts(Struct, frozen=True, gc=False):
 class Batches:
     def __init__(self, store: LedgerStore, view: LedgerView) -> None:
         self.store = store
-        self._view = view
+        self.view = view
         self._payments = StoredPayments(view)
         self._rows: dict[str, list[StoredRow]] = {}  # a cache of recently used batches
 
@@ -189,13 +190,12 @@ class Batches:
 
     def payer_account(self, batch: bulk_pb2.Batch | bulk_pb2.SubmitBatchRequest) -> int:
         key, _, value = batch.payer.partition(":")
-        return self._view.parties.account(self._view.tariffs.ledger_of(batch.currency), key, value)
+        return self.view.parties.account(self.view.tariffs.ledger_of(batch.currency), key, value)
 
     def parts(self, batch_id: str, count: int) -> Iterator[RecordVersion[bytes]]:
         """Yield the batch's stored parts, stopping at the first missing one."""
         for number in range(count):
-            part = BATCH.newest(self.store, part_key(batch_id, number))
-            if part is None:
+            if (part := BATCH.newest(self.store, part_key(batch_id, number))) is None:
                 return
             yield part
 
@@ -225,8 +225,7 @@ class Batches:
         return bulk_pb2.Row(row=number, payee=payee, amount_minor=amount_minor, reference=reference, corrects=corrects)
 
     def origin(self, stored: BatchHeader, number: int) -> str:
-        """Return a name that a row shares with all its corrections."""
-        return self.rows(stored)[number - 1].corrects or f"{stored.batch.batch_id}/row-{number}"
+        return self.rows(stored)[number - 1].origin(stored.batch.batch_id, number)
 
     def order(self, stored: BatchHeader, number: int, tries: RowAttempts) -> Order | PaymentStatus:
         """Return the order that pays a row. The batch's approval replaces the PIN.
@@ -239,7 +238,7 @@ class Batches:
             amount_minor=row.amount_minor, currency=currency, reference=history.reference_beginning(row.reference),
         )  # fmt: skip
         terms = _TERMS_BY_KEY[stored.batch.payer.partition(":")[0]]
-        order = plain_orders.pay(self._view, Request(tries.payment_id, terms, request))
+        order = plain_orders.pay(self.view, Request(tries.payment_id, terms, request))
         if isinstance(order, PaymentStatus):
             return order
         return replace(
@@ -253,8 +252,8 @@ class Batches:
 
         `self.order()` would refuse none of these rows, so callers can skip that slower method.
         """
-        rows, parties, currency = self.rows(stored), self._view.parties, stored.batch.currency
-        ledger, payer = self._view.tariffs.ledger_of(currency), self.payer_account(stored.batch)
+        rows, parties, currency = self.rows(stored), self.view.parties, stored.batch.currency
+        ledger, payer = self.view.tariffs.ledger_of(currency), self.payer_account(stored.batch)
         if not payer or parties.kind_of(payer) not in TERMS.payer_kinds:
             return
         for number, tried in tries.items():
@@ -262,10 +261,8 @@ class Batches:
             payee = parties.account(ledger, TERMS.payee_key, phone)
             if payee not in (0, payer) and reference.isprintable():
                 content = content_hash(TERMS.kind, stored.payer, phone, amount_minor, currency, reference)
-                yield (
-                    number,
-                    Payout(tried.payment_id, payer, payee, parties.name_of(payee), amount_minor, reference, content),
-                )
+                name = parties.name_of(payee)
+                yield number, Payout(tried.payment_id, payer, payee, name, amount_minor, reference, content)
 
     def first_tries(self, stored: BatchHeader, numbers: Sequence[int]) -> Iterator[tuple[int, Payout]]:
         """Yield the rows that may take the fast path. A long reference must first be stored by `reference_commands`."""
@@ -275,7 +272,7 @@ class Batches:
 
     def orders(self, stored: BatchHeader, tries: Mapping[int, RowAttempts]) -> dict[int, Order | PaymentStatus]:
         """Return the same as `order` for each row, but faster."""
-        valid, ledger = dict(self.payouts(stored, tries)), self._view.tariffs.ledger_of(stored.batch.currency)
+        valid, ledger = dict(self.payouts(stored, tries)), self.view.tariffs.ledger_of(stored.batch.currency)
         return {
             number: valid[number].order(ledger, one.first_id) if number in valid else self.order(stored, number, one)
             for number, one in tries.items()
@@ -305,43 +302,41 @@ class Batches:
         return {number: untried.get(number) or self.tries(stored, number) for number in numbers}
 
     def tries(self, stored: BatchHeader, number: int) -> RowAttempts:
-        batch_id, past = stored.batch.batch_id, self._view.history
+        batch_id = stored.batch.batch_id
         if (paid := self._paid_at_first_try(stored, number)) is not None:
             return paid
         first_id = self._first_id(self.origin(stored, number))
         moved = self.store.lookup_transfer(first_id)
         refused, last = 0, None
-        while (tried := past.payment(own_id := row_id(batch_id, number, refused))) is not None:
-            if moved is not None and payment_id_of(moved) == own_id:
+        while (tried := self.view.history.payment(own_id := row_id(batch_id, number, refused))) is not None:
+            if moved is not None and history.payment_id_of(moved) == own_id:
                 return RowAttempts(own_id, first_id, None, is_paid=True)
             # Otherwise an unrelated payment has taken the ID.
             last = tried if int(tried.record["kind"]) == TERMS.kind else last
             refused += 1
         if moved is not None:
-            return RowAttempts(payment_id_of(moved), first_id, None, is_paid=True, is_paid_elsewhere=True)
+            return RowAttempts(history.payment_id_of(moved), first_id, None, is_paid=True, is_paid_elsewhere=True)
         outcome = self._payments.described(last).outcome if last is not None else None
         return RowAttempts(own_id, first_id, outcome, is_paid=False)
 
     def _paid_at_first_try(self, stored: BatchHeader, number: int) -> RowAttempts | None:
         """Return the row's state if its first attempt paid it, else None. This common case needs only one record."""
         own_id = row_id(stored.batch.batch_id, number)
-        found = None if self.rows(stored)[number - 1].corrects else self._view.history.payment(own_id)
-        if found is None or int(found.record["kind"]) != TERMS.kind or not self._view.history.moved(found):
+        found = None if self.rows(stored)[number - 1].corrects else self.view.history.payment(own_id)
+        if found is None or int(found.record["kind"]) != TERMS.kind or not self.view.history.moved(found):
             return None
         first_leg = int(found.transfers["id_lo"][0]), int(found.transfers["id_hi"][0])
         return RowAttempts(own_id, own_id, None, is_paid=True, payment=found) if first_leg == split_id(own_id) else None
 
     def _first_id(self, origin: str) -> int:
         batch_id, _, place = origin.partition("/")
-        row = place.removeprefix("row-")
-        return row_id(
-            batch_id, row, self._view.history.tries(lambda refused: row_id(batch_id, row, refused), TERMS.kind)
-        )
+        attempt_id = partial(row_id, batch_id, place.removeprefix("row-"))
+        return attempt_id(self.view.history.tries(attempt_id, TERMS.kind))
 
     def shown(self, stored: BatchHeader, number: int, tries: RowAttempts | None = None) -> bulk_pb2.RowOutcome:
         """Return a row with its payment or its last refusal. `decided` is false if it has not been attempted."""
         tries = tries or self.tries(stored, number)
-        paid = (tries.payment or self._view.history.payment(tries.payment_id)) if tries.is_paid else None
+        paid = (tries.payment or self.view.history.payment(tries.payment_id)) if tries.is_paid else None
         outcome = self._payments.described(paid).outcome if paid is not None else tries.refused
         return bulk_pb2.RowOutcome(
             row=self.message(stored, number), decided=outcome is not None, outcome=outcome,

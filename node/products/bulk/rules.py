@@ -12,8 +12,7 @@ from functools import cache
 from itertools import accumulate, islice
 from typing import NamedTuple
 
-from kibubu.bulk.v1 import bulk_pb2
-from kibubu.bulk.v1.bulk_pb2 import Batch, Problem, Row, SubmitBatchRequest
+from kibubu.bulk.v1.bulk_pb2 import BATCH_STATE_APPROVED, Batch, Problem, Row, SubmitBatchRequest
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart
 from kibubu.business.v1.keys_pb2 import REPEATS_PAY, REPEATS_REFUSE, Key
@@ -27,16 +26,9 @@ from node.ledger.statuses import PaymentStatus
 from node.payments.tariffs import Tariff
 from node.products.bulk.jobs import TERMS, TimeSlicer
 from node.products.bulk.records import ID_FORM, Batches, BatchHeader, StoredRow, list_batches
+from node.service import limits
 from node.service.api_keys.keys import BUSINESS_ACCOUNT
-from node.service.limits import (
-    BULK_BATCH_ROWS_MAX,
-    BULK_CHECKED_ROWS_MAX,
-    BULK_PROBLEMS_MAX,
-    BULK_REFERENCE_CHARACTERS_MAX,
-    BULK_ROWS_MAX,
-    BULK_SAME_AMOUNT_S,
-    BULK_SAME_ROW_S,
-)
+from node.service.limits import BULK_CHECKED_ROWS_MAX, BULK_ROWS_MAX
 from node.service.operations import parties
 from node.service.operations.payment_orders import check_currency, check_possible, with_plain_spaces
 from node.service.operations.refusals import RefusedError, refused_by
@@ -48,6 +40,11 @@ from node.service.records.record_type import RecordType, never
 AMOUNT_MINOR_MAX = 10**14
 TOTAL_MINOR_MAX = (1 << 63) - 1
 _CORRECTS = re.compile(rf"({ID_FORM.pattern})/(row|line)-([1-9][0-9]{{0,6}})", re.ASCII)
+API_BATCH = RecordType("payout-batch", BYTES_KEY, versioned_proto(StoredBatch))  # by operation ID
+# by part_key
+API_BATCH_PART = RecordType("payout-batch-part", TEXT_KEY, versioned_proto(StoredBatchPart), is_finished=never)
+PART_ROWS_MAX = 100
+_OUTCOME_BYTES = 500  # the most that a row grows by: the parties' names, and a receipt or a refusal
 
 
 def row_faults(amount_minor: int, reference: str) -> Iterator[tuple[str, str, PaymentStatus]]:
@@ -55,31 +52,25 @@ def row_faults(amount_minor: int, reference: str) -> Iterator[tuple[str, str, Pa
     if not 0 < amount_minor <= AMOUNT_MINOR_MAX:
         status = PaymentStatus.AMOUNT_OUTSIDE_TARIFF if amount_minor > 0 else PaymentStatus.AMOUNT_MUST_BE_POSITIVE
         yield "amount_minor", f"must be more than 0 and at most {AMOUNT_MINOR_MAX}, not {amount_minor}", status
-    if len(reference) > BULK_REFERENCE_CHARACTERS_MAX or not reference.isprintable():
-        rule = f"must be at most {BULK_REFERENCE_CHARACTERS_MAX} printable characters"
+    if len(reference) > limits.BULK_REFERENCE_CHARACTERS_MAX or not reference.isprintable():
+        rule = f"must be at most {limits.BULK_REFERENCE_CHARACTERS_MAX} printable characters"
         yield "reference", rule, PaymentStatus.REFERENCE_MALFORMED
 
 
 async def problems_of_page(
-    view: LedgerView,
-    bulk: Batches,
-    turns: TimeSlicer,
-    request: SubmitBatchRequest,
-    rows_before: int,
-    *,
-    is_stored: bool,
+    bulk: Batches, turns: TimeSlicer, request: SubmitBatchRequest, rows_before: int, *, is_stored: bool
 ) -> list[Problem]:
     """Return the problems of one page of rows. If `is_stored`, the batch exists and passed the tariff check already."""
     rows, found = request.rows[:BULK_ROWS_MAX], [*_of_batch(request, rows_before)]
     async for places in turns.slices(range(len(rows)), BULK_CHECKED_ROWS_MAX):
         found += _of_rows(rows[places[0] : places[-1] + 1], request.currency, rows_before + places[0])
-    found = found or [*_of_payer(view, bulk, request)]
+    found = found or [*_of_payer(bulk, request)]
     if found or is_stored:
         return found
     if found := problems_of_approval_limit(bulk, request, sum(row.amount_minor for row in rows)):
         return found
-    ledger = view.tariffs.ledger_of(request.currency)
-    tariff = view.tariffs.in_force(ledger, view.time_ns())
+    ledger = bulk.view.tariffs.ledger_of(request.currency)
+    tariff = bulk.view.tariffs.in_force(ledger, bulk.view.time_ns())
     if tariff is None or TERMS.kind not in tariff.tables:
         return [Problem(field="currency", rule="the tariff has no prices for batches")]
     async for some in turns.slices(rows, BULK_CHECKED_ROWS_MAX):
@@ -118,8 +109,8 @@ def _of_batch(request: SubmitBatchRequest, rows_before: int) -> Iterator[Problem
         yield Problem(field="payer", rule="must be till:NUMBER or paybill:NUMBER")
     if not 0 < len(request.rows) <= BULK_ROWS_MAX:
         yield Problem(field="rows", rule=f"must have 1 to {BULK_ROWS_MAX} rows, not {len(request.rows)}")
-    elif rows_before + len(request.rows) > BULK_BATCH_ROWS_MAX:
-        yield Problem(field="rows", rule=f"must have at most {BULK_BATCH_ROWS_MAX} rows across all pages")
+    elif rows_before + len(request.rows) > limits.BULK_BATCH_ROWS_MAX:
+        yield Problem(field="rows", rule=f"must have at most {limits.BULK_BATCH_ROWS_MAX} rows across all pages")
 
 
 def _of_rows(rows: Sequence[Row], currency: str, rows_before: int) -> Iterator[Problem]:
@@ -136,8 +127,8 @@ def _of_rows(rows: Sequence[Row], currency: str, rows_before: int) -> Iterator[P
             yield Problem(row=number, field="corrects", rule="must be BATCH/row-NUMBER or BATCH/line-NUMBER")
 
 
-def _of_payer(view: LedgerView, bulk: Batches, request: SubmitBatchRequest) -> Iterator[Problem]:
-    if not view.tariffs.ledger_of(request.currency):
+def _of_payer(bulk: Batches, request: SubmitBatchRequest) -> Iterator[Problem]:
+    if not bulk.view.tariffs.ledger_of(request.currency):
         yield Problem(field="currency", rule="must be a currency that has a tariff")
     elif not bulk.payer_account(request):
         yield Problem(field="payer", rule="no account has this number")
@@ -166,13 +157,6 @@ def _of_corrections(bulk: Batches, request: SubmitBatchRequest, rows: Sequence[R
             yield Problem(row=row.row, field="corrects", rule=f"{named[1]} has no row {number}")
         elif is_row and (first := bulk.origin(earlier, number)) != row.corrects:
             yield Problem(row=row.row, field="corrects", rule=f"must be {first}, which that row corrects")
-
-
-API_BATCH = RecordType("payout-batch", BYTES_KEY, versioned_proto(StoredBatch))  # by operation ID
-# by part_key
-API_BATCH_PART = RecordType("payout-batch-part", TEXT_KEY, versioned_proto(StoredBatchPart), is_finished=never)
-PART_ROWS_MAX = 100
-_OUTCOME_BYTES = 500  # the most that a row grows by: the parties' names, and a receipt or a refusal
 
 
 def api_part_key(operation: Operation, number: int) -> str:
@@ -274,12 +258,6 @@ def _accept(view: LedgerView, key: Key, row: BatchRow, payer: int) -> int:
     return row.payer.account_number
 
 
-# Finds the rows of a batch that another approved batch of the same payer also pays.
-#
-# This catches a file that is sent twice, even if it was sorted or edited in between, or sent once through the HTTP API
-# and once through the CLI or the console. An API batch counts from the moment at which its payment begins.
-
-
 class Repeat(NamedTuple):
     row: int
     batch_id: str  # of the other batch; "api:" followed by the ID for an API batch
@@ -295,27 +273,29 @@ class _Batch(NamedTuple):
     is_refused: Callable[[int], bool] = lambda number: False
     corrects: tuple[str, ...] = ()
 
-    def origin(self, number: int, row: StoredRow) -> str:
-        """Return a name that a row shares with all its corrections."""
-        return row.corrects or f"{self.batch_id}/row-{number}"
 
+def repeats_of(bulk: Batches, new: BatchHeader | Operation) -> list[Repeat]:
+    """Return the first few rows that another approved batch of the same payer also pays.
 
-def repeats_of(view: LedgerView, bulk: Batches, new: BatchHeader | Operation) -> list[Repeat]:
-    """Return the first few repeated rows. This may read many rows, so call it in a thread."""
-    batch = _of_stored(bulk, new) if isinstance(new, BatchHeader) else _of_operation(view, new)
-    others = (one for one in _approved(view, bulk, batch) if one.payer_account == batch.payer_account)
+    This catches a file that is sent twice, even if it was sorted or edited in between, or sent once through the HTTP
+    API and once through the CLI or the console. An API batch counts from the moment at which its payment begins.
+
+    This may read many rows, so call it in a thread.
+    """
+    batch = _of_stored(bulk, new) if isinstance(new, BatchHeader) else _of_operation(bulk.view, new)
+    others = (one for one in _approved(bulk, batch) if one.payer_account == batch.payer_account)
     found = (repeat for other in others if other.batch_id != batch.batch_id for repeat in _in_both(batch, other))
-    return list(islice(found, BULK_PROBLEMS_MAX))
+    return list(islice(found, limits.BULK_PROBLEMS_MAX))
 
 
-def _approved(view: LedgerView, bulk: Batches, new: _Batch) -> Iterator[_Batch]:
-    for stored in list_batches(view.store):
-        if stored.batch.state == bulk_pb2.BATCH_STATE_APPROVED:
+def _approved(bulk: Batches, new: _Batch) -> Iterator[_Batch]:
+    for stored in list_batches(bulk.store):
+        if stored.batch.state == BATCH_STATE_APPROVED:
             yield _of_stored(bulk, stored)
-    for page in API_BATCH.pages(view.store):
-        recent = (one for one in page if new.submit_time_ns - one.timestamp_ns <= BULK_SAME_ROW_S * 10**9)
-        operations = (OPERATION.read(view.store, bytes.fromhex(one.key)) for one in recent)
-        yield from (_of_operation(view, one) for one in operations if one is not None)
+    for page in API_BATCH.pages(bulk.store):
+        recent = (one for one in page if new.submit_time_ns - one.timestamp_ns <= limits.BULK_SAME_ROW_S * 10**9)
+        operations = (OPERATION.read(bulk.store, bytes.fromhex(one.key)) for one in recent)
+        yield from (_of_operation(bulk.view, one) for one in operations if one is not None)
 
 
 def _of_stored(bulk: Batches, stored: BatchHeader) -> _Batch:
@@ -344,10 +324,10 @@ def _likeness(batch: _Batch, other: _Batch) -> Callable[[StoredRow], Hashable] |
     """Return the fields that make two rows the same payment. The closer the batches are, the fewer must match."""
     if {batch.batch_id, *batch.corrects} & {other.batch_id, *other.corrects}:
         return lambda row: row.payee
-    if abs(batch.submit_time_ns - other.submit_time_ns) <= BULK_SAME_AMOUNT_S * 10**9:
+    if abs(batch.submit_time_ns - other.submit_time_ns) <= limits.BULK_SAME_AMOUNT_S * 10**9:
         return lambda row: (row.payee, row.amount_minor)
     # This counts from the submission, so a duplicate is still found if it is reviewed months later.
-    if batch.submit_time_ns - other.decide_time_ns <= BULK_SAME_ROW_S * 10**9:
+    if batch.submit_time_ns - other.decide_time_ns <= limits.BULK_SAME_ROW_S * 10**9:
         return lambda row: (row.payee, row.amount_minor, reference_key(row.reference))
     return None
 
@@ -362,8 +342,8 @@ def _in_both(batch: _Batch, other: _Batch) -> Iterator[Repeat]:
     ours, origins = defaultdict[Hashable, list[int]](list), set[str]()
     for number, row in batch.rows():
         ours[likeness(row)].append(number)
-        origins.add(batch.origin(number, row))
+        origins.add(row.origin(batch.batch_id, number))
     for number, row in other.rows():
         alike = ours.get(likeness(row))
-        if alike and other.origin(number, row) not in origins and not other.is_refused(number):
+        if alike and row.origin(other.batch_id, number) not in origins and not other.is_refused(number):
             yield Repeat(alike.pop(), other.batch_id, number)

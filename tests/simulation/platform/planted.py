@@ -85,8 +85,8 @@ FAULTS = {
         "products.reversals.orders:_order", "= received.amount_minor - taken.sum_minor", "= received.amount_minor",
     ),
     "unapproved_batch_pays": (
-        "products.bulk.servicer:BulkServicer.PayRows", "!= bulk_pb2.BATCH_STATE_APPROVED",
-        "== bulk_pb2.BATCH_STATE_SUBMITTED",
+        "products.bulk.servicer:BulkServicer.PayRows", "!= pb.BATCH_STATE_APPROVED",
+        "== pb.BATCH_STATE_SUBMITTED",
     ),
     "maker_approves_own_batch": (
         "products.bulk.servicer:BulkServicer.DecideBatch", "Objection.OWN_REQUEST in found", "False",

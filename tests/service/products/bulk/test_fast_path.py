@@ -15,7 +15,7 @@ from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import PaymentKind
 from node.products.bulk import jobs
 from node.products.bulk.jobs import Engine
-from node.products.bulk.orders import BatchPayer, RowReports
+from node.products.bulk.orders import BatchRows
 from node.products.bulk.records import (
     Batches,
     header_of,
@@ -48,8 +48,7 @@ class Firm:
         leader.pipeline.fast_path_from = 1 if by_column else BULK_PAY_ROWS_MAX + 1
         self.bulk = bulk = Batches(self.town.node.store, leader.view)
         view, self.engine = leader.view, Engine(bulk.store, leader.pipeline, leader.admission)
-        self.paying = BatchPayer(bulk, view, self.engine, leader.admission, view.time_ns)
-        self.showing = RowReports(bulk, view, self.engine, view.time_ns)
+        self.batch_rows = BatchRows(bulk, self.engine, leader.admission, view.time_ns)
 
     def submit(self, lines) -> None:
         rows = [bulk_pb2.Row(payee=phone, amount_minor=minor, reference=text) for phone, minor, text in lines]
@@ -65,7 +64,7 @@ class Firm:
         return staff
 
     async def pay(self) -> list[bulk_pb2.RowOutcome]:
-        return list((await self.paying.pay(self.stored, self.numbers)).rows)
+        return list((await self.batch_rows.pay(self.stored, self.numbers)).rows)
 
     def logged(self, number: int):
         """But for where it stands in the log."""
@@ -96,7 +95,11 @@ async def story(folder, seed: int, *, by_column: bool) -> list:
     phones = [one.phone for one in (*people, firm.payer, *people[2:6])] + [town.new_phone(ledger)]
     rng.shuffle(phones)
     firm.submit([(one, rng.choice(SHILLINGS) * MINOR[ledger], rng.choice(REFERENCES)) for one in phones])
-    told = [await firm.showing.rows(firm.stored, firm.numbers, with_prospects=True), await firm.pay(), await firm.pay()]
+    told = [
+        await firm.batch_rows.report(firm.stored, firm.numbers, with_prospects=True),
+        await firm.pay(),
+        await firm.pay(),
+    ]
     for one in (one for rows in told for one in rows if one.HasField("outcome")):
         one.outcome.position = one.outcome.timestamp_ns = 0
         one.outcome.receipt = "given" if one.outcome.receipt else ""
