@@ -14,7 +14,6 @@ from functools import partial
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, RIGHT_READ, RIGHT_REVERSE, Key
-from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import Column
@@ -29,7 +28,6 @@ from node.service.accounts.status import SHUT
 from node.service.api_keys.keys import Keys
 from node.service.operations import parties, stored
 from node.service.operations.kinds import Consents, Next, OrderKind
-from node.service.operations.parties import require
 from node.service.operations.payment_orders import check_possible
 from node.service.operations.reading import OperationReader
 from node.service.operations.refusals import RefusedError, refused_by
@@ -42,16 +40,17 @@ from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES, BYTES_KEY
 from node.service.records.record_type import RecordType
 
-# Quotes the cost of a payment.
-#
-# An international quotation also guarantees the exchange rate. The guarantee covers one payment of this amount between
-# these parties, for the time that the exchange rate's setting specifies.
-
 # By quotation ID: the ID of the operation that uses it, or empty once that operation has failed.
 QUOTATION_USED = RecordType("quotation-used", BYTES_KEY, BYTES)
 
 
 class QuotationKind(OrderKind):
+    """Quotes the cost of a payment.
+
+    An international quotation also guarantees the exchange rate. The guarantee covers one payment of this amount
+    between these parties, for the time that the exchange rate's setting specifies.
+    """
+
     def __init__(self, view: LedgerView, outside: OutsidePayees) -> None:
         self._view, self._outside = view, outside
 
@@ -60,7 +59,7 @@ class QuotationKind(OrderKind):
         pay.code, pay.quotation_id = "", b""
         rules.require_right(key, pay)
         if pay.purpose == pb.PURPOSE_INTERNATIONAL:
-            take_quoted_terms(draft, key, pay, transaction)
+            _take_quoted_terms(draft, key, pay, transaction)
         if self._outside.begin(key, pay, operation):
             return
         is_own = rules.find_parties(view, key, pay, operation, has_consent=False)
@@ -85,7 +84,7 @@ class QuotationKind(OrderKind):
         return step
 
 
-def take_quoted_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> None:
+def _take_quoted_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> None:
     """Set an international transfer's payee currency, and the guaranteed rate if the order names a quotation."""
     currency = pay.payee_currency
     if pay.quotation_id:
@@ -97,32 +96,18 @@ def take_quoted_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Trans
         transaction.quote, transaction.rate = found.transaction.quote, found.transaction.rate
         currency = currency or found.transaction.payee_currency
     if currency not in CURRENCIES or currency == pay.currency:
-        raise RefusedError(
-            common.REASON_CURRENCY_NOT_SUPPORTED,
-            "payee_currency",
-            "must be a supported currency that differs from the payment's currency",
-        )
+        sentence = "must be a supported currency that differs from the payment's currency"
+        raise RefusedError(common.REASON_CURRENCY_NOT_SUPPORTED, "payee_currency", sentence)
     transaction.payee_currency = currency
 
 
-def use_quotation(draft: Draft, operation: pb.Operation) -> None:
+def _use_quotation(draft: Draft, operation: pb.Operation) -> None:
     """Reserve the order's quotation, if it names one. Raise RefusedError if another payment has used it."""
     if quotation_id := operation.order.pay.quotation_id:
         if draft.read(QUOTATION_USED, quotation_id):
             sentence = "another payment has used this quotation; request a new one"
             raise RefusedError(common.REASON_QUOTE_EXPIRED, "quotation_id", sentence)
         draft.put(QUOTATION_USED, quotation_id, operation.operation_id)
-
-
-def release_quotation(draft: Draft, operation: pb.Operation) -> None:
-    """Release the quotation of a failed payment, so that it can be used again."""
-    quotation_id = operation.order.pay.quotation_id
-    if (
-        quotation_id
-        and operation.transaction.quote
-        and draft.read(QUOTATION_USED, quotation_id) == operation.operation_id
-    ):
-        draft.put(QUOTATION_USED, quotation_id, b"")
 
 
 class PayKind(OrderKind):
@@ -150,10 +135,10 @@ class PayKind(OrderKind):
         rules.require_right(key, pay)
         pay = self._consents.with_parties(draft, key, pay)
         if is_abroad:
-            take_quoted_terms(draft, key, pay, transaction)
+            _take_quoted_terms(draft, key, pay, transaction)
         if self._outside.begin(key, pay, operation):
             if is_abroad:
-                use_quotation(draft, operation)
+                _use_quotation(draft, operation)
             operation.spending.CopyFrom(pb.Spending(amount_minor=pay.amount_minor, currency=pay.currency))
             return None
         is_own = rules.find_parties(view, key, pay, operation, has_consent=has_consent, is_scanned=is_scanned)
@@ -166,7 +151,7 @@ class PayKind(OrderKind):
         check_possible(view, transaction, draft.now_ns)
         if is_abroad:
             valid_order(view, operation)
-            use_quotation(draft, operation)
+            _use_quotation(draft, operation)
         if is_asked:
             self._name_phone(transaction.payer)
             ask(draft, self._requests, operation)
@@ -254,15 +239,17 @@ class PayKind(OrderKind):
     def release(self, draft: Draft, operation: pb.Operation) -> None:
         if operation.order.pay.consent_id:
             self._consents.release(draft, operation)
-        release_quotation(draft, operation)
-
-
-# Carries out API refunds and reversals, by the same rules as on the phone.
-#
-# If the original payment is still pending, the reversal waits until it has ended.
+        quotation_id = operation.order.pay.quotation_id if operation.transaction.quote else b""
+        if quotation_id and draft.read(QUOTATION_USED, quotation_id) == operation.operation_id:
+            draft.put(QUOTATION_USED, quotation_id, b"")  # so that another payment can use it
 
 
 class ReverseKind(OrderKind):
+    """Carries out API refunds and reversals, by the same rules as on the phone.
+
+    If the original payment is still pending, the reversal waits until it has ended.
+    """
+
     def __init__(self, view: LedgerView, paying: OperationPayer, reading: OperationReader) -> None:
         self._view, self._paying, self._reading = view, paying, reading
 
@@ -274,11 +261,8 @@ class ReverseKind(OrderKind):
         giver = parties.own_account(key, paid.payee.account_number)
         own = giver or parties.own_account(key, paid.payer.account_number)
         if own is None or (reverse.is_refund and giver is None):
-            raise RefusedError(
-                common.REASON_NOT_ALLOWED,
-                "original",
-                "the original payment was not made to one of this API key's accounts",
-            )
+            sentence = "the original payment was not made to one of this API key's accounts"
+            raise RefusedError(common.REASON_NOT_ALLOWED, "original", sentence)
         if operation.short_code not in ("", own.number):
             sentence = f"the original payment belongs to {own.number}"
             raise RefusedError(common.REASON_NOT_ALLOWED, "short_code", sentence)
@@ -357,13 +341,13 @@ def _link(transaction: pb.Transaction, original: pb.Operation) -> None:
 
 
 class NoticeKind(OrderKind):
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
-        require(key, RIGHT_READ)
-        operation.state = STATE_COMPLETED
+    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
+        parties.require(key, RIGHT_READ)
+        operation.state = pb.STATE_COMPLETED
 
 
 class RefusedKind(OrderKind):
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
         refusal = operation.order.refused
         error = RefusedError(refusal.reason, refusal.field, refusal.sentence)
         error.refusal.CopyFrom(refusal)

@@ -21,7 +21,6 @@ from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, MERCHANT_KEYS
 from node.products.business_payments import rules
-from node.products.business_payments.rules import valid_order
 from node.products.rails import public as rails
 from node.service.operations import parties, stored
 from node.service.operations.kinds import Next
@@ -38,17 +37,16 @@ ANSWERS_KEPT_MAX = 10_000  # Answers remain only if their operations moved to an
 _NAME_CHECK_KES_MINOR = 100_00  # A partner's look-up needs an amount, although a name check has none.
 _WALLET_ACCOUNT = "wallet_account"  # With `msisdn`, an older node would pay its own customer who has that number.
 _TO_A_PHONE = (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_PAY_OUT, pb.PURPOSE_INTERNATIONAL)
-_PURPOSES = {
-    BANK_ACCOUNT: (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_PAY_OUT, pb.PURPOSE_SETTLEMENT),
-    BILLER_ACCOUNT: (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_MERCHANT_PAYMENT),
-    "msisdn": _TO_A_PHONE,
-    _WALLET_ACCOUNT: _TO_A_PHONE,
-}
 _KINDS = {
     BANK_ACCOUNT: PaymentKind.SEND_TO_BANK,
     BILLER_ACCOUNT: PaymentKind.PAY_UTILITY,
     "msisdn": PaymentKind.SEND_TO_WALLET,
     _WALLET_ACCOUNT: PaymentKind.SEND_TO_WALLET,
+}
+_PURPOSES = {
+    PaymentKind.SEND_TO_BANK: (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_PAY_OUT, pb.PURPOSE_SETTLEMENT),
+    PaymentKind.PAY_UTILITY: (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_MERCHANT_PAYMENT),
+    PaymentKind.SEND_TO_WALLET: _TO_A_PHONE,
 }
 
 
@@ -79,7 +77,7 @@ class OutsidePayees:
         transaction.amount_minor, transaction.currency = pay.amount_minor, pay.currency
         transaction.reference = rules.checked_reference(pay.reference, REFERENCE_CHARACTERS_MAX)
         self._name_payee(pay, institution, transaction)
-        order = valid_order(view, operation)
+        order = rules.valid_order(view, operation)
         if (price := priced(view, order, view.time_ns())).price_refusal:
             raise refused_by(price.price_refusal)
         assert order.promise.outside is not None
@@ -95,7 +93,7 @@ class OutsidePayees:
     def _route(self, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> str:
         """Return the provider of a phone number that has no account here, or ""."""
         view, payee, currency = self._view, pay.payee, transaction.payee_currency or pay.currency
-        plan = _plan(view, pay.currency) if payee.kind == "msisdn" and pay.purpose in _TO_A_PHONE else None
+        plan = rails.plan_now(view, pay.currency) if payee.kind == "msisdn" and pay.purpose in _TO_A_PHONE else None
         if plan is None or not plan.wallets or payee.also or len(payee.number) > NUMBER_CHARACTERS_MAX:
             return ""
         wallet = plan.wallet_of(normalised(payee.number, currency))
@@ -110,9 +108,9 @@ class OutsidePayees:
             raise RefusedError(common.REASON_NOT_ALLOWED, "payer", "has no registered bank account")
         if pay.purpose == pb.PURPOSE_SETTLEMENT and own is not None and not named.number:
             named, institution = common.Party(kind=BANK_ACCOUNT, number=own.account), own.institution
-        if pay.purpose not in _PURPOSES.get(named.kind, ()) or named.also:
+        if named.kind not in _KINDS or pay.purpose not in _PURPOSES[_KINDS[named.kind]] or named.also:
             raise RefusedError(common.REASON_NOT_ALLOWED, "payee", "cannot be paid with this type of payment")
-        institution = _institution(_plan(self._view, pay.currency), named.kind, institution)
+        institution = _institution(rails.plan_now(self._view, pay.currency), named.kind, institution)
         transaction.kind = _KINDS[named.kind]
         if own and (named.kind, institution, named.number) == (BANK_ACCOUNT, own.institution, own.account):
             transaction.kind = PaymentKind.SETTLE_TO_BANK
@@ -151,7 +149,7 @@ class OutsidePayees:
         if own is None or request.needs_balance or named.kind not in _KINDS:
             sentence = "only a key with a till or a paybill can ask another institution, and only for a name"
             raise RefusedError(common.REASON_FORBIDDEN, "account", sentence)
-        institution = _institution(_plan(self._view, own.currency), named.kind, named.institution)
+        institution = _institution(rails.plan_now(self._view, own.currency), named.kind, named.institution)
         payment = outgoing_payment(pb.Transaction(
             kind=_KINDS[named.kind], payer=common.Party(number=own.number), currency=own.currency,
             payee=common.Party(number=named.number[:100], institution=institution),
@@ -189,10 +187,6 @@ def is_outside(party: common.Party) -> bool:
     return party.kind in (BANK_ACCOUNT, BILLER_ACCOUNT, _WALLET_ACCOUNT) or bool(party.institution)
 
 
-def _plan(view: LedgerView, currency: str) -> rails.Plan | None:
-    return rails.routes_of(view).in_force(currency, view.time_ns())
-
-
 def _institution(plan: rails.Plan | None, kind: str, named: str) -> str:
     """Return the ID of the institution that has this ID or, for a bank, this code. Raises RefusedError."""
     if plan is not None:
@@ -205,7 +199,7 @@ def _institution(plan: rails.Plan | None, kind: str, named: str) -> str:
 
 
 def _currency_at(view: LedgerView, transaction: pb.Transaction, institution: str) -> str:
-    plan = _plan(view, transaction.currency) if transaction.kind == PaymentKind.SEND_TO_WALLET else None
+    plan = rails.plan_now(view, transaction.currency) if transaction.kind == PaymentKind.SEND_TO_WALLET else None
     return (plan.wallets[institution].currency if plan is not None else "") or transaction.currency
 
 

@@ -26,19 +26,13 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, MERCHANT_KEYS
 from node.products.pay_requests.public import EXPIRE_S_MAX
 from node.service.api_keys.keys import Keys
-from node.service.operations import parties, stored
+from node.service.operations import operation_limits, parties, stored
 from node.service.operations.kinds import Next
-from node.service.operations.operation_limits import (
-    PAYMENTS_IN_FLIGHT_MAX,
-    REFERENCE_CHARACTERS_MAX,
-    VALIDATED_AT_ONCE_MAX,
-)
 from node.service.operations.payment_orders import check_currency, content_hash_of, order_of, with_plain_spaces
 from node.service.operations.reading import Transactions
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.processor import Origins
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
@@ -69,10 +63,8 @@ def find_parties(
         payer.CopyFrom(parties.find(view, key, named, currency))
     named = _or_agent(pay.payee) if pay.purpose == pb.PURPOSE_WITHDRAWAL else pay.payee
     payee.CopyFrom(parties.find(view, key, named, transaction.payee_currency or currency))
-    own_payer, own_payee = (
-        parties.own_account(key, payer.account_number),
-        parties.own_account(key, payee.account_number),
-    )
+    own_payer = parties.own_account(key, payer.account_number)
+    own_payee = parties.own_account(key, payee.account_number)
     if own_payer is not None and pay.purpose not in _FROM_OWN:
         # At a checkout the buyer types the payer's number, and could enter one of the shop's own numbers.
         if payer.kind not in _PERSONAL:
@@ -89,7 +81,7 @@ def find_parties(
     is_own = own_payer is not None or pay.purpose in _FROM_OWN or (not has_consent and payer.kind not in _PERSONAL)
     parties.require(key, RIGHT_PAY_OUT if is_own else RIGHT_COLLECT)
     check_form(view, pay)
-    transaction.reference = checked_reference(pay.reference, REFERENCE_CHARACTERS_MAX)
+    transaction.reference = checked_reference(pay.reference, operation_limits.REFERENCE_CHARACTERS_MAX)
     if is_own and own_payer is None:
         raise _foreign("payer")
     if not is_own and own_payee is None and not is_scanned and not _is_to_person(view, pay, payee):
@@ -102,9 +94,8 @@ def find_parties(
 
 
 def _or_agent(party: common.Party) -> common.Party:
-    return (
-        common.Party(kind="agent", number=party.number, also=party.also) if party.kind in ("", "short_code") else party
-    )
+    is_ambiguous = party.kind in ("", "short_code")
+    return common.Party(kind="agent", number=party.number, also=party.also) if is_ambiguous else party
 
 
 def _foreign(field: str) -> RefusedError:
@@ -164,9 +155,8 @@ def kind_of(pay: pb.Pay, transaction: pb.Transaction, *, is_asked: bool) -> Paym
     if purpose in _OF_PURPOSE:
         return _OF_PURPOSE[purpose]
     if payee in MERCHANT_KEYS:
-        return (
-            PaymentKind.PAY_REQUEST if is_asked else PaymentKind.PAY_TILL if payee == "till" else PaymentKind.PAY_BILL
-        )
+        direct = PaymentKind.PAY_TILL if payee == "till" else PaymentKind.PAY_BILL
+        return PaymentKind.PAY_REQUEST if is_asked else direct
     if payer == payee == "agent":
         return PaymentKind.AGENT_FLOAT
     return PaymentKind.MERCHANT_PAYOUT if payer in MERCHANT_KEYS else PaymentKind.SEND_MONEY
@@ -190,17 +180,13 @@ def valid_order(view: LedgerView, operation: Operation) -> Order:
     return order
 
 
-def _origins(operation_id: bytes) -> Origins:
-    return {stored.number_of(operation_id): (operation_id, submission_span_id(operation_id))}
-
-
 class OperationPayer:
     """Makes the payments that API keys have authorised, and follows them to their end."""
 
     def __init__(self, view: LedgerView, pipeline: PaymentPipeline, keys: Keys) -> None:
         self._view, self._pipeline, self._keys = view, pipeline, keys
         self._transactions = Transactions(view)
-        self._room = asyncio.Semaphore(PAYMENTS_IN_FLIGHT_MAX)
+        self._in_flight = asyncio.Semaphore(operation_limits.PAYMENTS_IN_FLIGHT_MAX)
         self._turns: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
         self._validated: WeakValueDictionary[tuple[str, int], asyncio.Semaphore] = WeakValueDictionary()
 
@@ -240,7 +226,7 @@ class OperationPayer:
         Each payee has a limited number of validation slots, and some must remain for payments from phones.
         """
         sides = operation.business, operation.transaction.payee.account_number
-        async with self._validated.setdefault(sides, asyncio.Semaphore(VALIDATED_AT_ONCE_MAX)):
+        async with self._validated.setdefault(sides, asyncio.Semaphore(operation_limits.VALIDATED_AT_ONCE_MAX)):
             await self._pay(operation, turn_account, check)
 
     async def _pay(self, operation: Operation, turn_account: int, check: Check) -> None:
@@ -250,14 +236,15 @@ class OperationPayer:
         """
         number = stored.number_of(operation.operation_id)
         with ExitStack() as turn:
-            for lock in (self._turns.setdefault(turn_account, asyncio.Lock()), self._room):
+            for lock in (self._turns.setdefault(turn_account, asyncio.Lock()), self._in_flight):
                 await lock.acquire()
                 turn.callback(lock.release)
             order = order_of(self._view, operation, number)
             if isinstance(order, Order):
                 recheck = partial(self._recheck, operation, check)
                 signing = Signing(is_authorised=True, alone_on=number, recheck=recheck, on_validation=turn.close)
-                origins = _origins(operation.operation_id) if TRACER.is_on else None
+                traced = operation.operation_id
+                origins = {number: (traced, submission_span_id(traced))} if TRACER.is_on else None
                 await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "", origins)
 
     def _recheck(self, operation: Operation, check: Check) -> PaymentStatus:

@@ -15,8 +15,7 @@ from decimal import ROUND_DOWN, Context, Decimal
 from typing import NamedTuple
 
 import msgspec
-from kibubu.payments.v1 import payments_pb2
-from kibubu.payments.v1.payments_pb2 import Payment
+from kibubu.payments.v1.payments_pb2 import Payment, QuotePaymentResponse
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
@@ -27,16 +26,8 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS, MERCHANT_KEYS, NOT_AGENTS
 from node.payments.plan import content_hash
 from node.payments.status_categories import gsma_error
-from node.products.rails.records.destinations import (
-    BANK_ACCOUNT,
-    DESTINATION,
-    HOLDER_LENGTH_MAX,
-    QUOTE_VALID_S,
-    Destination,
-    PartnerQuote,
-    account_number,
-    verified_quote,
-)
+from node.products.rails.records import destinations
+from node.products.rails.records.destinations import DESTINATION, QUOTE_VALID_S, Destination, PartnerQuote
 from node.products.rails.records.outgoing import printable
 from node.products.rails.rules.schedule import add_parties
 from node.products.rails.terms import (
@@ -47,6 +38,7 @@ from node.products.rails.terms import (
     Institution,
     Partner,
     Plan,
+    plan_now,
     routes_of,
 )
 from node.service import sources
@@ -60,6 +52,14 @@ from node.service.product import NodeParts
 from node.service.rpc.errors import InvalidRequestError
 
 _RESERVED = Posting(waits_as=PaymentStatus.PROVIDER_HAS_NOT_ANSWERED)  # without a time-out
+LOOKUP_ANSWER_S = 5.0  # how long a payer waits for the partner
+CLAIM_WAIT_S = 1.0  # how long a connector's call waits for a look-up
+LOOKUP_REPEATED_NS = 120 * 10**9  # how long an answer is repeated, so that all screens of a USSD session show the same
+LOOKUPS_WAITING_MAX = 2_000  # for each partner, so that one that hangs cannot crowd out the others
+LOOKUPS_REMEMBERED_MAX = 100_000
+_UNAVAILABLE = pb.LookupAnswer(result=pb.LOOKUP_RESULT_UNAVAILABLE)
+_RATE_DIGITS = Context(prec=5, rounding=ROUND_DOWN)  # Never show a better rate than the one that applies.
+_CODE_LENGTH_MAX = 64
 
 
 class Routed(NamedTuple):
@@ -82,11 +82,11 @@ class Routed(NamedTuple):
 def _airtime_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     """Return the order for airtime from the number's partner. Without a route, no payee is found."""
     payment = request.payment
-    plan = routes_of(view).in_force(payment.currency, view.time_ns())
+    plan = plan_now(view, payment.currency)
     msisdn = normalised(payment.payee, payment.currency)
     partner = plan.airtime_partner(msisdn) if plan is not None else ""
-    terms = dataclasses.replace(request.terms, payee_system=ACCOUNT_PREFIX + partner)
-    order = plain_orders.pay(view, replace(request, terms=terms))
+    to_partner = dataclasses.replace(request.terms, payee_system=ACCOUNT_PREFIX + partner)
+    order = plain_orders.pay(view, replace(request, terms=to_partner))
     if isinstance(order, PaymentStatus):
         return order
     order = replace(order, terms=request.terms, posting=_RESERVED)
@@ -102,9 +102,8 @@ def _airtime_account(view: LedgerView, payment: Payment, payer: int, msisdn: str
     if view.cached(BlockedParties).has(msisdn):
         return 0
     partner, account = plan.partners[name], view.parties.system(view.tariffs.ledger_of(currency), ACCOUNT_PREFIX + name)
-    return (
-        account if partner.nearest_minor(amount_minor) == amount_minor and not routes.is_full(partner, account) else 0
-    )
+    is_admitted = partner.nearest_minor(amount_minor) == amount_minor and not routes.is_full(partner, account)
+    return account if is_admitted else 0
 
 
 buy_airtime = RoutedOrders(_airtime_order, _airtime_account, _RESERVED)
@@ -117,7 +116,9 @@ def pay_institution(view: LedgerView, request: Request) -> Order | PaymentStatus
         return routed
     order, destination, sealed = routed.order, routed.destination, request.payment.quote
     if sealed and not order.refusal:
-        quote = verified_quote(view.key_ring.accepted(QUOTE_VALID_S, view.time_ns()), routed.subject, sealed)
+        quote = destinations.verified_quote(
+            view.key_ring.accepted(QUOTE_VALID_S, view.time_ns()), routed.subject, sealed
+        )
         if quote is None:
             order = order.refused(PaymentStatus.QUOTE_MALFORMED)
         elif view.time_ns() >= quote.expire_time_ns:
@@ -162,7 +163,7 @@ def route(view: LedgerView, request: Request) -> Routed | PaymentStatus:
     # An agent's float leaves only to the agent's own bank account, so that a thief with the phone cannot empty it.
     if view.parties.kind_of(payer_account) not in (terms.payer_kinds or NOT_AGENTS):
         return Routed(order.refused(terms.not_of_payer_kind if terms.payer_kinds else PaymentStatus.KIND_UNKNOWN))
-    plan = routes_of(view).in_force(payment.currency, view.time_ns())
+    plan = plan_now(view, payment.currency)
     found = _destination(view, plan, order, payment) if plan is not None else None
     if plan is None or found is None:
         return Routed(order.refused(PaymentStatus.PAYEE_NOT_FOUND))
@@ -179,13 +180,13 @@ def route(view: LedgerView, request: Request) -> Routed | PaymentStatus:
 
 
 def _destination(
-    view: LedgerView, plan: Plan, order: Order, payment: payments_pb2.Payment
+    view: LedgerView, plan: Plan, order: Order, payment: Payment
 ) -> tuple[Institution, Destination] | None:
     """Return the institution and the account that a payment names, or None if it names none that can be paid."""
     kind, key, typed, name, currency = order.terms.kind, payment.institution, payment.payee, "", plan.currency
     institution: Institution | None
     if kind is PaymentKind.SETTLE_TO_BANK:
-        own = BANK_ACCOUNT.read_or_empty(view.store, order.payer_account)
+        own = destinations.BANK_ACCOUNT.read_or_empty(view.store, order.payer_account)
         if key not in ("", own.institution) or typed not in ("", own.account):  # The payer was shown another account.
             return None
         key, typed, name = own.institution, own.account, own.name
@@ -196,7 +197,7 @@ def _destination(
         account = normalised(typed, currency)
     else:
         institution = (plan.billers if kind is PaymentKind.PAY_UTILITY else plan.banks).get(key)
-        account = account_number(typed, institution) if institution is not None else ""
+        account = destinations.account_number(typed, institution) if institution is not None else ""
     if institution is None or not account:
         return None
     return institution, Destination(
@@ -222,14 +223,6 @@ def _limited(order: Order, limits: Partner | Institution) -> Order:
     return replace(order, promise=Promise(possible_minor=possible_minor)).refused(PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
 
 
-LOOKUP_ANSWER_S = 5.0  # how long a payer waits for the partner
-CLAIM_WAIT_S = 1.0  # how long a connector's call waits for a look-up
-LOOKUP_REPEATED_NS = 120 * 10**9  # how long an answer is repeated, so that all screens of a USSD session show the same
-LOOKUPS_WAITING_MAX = 2_000  # for each partner, so that one that hangs cannot crowd out the others
-LOOKUPS_REMEMBERED_MAX = 100_000
-_UNAVAILABLE = pb.LookupAnswer(result=pb.LOOKUP_RESULT_UNAVAILABLE)
-
-
 class Asked(NamedTuple):
     time_ns: int
     answer: asyncio.Future[pb.LookupAnswer]
@@ -250,7 +243,7 @@ class Lookups:
         return asked if asked is not None and self._time_ns() < asked.time_ns + LOOKUP_REPEATED_NS else None
 
     def ask(self, subject: bytes, payment: pb.Claim) -> Asked:
-        """Queue a look-up. Its answer arrives within ANSWER_S, and other payers may share it, so never cancel it."""
+        """Queue a look-up. Its answer arrives within LOOKUP_ANSWER_S. Payers may share it, so never cancel it."""
         loop, partner = asyncio.get_running_loop(), payment.partner
         asked = Asked(self._time_ns(), loop.create_future())
         if self._waiting_counts[partner] >= LOOKUPS_WAITING_MAX:
@@ -276,15 +269,14 @@ class Lookups:
             async with asyncio.timeout(CLAIM_WAIT_S):
                 while not any(self._unclaimed.get(partner) for partner in partners):
                     await self._arrived.wait()
-        now_s, taken = asyncio.get_running_loop().time(), list[pb.Lookup]()
+        now_s, claimed = asyncio.get_running_loop().time(), list[pb.Lookup]()
         for partner in partners:
             queue = self._unclaimed.get(partner, {})
             for lookup_id in [*queue][: count_max // len(partners)]:
                 payment, end_s = queue.pop(lookup_id)
-                taken.append(
-                    pb.Lookup(lookup_id=lookup_id, payment=payment, timeout_ms=max(int(1e3 * (end_s - now_s)), 1))
-                )
-        return taken
+                timeout_ms = max(int(1e3 * (end_s - now_s)), 1)
+                claimed.append(pb.Lookup(lookup_id=lookup_id, payment=payment, timeout_ms=timeout_ms))
+        return claimed
 
     def answer(self, answers: Iterable[pb.LookupAnswer]) -> None:
         for answer in answers:
@@ -303,16 +295,12 @@ class Lookups:
         asked.answer.set_result(kept)
 
 
-_RATE_DIGITS = Context(prec=5, rounding=ROUND_DOWN)  # Never show a better rate than the one that applies.
-_CODE_LENGTH_MAX = 64
-
-
 class OutgoingQuotes:
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._admission = parts.view, parts.admission
         self.lookups = Lookups(parts.view.time_ns)
 
-    async def quote(self, payment: payments_pb2.Payment, *, limits_names: bool) -> payments_pb2.QuotePaymentResponse:
+    async def quote(self, payment: Payment, *, limits_names: bool) -> QuotePaymentResponse:
         """Return the quote. With `limits_names`, the look-up counts against the payer's daily number of names."""
         view = self._view
         if int(payment.kind) not in TO_INSTITUTIONS:
@@ -350,9 +338,7 @@ class OutgoingQuotes:
         return self.lookups.ask(routed.subject, claim)
 
 
-def _add_answer(
-    quote: payments_pb2.QuotePaymentResponse, answer: pb.LookupAnswer, routed: Routed, currency: str
-) -> None:
+def _add_answer(quote: QuotePaymentResponse, answer: pb.LookupAnswer, routed: Routed, currency: str) -> None:
     amount_minor, target = routed.order.amount_minor, routed.destination.receive_currency
     receive_minor = answer.receive_minor or (amount_minor if target == currency else 0)
     if answer.result == pb.LOOKUP_RESULT_NOT_FOUND:
@@ -363,7 +349,9 @@ def _add_answer(
     elif answer.result != pb.LOOKUP_RESULT_FOUND or receive_minor <= 0:
         _refuse(quote, PaymentStatus.PROVIDER_REFUSED)
     else:
-        quote.payee_name = "" if quote.is_name_withheld else printable(answer.name, HOLDER_LENGTH_MAX).strip()
+        quote.payee_name = (
+            "" if quote.is_name_withheld else printable(answer.name, destinations.HOLDER_LENGTH_MAX).strip()
+        )
         quote.payee_amount_minor, quote.payee_currency = receive_minor, target
         if target != currency:
             exponents = CURRENCIES[currency].exponent - CURRENCIES[target].exponent
@@ -371,6 +359,6 @@ def _add_answer(
             quote.rate = f"{rate.normalize():f}"
 
 
-def _refuse(quote: payments_pb2.QuotePaymentResponse, status: PaymentStatus) -> None:
+def _refuse(quote: QuotePaymentResponse, status: PaymentStatus) -> None:
     quote.status, quote.status_name = status, status.name.lower()
     quote.gsma_category, quote.gsma_code = gsma_error(status)

@@ -23,6 +23,7 @@ from node.ledger.ruleset import ATOMIC_GROUPS, SAFEGUARDS
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, NOT_AGENTS, KindTerms, Signer
 from node.payments.tariff_changes import Changes
+from node.service.accounts.status import SHUT
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES, TEXT_KEY
 from node.service.records.record_type import RecordType
@@ -37,6 +38,9 @@ _PREFIX = re.compile(r"[1-9][0-9]{0,14}", re.ASCII)
 _NUBAN_CODE = re.compile(r"([0-9]{3}|[0-9]{5,6})?", re.ASCII)
 _Minor = Annotated[int, Meta(ge=0, le=10**15)]
 _ShownName = Annotated[str, Meta(max_length=20)]  # so that it fits into a USSD menu
+ACCOUNT_PREFIX = "partner-"  # the partner NAME has the system account KES/partner-NAME
+SUSPENSE = "suspense"  # the system account for incoming money that no customer could be credited with
+BUSINESS_KINDS = frozenset(map(int, (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)))
 
 
 class _Limited(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -130,18 +134,14 @@ def _check_entry(plan: Plan, field: str, entry: Partner | Institution) -> None:
     if not (entry.code.isascii() and entry.code.isprintable()):
         raise ValueError(f"{field}.code: must have only printable ASCII characters")
     if isinstance(entry, Wallet):
-        _check_currency(f"{field}.currency", entry.currency or plan.currency)
+        if (letters := entry.currency or plan.currency) not in CURRENCIES:
+            raise ValueError(f"{field}.currency: must be a known currency code, is {letters[:10]!r}")
         for prefix in entry.prefixes:
             _check_prefix(f"{field}.prefixes", prefix)
     elif not entry.code:
         raise ValueError(f"{field}.code: is required; it is the code by which the partner knows this institution")
     if isinstance(entry, Bank) and not _NUBAN_CODE.fullmatch(entry.nuban_code):
         raise ValueError(f"{field}.nuban_code: must have 3, 5 or 6 digits, is {entry.nuban_code[:20]!r}")
-
-
-def _check_currency(field: str, letters: str) -> None:
-    if letters not in CURRENCIES:
-        raise ValueError(f"{field}: must be a known currency code, is {letters[:10]!r}")
 
 
 def _check_prefix(field: str, prefix: str) -> None:
@@ -156,11 +156,7 @@ def _check_partner(plan: Plan, field: str, name: str) -> None:
 
 RAILS = RecordType("rails", TEXT_KEY, BYTES)
 PLANS = DatedSetting(RAILS, Plan, _check_plan)
-
-
 check_document = PLANS.check_document
-ACCOUNT_PREFIX = "partner-"  # the partner NAME has the system account KES/partner-NAME
-SUSPENSE = "suspense"  # the system account for incoming money that no customer could be credited with
 
 
 def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
@@ -175,12 +171,10 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
                     f"partners.{name}.{field}: a node still runs an older release; upgrade all nodes first"
                 )
         _check_accounts(store, plan, name)
-    before = Routes(store).in_force(plan.currency, plan.effective_ns) or Plan(
-        currency=plan.currency, effective=plan.effective
-    )
+    before = Routes(store).in_force(plan.currency, plan.effective_ns)
     changes = Changes()
     for table in ("partners", "airtime", *INSTITUTION_TABLES):
-        old, new = getattr(before, table), getattr(plan, table)
+        old, new = getattr(before, table, {}), getattr(plan, table)
         for name in sorted(old.keys() | new.keys()):
             if old.get(name) != new.get(name):
                 changes.add(f"{table}.{name}: {_shown(old.get(name))} -> {_shown(new.get(name))}")
@@ -223,6 +217,10 @@ def partner_account(store: LedgerStore, currency: str, partner: str) -> int:
     return system_account(store, currency, ACCOUNT_PREFIX + partner) if NAME_FORM.fullmatch(partner) else 0
 
 
+def is_open(store: LedgerStore, account: int) -> bool:
+    return bool(account) and not store.columns[account, Column.FLAGS] & SHUT
+
+
 def prepaid_minor(store: LedgerStore, account: int) -> int:
     """Return what the partner holds for the operator, less the payments that are settled or reserved."""
     row = store.applied_row(account)
@@ -248,7 +246,8 @@ def routes_of(view: LedgerView) -> Routes:
     return view.cached(Routes)
 
 
-BUSINESS_KINDS = frozenset(map(int, (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)))
+def plan_now(view: LedgerView, currency: str) -> Plan | None:
+    return view.cached(Routes).in_force(currency, view.time_ns())
 
 
 def _outgoing(kind: PaymentKind) -> KindTerms:

@@ -27,7 +27,7 @@ from node.products.rails.records.outgoing import printable
 from node.products.rails.rules import amendments
 from node.products.rails.rules.deposits import TrustDeposits
 from node.products.rails.rules.incoming_review import PAGE_MAX
-from node.products.rails.terms import RECEIVE_FROM_PARTNER, Partner
+from node.products.rails.terms import RECEIVE_FROM_PARTNER, Partner, is_open
 from node.service.accounts.freezes import legal_refusals
 from node.service.accounts.status import SHUT
 from node.service.payments.history import reference_beginning
@@ -114,7 +114,7 @@ class IncomingPayments:
         """Return a payment's result, after finishing it if an earlier call could not. Raises a ServiceError."""
         identifiers = amendments.checked_identifiers(request.identifiers)
         named = Facts(partner=request.partner, reference=request.reference, identifiers=identifiers)
-        found = amendments.matching(amendments.namesakes(self._store, named), named)
+        found = amendments.matching(amendments.with_reference(self._store, named), named)
         return await self._finish(found[0]) if len(found) == 1 else pb.Received()
 
     async def amend(self, amendment: pb.Amendment) -> pb.Received:
@@ -148,9 +148,8 @@ class IncomingPayments:
             raise InvalidRequestError(f"amount_minor: must be from 0 to {AMOUNT_MINOR_MAX}")
         if (amendment.amount_minor or amendment.currency) and amendment.currency not in CURRENCIES:
             raise InvalidRequestError("currency: must be a known currency code")
-        if not any(
-            terms.partner_account(self._store, one.letters, amendment.partner) for one in self._store.currencies
-        ):
+        currencies = self._store.currencies
+        if not any(terms.partner_account(self._store, one.letters, amendment.partner) for one in currencies):
             raise InvalidRequestError("partner: must have an account")
         return Facts(
             partner=amendment.partner, reference=amendment.reference, is_trust_deposit=amendment.is_trust_deposit,
@@ -229,11 +228,8 @@ class IncomingPayments:
         raise NotAppliedError("the payment could not be recorded; nothing was applied")
 
     async def _write(self, new: Facts, placeholder: Facts | None) -> None:
-        partner, right = (
-            self._partner(new.currency, new.partner),
-            "trust_deposits" if new.is_trust_deposit else "receives",
-        )
-        if not getattr(partner, right):
+        right = "trust_deposits" if new.is_trust_deposit else "receives"
+        if not getattr(self._partner(new.currency, new.partner), right):
             raise InvalidRequestError(f"partner: must have `{right} = true` in this currency's `rails` document")
         transaction = Transaction(self._store, new.time_ns, _AUTHOR)
         if transaction.read(INCOMING, number := new.incoming_id) != placeholder:
@@ -263,7 +259,7 @@ class IncomingPayments:
         """Return whether to take a new payment straight into suspense, even if it could be refused."""
         if self._store.rules < ATOMIC_GROUPS or not new.is_from(self._blocked):  # An older leader would credit it too.
             return False
-        return self._is_open(terms.system_account(self._store, new.currency, terms.SUSPENSE))
+        return is_open(self._store, terms.system_account(self._store, new.currency, terms.SUSPENSE))
 
     async def _finish(self, facts: Facts) -> pb.Received:
         for _ in range(STEPS_MAX):
@@ -307,29 +303,26 @@ class IncomingPayments:
     async def _credit(self, facts: Facts, standing: IncomingState) -> None:
         view, payer = self._view, terms.partner_account(self._store, facts.currency, facts.partner)
         if not facts.may_refuse and not (
-            self._is_open(payer) and view.history.available_minor(payer) >= facts.amount_minor
+            is_open(self._store, payer) and view.history.available_minor(payer) >= facts.amount_minor
         ):
             raise NotAppliedError("the partner's account is frozen, or its prefunding is used up")
-        payee = (
-            await self._suspense(facts)
-            if standing.is_for_suspense
-            else view.parties.customer(facts.currency, facts.payee)
-        )
+        if standing.is_for_suspense:
+            payee = await self._suspense(facts)
+        else:
+            payee = view.parties.customer(facts.currency, facts.payee)
         await self._pipeline.decide(self._order(facts, standing, payee), "")
 
     def _order(self, facts: Facts, standing: IncomingState, payee: int) -> Order:
         view, payer = self._view, terms.partner_account(self._store, facts.currency, facts.partner)
-        kind_terms, amount_minor = RECEIVE_FROM_PARTNER, facts.amount_minor
-        content = content_hash(
-            kind_terms.kind, facts.partner, facts.payee, amount_minor, facts.currency, facts.reference
-        )
+        kind, amount_minor = RECEIVE_FROM_PARTNER.kind, facts.amount_minor
+        content = content_hash(kind, facts.partner, facts.payee, amount_minor, facts.currency, facts.reference)
         refusal = OK if payee else PaymentStatus.PAYEE_NOT_FOUND
         if payee and not standing.is_for_suspense and facts.is_from(self._blocked):
             refusal = PaymentStatus.PAYEE_FROZEN
         if facts.is_expired(view.time_ns()):  # The first call was interrupted, and the sender has given up since.
             refusal = PaymentStatus.REQUEST_EXPIRED
         return Order(
-            payment_id=standing.next_id, terms=kind_terms, ledger=CURRENCIES[facts.currency].number,
+            payment_id=standing.next_id, terms=RECEIVE_FROM_PARTNER, ledger=CURRENCIES[facts.currency].number,
             content_hash=content,
             signer_account=payee or payer,  # With the payee's lock, a partner's payments do not wait for each other.
             payer_account=payer, payee_account=payee, amount_minor=amount_minor,
@@ -338,12 +331,9 @@ class IncomingPayments:
 
     async def _suspense(self, facts: Facts) -> int:
         """Return the suspense account, after listing the payment there so that staff cannot miss it."""
-        if not self._is_open(account := terms.system_account(self._store, facts.currency, terms.SUSPENSE)):
+        if not is_open(self._store, account := terms.system_account(self._store, facts.currency, terms.SUSPENSE)):
             raise NotAppliedError("the suspense account is missing or frozen")
         transaction = Transaction(self._store, self._view.time_ns(), _AUTHOR)
         transaction.put_if_changed(INDEX, facts.index_key(facts.currency), f"{facts.incoming_id:032x}")
         await transaction.commit(self._admission)
         return account
-
-    def _is_open(self, account: int) -> bool:
-        return bool(account) and not self._store.columns[account, Column.FLAGS] & SHUT

@@ -75,7 +75,7 @@ class OutgoingEngine:
         self._following = asyncio.Lock()
         self._term = 0  # the term for which the schedule was built
         self._has_read_follow_ups = False
-        self._decided: list[int] = []  # payments whose records an approval has written since the last look
+        self._decided: list[int] = []  # payments whose records an approval has written since the last poll
         self._doubts: dict[int, int] = {}  # those of earlier leaders that are not in the schedule yet
         self._overdue_check_ns = 0
         self._view.cached(PartnerStops).cancel = self._cancel_for_payer
@@ -136,11 +136,8 @@ class OutgoingEngine:
         view, store, now_ns = self._view, self._store, self._view.time_ns()
         for number, reference in news:
             try:
-                payment = (
-                    outgoing.outgoing_of(view, store.payment_at(reference))
-                    if reference
-                    else outgoing.find_outgoing(view, number)
-                )
+                stored = store.payment_at(reference) if reference else None
+                payment = outgoing.find_outgoing(view, number) if stored is None else outgoing.outgoing_of(view, stored)
                 if payment is not None:
                     self.schedule.update(standing := outgoing.standing_of(store, payment), now_ns)
                     if number in self._doubts:
@@ -171,7 +168,9 @@ class OutgoingEngine:
             self.schedule.update(outgoing.standing_of(self._store, payment), now_ns)
 
     def _standing(self, payment: Outgoing) -> Standing:
-        return self.schedule.standing(payment) or outgoing.standing_of(self._store, payment)
+        """Return a pending payment's state as it was last read, and read that of any other payment."""
+        entry = self.schedule.entries.get(payment.payment_id)
+        return entry.standing if entry is not None else outgoing.standing_of(self._store, payment)
 
     def _read(self, transaction: Transaction, payment: Outgoing) -> Standing:
         """Read a payment in order to change it.
@@ -215,12 +214,10 @@ class OutgoingEngine:
         """
         await self.catch_up()
         restore = self._store.generation.position
-        senders = (
-            ()
-            if self._job.is_paused()
-            else [one for one in capacities if not (restore and self._awaits_statement(one.partner))]
-        )
-        taken = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
+        senders = () if self._job.is_paused() else capacities
+        if restore:
+            senders = [one for one in senders if not self._awaits_statement(one.partner)]
+        unsent = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
 
         intended: list[Standing] = []
 
@@ -240,10 +237,10 @@ class OutgoingEngine:
             if not (progress := transaction.read_or_empty(PROGRESS, payment.key)).is_final:
                 transaction.put(PROGRESS, payment.key, _stopped(progress))
 
-        written, _ = await self._write(_CONNECTOR, taken, intend)
+        written, _ = await self._write(_CONNECTOR, unsent, intend)
         written &= {one.payment.payment_id for one in intended}
         # A freeze that was on its way into the log has been applied by now.
-        while late := [one for one in taken if one.payment_id in written and self._is_stopped(one)]:
+        while late := [one for one in unsent if one.payment_id in written and self._is_stopped(one)]:
             written -= {one.payment_id for one in late}
             with suppress(ServiceError):  # They then stay reserved, like any payment whose claim was lost.
                 await self._write(_NODE, late, withdraw)
@@ -347,9 +344,8 @@ class OutgoingEngine:
                 transaction.put(FOLLOW_UP, payment.key, after)
             if progress.state is OutgoingState.SETTLED and not after.is_reversed:  # Staff may have settled it first.
                 units = outgoing.printable(report.units, outgoing.UNITS_LENGTH_MAX)
-                booking.keep_tokens(
-                    transaction, payment, progress.tokens or outgoing.tokens_of(report), progress.units or units
-                )
+                tokens = progress.tokens or outgoing.tokens_of(report)
+                booking.keep_tokens(transaction, payment, tokens, progress.units or units)
 
     async def request_queries(self, requests: Sequence[pb.QueryRequest]) -> int:
         """Make the payments due for a query, and return how many were found."""
@@ -358,9 +354,8 @@ class OutgoingEngine:
         count, doubted = 0, []
         for one in requests:
             reference = outgoing.provider_reference_of(one.provider_reference)
-            payment = self.schedule.with_reference(one.partner, reference) or outgoing.find_refunded(
-                self._view, one.partner, reference
-            )
+            payment = self.schedule.with_reference(one.partner, reference)
+            payment = payment or outgoing.find_refunded(self._view, one.partner, reference)
             if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
                 self.schedule.request_query(standing := self._standing(payment), self._view.time_ns())
                 count += 1
@@ -408,9 +403,8 @@ class OutgoingEngine:
         def end(transaction: Transaction, payment: Outgoing) -> None:
             standing = self._read(transaction, payment)
             if standing.may_be_sent and not settling.stop_repeat(self._view, transaction, standing):
-                transaction.put(
-                    PROGRESS, payment.key, replace(standing.progress, state=OutgoingState.FAILED, detail=reason)
-                )
+                failed = replace(standing.progress, state=OutgoingState.FAILED, detail=reason)
+                transaction.put(PROGRESS, payment.key, failed)
 
         await self.catch_up()
         await self._write(author, [payment], end)

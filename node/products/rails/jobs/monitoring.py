@@ -25,6 +25,17 @@ from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore
 
 _PENDING = (OutgoingState.RESERVED, OutgoingState.SENDING, OutgoingState.ACCEPTED, OutgoingState.NEEDS_REVIEW)
+_BY_ACCOUNT = ["partner", "currency"]
+_GAUGES = {  # descriptions and labels, in the order in which `collect` unpacks them
+    "kibubu_outgoing_payments": ("Outgoing payments that are pending, by state", ["partner", "state"]),
+    "kibubu_outgoing_oldest_seconds": ("Age of the oldest pending outgoing payment", ["partner"]),
+    "kibubu_partner_prepaid_minor": ("Prepaid balance with a partner, less what is reserved", _BY_ACCOUNT),
+    "kibubu_partner_prepaid_low_minor": ("Prepaid balance below which a partner needs a top-up", _BY_ACCOUNT),
+    "kibubu_partner_backlog_full": ("1 while a partner's backlog causes new payments to be refused", _BY_ACCOUNT),
+    "kibubu_incoming_review_payments": ("Incoming payments that are overdue or were taken back", ["currency"]),
+    "kibubu_suspense_minor": ("Incoming money that staff have yet to allocate", ["currency"]),
+}
+BALANCE_REFRESH_NS = 900 * 10**9  # An unchanged balance is written again only after this time.
 
 
 class RailsMetrics(Collector):
@@ -32,32 +43,8 @@ class RailsMetrics(Collector):
         self._engine, self._view, self._guard = parts.shared(OutgoingEngine), parts.view, parts.guard
 
     def collect(self) -> Iterator[Metric]:
-        pending = GaugeMetricFamily(
-            "kibubu_outgoing_payments", "Outgoing payments that are pending, by state", labels=["partner", "state"]
-        )
-        oldest = GaugeMetricFamily(
-            "kibubu_outgoing_oldest_seconds", "Age of the oldest pending outgoing payment", labels=["partner"]
-        )
-        prepaid = GaugeMetricFamily(
-            "kibubu_partner_prepaid_minor", "Prepaid balance with a partner, less what is reserved",
-            labels=["partner", "currency"],
-        )  # fmt: skip
-        low = GaugeMetricFamily(
-            "kibubu_partner_prepaid_low_minor", "Prepaid balance below which a partner needs a top-up",
-            labels=["partner", "currency"],
-        )  # fmt: skip
-        suspense = GaugeMetricFamily(
-            "kibubu_suspense_minor", "Incoming money that staff have yet to allocate", labels=["currency"]
-        )
-        full = GaugeMetricFamily(
-            "kibubu_partner_backlog_full", "1 while a partner's backlog causes new payments to be refused",
-            labels=["partner", "currency"],
-        )  # fmt: skip
-        incoming = GaugeMetricFamily(
-            "kibubu_incoming_review_payments",
-            "Incoming payments that are overdue or were taken back",
-            labels=["currency"],
-        )
+        gauges = [GaugeMetricFamily(name, text, labels=labels) for name, (text, labels) in _GAUGES.items()]
+        pending, oldest, prepaid, low, full, incoming, suspense = gauges
         if self._guard.is_ready():
             reviews = Counter(one.currency for _, one in open_reviews(self._view.store))
             for currency in (one.letters for one in self._view.store.currencies):
@@ -67,7 +54,7 @@ class RailsMetrics(Collector):
                     incoming.add_metric([currency], reviews[currency])
             now_ns = self._view.time_ns()
             self._add_queues(pending, oldest, self._add_balances(prepaid, low, full, now_ns), now_ns)
-        yield from (pending, oldest, prepaid, low, full, incoming, suspense)
+        yield from gauges
 
     def _add_balances(
         self, prepaid: GaugeMetricFamily, low: GaugeMetricFamily, full: GaugeMetricFamily, now_ns: int
@@ -80,9 +67,8 @@ class RailsMetrics(Collector):
                 if account := terms.partner_account(store, plan.currency, name):
                     full.add_metric([name, plan.currency], self._engine.routes.is_full(partner, account))
                     prepaid.add_metric([name, plan.currency], terms.prepaid_minor(store, account))
-                    if (
-                        partner.balance_low_minor or name in plan.airtime.values()
-                    ):  # A settlement account may be negative.
+                    # A settlement account may be negative.
+                    if partner.balance_low_minor or name in plan.airtime.values():
                         low.add_metric([name, plan.currency], partner.balance_low_minor)
         return names
 
@@ -97,9 +83,6 @@ class RailsMetrics(Collector):
             oldest.add_metric([partner], (now_ns - time_ns) / 1e9)
             for state in _PENDING:
                 pending.add_metric([partner, state], counts[partner, state])
-
-
-BALANCE_REFRESH_NS = 900 * 10**9  # An unchanged balance is written again only after this time.
 
 
 class Reported(JsonRecord, frozen=True, kw_only=True):

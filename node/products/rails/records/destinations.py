@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import Column
-from node.products.rails.terms import BUSINESS_KINDS, TO_INSTITUTIONS, Bank, Institution, routes_of
+from node.products.rails.terms import BUSINESS_KINDS, TO_INSTITUTIONS, Bank, Institution, plan_now
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text
 from node.service.payments.history import id_of
@@ -121,12 +121,12 @@ def _seal(key: bytes, subject: bytes, packed: bytes) -> bytes:
     return hmac.digest(key, b"partner-quote" + msgspec.msgpack.encode((subject, packed)), "sha256")[:_SEAL_BYTES]
 
 
-# The registered bank account of a business or an agent, to which it can settle its balance.
-#
-# Whoever changes this account decides where the balance goes, so every change needs a second approver.
-
-
 class BankAccount(JsonRecord, frozen=True, kw_only=True):
+    """The registered bank account of a business or an agent, to which it can settle its balance.
+
+    Whoever changes this account decides where the balance goes, so every change needs a second approver.
+    """
+
     institution: str = ""  # empty after the account was removed
     account: str = ""
     name: str = ""
@@ -144,7 +144,7 @@ def _is_business(view: LedgerView, account: int) -> bool:
 
 def _bank(view: LedgerView, account: int, institution: str) -> Bank | None:
     currency = BY_NUMBER.get(int(view.store.columns[account, Column.LEDGER]))
-    plan = routes_of(view).in_force(currency.letters, view.time_ns()) if currency is not None else None
+    plan = plan_now(view, currency.letters) if currency is not None else None
     return plan.banks.get(institution) if plan is not None else None
 
 

@@ -215,10 +215,8 @@ def _of_payment(view: LedgerView, facts: Facts, received: pb.Received) -> Incomi
 
 
 def _of_deposit(view: LedgerView, facts: Facts, received: pb.Received) -> IncomingState:
-    numbers = (
-        [int(facts.issued_by, 16)] if facts.issued_by else range(facts.incoming_id, facts.incoming_id + ATTEMPTS_MAX)
-    )
-    for number in numbers:
+    attempts = range(facts.incoming_id, facts.incoming_id + ATTEMPTS_MAX)
+    for number in [int(facts.issued_by, 16)] if facts.issued_by else attempts:
         if (transfer := view.store.lookup_transfer(number)) is None:
             return IncomingState(received, next_id=number)
         if int(transfer.outcome["status"]) or int(transfer.record["code"]) != TransferCode.ISSUE:
@@ -239,13 +237,13 @@ def _of_deposit(view: LedgerView, facts: Facts, received: pb.Received) -> Incomi
     return IncomingState(received)
 
 
-# The record of an incoming payment that needs staff, and the transfers that return its money to the partner.
-#
-# The ledger books only what the payee still holds. The rest is the shortfall: the amount by which the partner's books
-# differ from ours until staff settle it. These records are rare, so a leader can read all of them.
-
-
 class Review(JsonRecord, frozen=True, kw_only=True):
+    """The record of an incoming payment that needs staff.
+
+    The ledger books only what the payee still holds. The rest is the shortfall: the amount by which the partner's books
+    differ from ours until staff settle it. These records are rare, so a leader can read all of them.
+    """
+
     currency: str = ""
     is_open: bool = False  # until staff settle it
     is_overdue: bool = False  # a provisional credit, until it is credited or cancelled

@@ -41,6 +41,8 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 PROVIDER_REFERENCE_LENGTH_MAX, DETAIL_LENGTH_MAX = 100, 200
 TOKENS_MAX, TOKEN_LENGTH_MAX, UNITS_LENGTH_MAX = 4, 40, 20
 DISCOUNT_PERCENT_MAX = 25  # A discount becomes revenue, so an absurd one must not be booked.
+SEARCHED_DAYS, WANTED_MAX, SEARCH_PAGE_MAX = 3, 10_000, 500
+DOUBT_NS = 3 * DAY_S * NS  # how long the partner is asked about such a callback
 
 
 class OutgoingState(StrEnum):
@@ -53,7 +55,7 @@ class OutgoingState(StrEnum):
 
 
 _FINAL = (OutgoingState.SETTLED, OutgoingState.FAILED)
-_PUBLIC = {state: pb.State.Value(f"STATE_{state.name}") for state in OutgoingState}
+PUBLIC_STATES = {state: pb.State.Value(f"STATE_{state.name}") for state in OutgoingState}
 
 
 class Progress(JsonRecord, frozen=True, kw_only=True):
@@ -215,11 +217,7 @@ class Standing(Struct, frozen=True, gc=False):
 
     @property
     def public_state(self) -> pb.State.ValueType:
-        return pb.STATE_REVERSED if self.follow_up.is_reversed else public_state(self.progress.state)
-
-
-def public_state(state: OutgoingState) -> pb.State.ValueType:
-    return _PUBLIC[state]
+        return pb.STATE_REVERSED if self.follow_up.is_reversed else PUBLIC_STATES[self.progress.state]
 
 
 def standing_of(store: LedgerStore, payment: Outgoing) -> Standing:
@@ -309,23 +307,20 @@ def printable(text: str, length_max: int) -> str:
     return text if text.isprintable() else "".join(filter(str.isprintable, text))
 
 
-# Finds a payment that has ended by the partner's reference, which is all that some callbacks contain.
-#
-# A refunded payment gets an index record, so a late delivery finds it at any time. Settled payments are too many for
-# that. If a callback denies a delivery, the leader searches the partner's recent payments instead.
-#
-# A callback that contradicts how a payment ended is stored, so that a new leader also asks the partner about it.
-
-SEARCHED_DAYS, WANTED_MAX, SEARCH_PAGE_MAX = 3, 10_000, 500
-
-
 class PaymentLink(JsonRecord, frozen=True, kw_only=True):
+    """Finds a payment that has ended by the partner's reference, which is all that some callbacks contain.
+
+    A refunded payment gets an index record, so a late delivery finds it at any time. Settled payments are too many for
+    that. If a callback denies a delivery, the leader searches the partner's recent payments instead.
+
+    A callback that contradicts how a payment ended is stored, so that a new leader also asks the partner about it.
+    """
+
     payment_id: str = ""  # in hexadecimal
 
 
 REFUNDED = RecordType("outgoing-reference", TEXT_KEY, versioned_json(PaymentLink), is_finished=always)
 DOUBTED = RecordType("outgoing-doubt", TEXT_KEY, versioned_json(PaymentLink), is_finished=always)  # by day and payment
-DOUBT_NS = 3 * DAY_S * NS  # how long the partner is asked about such a callback
 
 
 def _reference_key(partner: str, reference: str) -> str:
@@ -395,9 +390,8 @@ class SettledSearch:
         # A payment's key has the day on which it was made, which precedes its wait.
         settings = view.protection.by_ledger(view.time_ns()).values()
         wait_h = max((max(one.wait_h, one.reported_wait_h) for one in settings), default=0)
-        for ago, partner, currency in product(
-            range(SEARCHED_DAYS + ceil(wait_h / 24)), partners, view.store.currencies
-        ):
+        days = range(SEARCHED_DAYS + ceil(wait_h / 24))
+        for ago, partner, currency in product(days, partners, view.store.currencies):
             account = terms.partner_account(view.store, currency.letters, partner)
             after_key = prefix = day_prefix(account, today - timedelta(days=ago))
             while account and wanted and (page := PROGRESS.page(view.store, after_key, SEARCH_PAGE_MAX, f"{prefix}g")):

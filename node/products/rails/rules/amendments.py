@@ -7,7 +7,6 @@ A take-back that overtakes its payment leaves a placeholder in the slot that the
 from __future__ import annotations
 
 from collections.abc import Mapping
-from itertools import count
 
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
@@ -31,10 +30,10 @@ def checked_identifiers(given: Mapping[str, str]) -> tuple[tuple[str, str], ...]
     return pairs
 
 
-def namesakes(store: LedgerStore, named: Facts) -> list[Facts]:
+def with_reference(store: LedgerStore, named: Facts) -> list[Facts]:
     """Return the partner's payments that have this reference, by slot."""
-    found, slots = [], count()
-    while (one := INCOMING.read(store, replace(named, slot=next(slots)).incoming_id)) is not None:
+    found: list[Facts] = []
+    while (one := INCOMING.read(store, replace(named, slot=len(found)).incoming_id)) is not None:
         found.append(one)
     return found
 
@@ -60,7 +59,7 @@ def matching(stored: list[Facts], named: Facts) -> list[Facts]:
 
 def place_of(store: LedgerStore, new: Facts) -> tuple[int, Facts | None]:
     """Return the slot of a reported payment, and the earlier report or the placeholder in it."""
-    stored = namesakes(store, new)
+    stored = with_reference(store, new)
     own = [one for one in stored if not one.is_awaited and not _has_other_sender(one, new)]
     found = [one for one in own if one.content == new.content] or own
     found = found or matching([one for one in stored if one.is_awaited], new)
@@ -84,7 +83,7 @@ def free_slot(stored: list[Facts]) -> int:
 
 def record(view: LedgerView, transaction: Transaction, named: Facts, amendment: pb.Amendment) -> Facts | None:
     """Write what an amendment changes, and return its payment. A repeat writes nothing. Raises InvalidRequestError."""
-    found = matching(stored := namesakes(view.store, named), named)
+    found = matching(stored := with_reference(view.store, named), named)
     if amendment.is_commit and all(one.is_awaited for one in found):
         return None
     currency = named.currency or next((one.currency for one in stored if one.currency), "")
@@ -113,9 +112,8 @@ def record(view: LedgerView, transaction: Transaction, named: Facts, amendment: 
     if len(review.claims) + len(review.doubts) > AMENDMENTS_MAX:
         raise InvalidRequestError(f"amendment_id: a payment may have at most {AMENDMENTS_MAX} amendments")
     if review != earlier:
-        transaction.put(
-            REVIEW, facts.incoming_id, replace(review, detail=printable(amendment.detail, DETAIL_LENGTH_MAX))
-        )
+        detail = printable(amendment.detail, DETAIL_LENGTH_MAX)
+        transaction.put(REVIEW, facts.incoming_id, replace(review, detail=detail))
     if not found or (facts, review) != (before, earlier):  # This write also detects a concurrent change of the facts.
         transaction.put(INCOMING, facts.incoming_id, facts)
     return facts

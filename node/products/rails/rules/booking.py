@@ -20,16 +20,7 @@ from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.products.rails.records import outgoing
-from node.products.rails.records.outgoing import (
-    FOLLOW_UP,
-    Outgoing,
-    OutgoingState,
-    Progress,
-    Standing,
-    find_outgoing,
-    is_outgoing,
-    key_of,
-)
+from node.products.rails.records.outgoing import FOLLOW_UP, Outgoing, OutgoingState, Progress, Standing
 from node.service.payments.history import id_of, payment_id_of, receipt_text
 from node.service.payments.named_taxes import tax_name
 from node.service.payments.stored import StoredPayments
@@ -49,11 +40,11 @@ _RETURNED_AS = {
     TransferCode.FEE: TransferCode.FEE_RETURNED,
     TransferCode.PAYEE_FEE: TransferCode.FEE_RETURNED,  # The payer paid it as part of the amount.
 }
+TOKENS_LISTED_MAX, TOKENS_READ_MAX = 5, 20
 
 
 def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
-    stored = view.history.payment(payment.stored_id)
-    if stored is None:
+    if (stored := view.history.payment(payment.stored_id)) is None:
         raise LookupError(f"the outgoing payment {payment.payment_id:032x} is not in the ledger")
     return stored
 
@@ -140,10 +131,12 @@ def refund_claim(store: LedgerStore, stored: StoredPayment) -> tuple[int, int] |
 
     The ID is that of the refund's next attempt, so a refund that is booked at the same time cannot overlook it.
     """
-    if not is_outgoing(stored):
+    if not outgoing.is_outgoing(stored):
         return None
     attempt, paid = _reimbursements(store, id_of(stored))
-    left_minor = 0 if FOLLOW_UP.version(store, key_of(stored)) else int(stored.record["amount_minor"]) - paid.total()
+    left_minor = (
+        0 if FOLLOW_UP.version(store, outgoing.key_of(stored)) else int(stored.record["amount_minor"]) - paid.total()
+    )
     return left_minor, _refund_id(id_of(stored), attempt, 0)
 
 
@@ -160,7 +153,7 @@ def _reimbursements(store: LedgerStore, stored_id: int) -> tuple[int, Counter[in
 def refunded_by(view: LedgerView, leg: StoredTransfer) -> Outgoing | None:
     """Return the payment whose refund begins with this transfer."""
     narrative = bytes(leg.record["narrative"])
-    payment = find_outgoing(view, int(narrative, 16)) if re.fullmatch(b"[0-9a-f]{32}", narrative) else None
+    payment = outgoing.find_outgoing(view, int(narrative, 16)) if re.fullmatch(b"[0-9a-f]{32}", narrative) else None
     first = find_refund(view, payment)[1] if payment is not None else None
     return payment if first is not None and (first.position, first.offset) == (leg.position, leg.offset) else None
 
@@ -177,15 +170,13 @@ def _refund_id(stored_id: int, attempt: int, leg: int) -> int:
 def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
     """Report a refunded reversal as a cancelled payment, so that the payer gets an SMS."""
     follow_up = FOLLOW_UP.decode(put.body)
-    payment = find_outgoing(view, int(follow_up.payment_id, 16)) if follow_up.is_refunded else None
+    payment = outgoing.find_outgoing(view, int(follow_up.payment_id, 16)) if follow_up.is_refunded else None
     if payment is None:
         return None
     stored = stored_of(view, payment)
     attempt, _ = find_refund(view, payment)
-    legs = (
-        view.store.lookup_transfer(_refund_id(payment.stored_id, attempt, leg)) for leg in range(len(stored.legs) + 1)
-    )
-    *_, last = filter(None, legs)
+    ids = (_refund_id(payment.stored_id, attempt, leg) for leg in range(len(stored.legs) + 1))
+    *_, last = filter(None, map(view.store.lookup_transfer, ids))
     side = "debit" if int(last.record["debit_account"]) == payment.payer_account else "credit"
     found = StoredPayments(view).described(stored)
     found.outcome.wait_until_ns = 0
@@ -203,14 +194,12 @@ def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event 
     return feed_pb2.Event(payment=event)
 
 
-# Prepaid tokens, such as those for an electricity meter: the stored record, its feed event, and a customer's list.
-#
-# The record is written with the final state or after it, so nobody gets both a token and a refund by staff.
-
-TOKENS_LISTED_MAX, TOKENS_READ_MAX = 5, 20
-
-
 class Tokens(JsonRecord, frozen=True, kw_only=True):
+    """A payment's prepaid tokens, such as those for an electricity meter.
+
+    The record is written with the final state or after it, so nobody gets both a token and a refund by staff.
+    """
+
     payment_id: str = ""  # in hexadecimal
     tokens: tuple[str, ...] = ()
     units: str = ""
@@ -239,9 +228,8 @@ def keep_tokens(transaction: Transaction, payment: Outgoing, tokens: Sequence[st
 
 def entering_tokens(payment: Outgoing, tokens: Sequence[str], maker: str) -> raft_pb2.Command:
     """Return the command for a proposal that replaces a settled payment's tokens."""
-    return TOKENS.put(
-        _tokens_key(payment), Tokens(payment_id=f"{payment.payment_id:032x}", tokens=tuple(tokens)), author=maker
-    )
+    entered = Tokens(payment_id=f"{payment.payment_id:032x}", tokens=tuple(tokens))
+    return TOKENS.put(_tokens_key(payment), entered, author=maker)
 
 
 def _described_tokens(view: LedgerView, payment: Outgoing, kept: Tokens) -> pb.Token:

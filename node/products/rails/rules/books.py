@@ -21,7 +21,7 @@ from node.products.rails.records import incoming, outgoing
 from node.products.rails.records.incoming import INCOMING, Facts
 from node.products.rails.records.outgoing import PROGRESS, Outgoing, Standing
 from node.products.rails.rules import booking, incoming_review
-from node.products.rails.rules.amendments import namesakes
+from node.products.rails.rules.amendments import with_reference
 from node.products.rails.terms import ACCOUNT_PREFIX
 from node.service.payments.history import receipt_text
 from node.service.payments.view import LedgerView
@@ -32,10 +32,8 @@ from node.service.statements.periods import page_start
 from node.service.supervision import needs_recovery
 from node.storage.books.ledger_store import LedgerStore
 
-# The stored results of reconciliation: the days that a partner's statements cover, and the payments that differ.
-#
-# A payment on which both sides agree has no record. A record lists only the days on which they disagree, and the
-# entries of a past day never change, so the sum of those days is the whole difference.
+READ_MAX = 2_000  # transfers or records in one call
+_NOT_POSTED = int(TransferFlag.PENDING | TransferFlag.VOID)
 
 
 class DayAmounts(Struct, frozen=True, array_like=True, order=True):
@@ -46,6 +44,12 @@ class DayAmounts(Struct, frozen=True, array_like=True, order=True):
 
 
 class Difference(JsonRecord, frozen=True, kw_only=True):
+    """A payment on which our books and a partner's statements differ.
+
+    A payment on which both sides agree has no record. A record lists only the days on which they disagree, and the
+    entries of a past day never change, so the sum of those days is the whole difference.
+    """
+
     is_incoming: bool = False
     payment_id: str = ""  # in hexadecimal; empty if unknown
     reference: str = ""
@@ -101,10 +105,6 @@ def lost_days(store: LedgerStore, currency: str, account: int) -> Iterator[str]:
         for day in map(date_of_day, range(clock.day_number(backup_ns), last + 1)):
             if (found := DAY.newest(store, f"{account}/{day}")) is None or found.position < restore.position:
                 yield str(day)
-
-
-READ_MAX = 2_000  # transfers or records in one call
-_NOT_POSTED = int(TransferFlag.PENDING | TransferFlag.VOID)
 
 
 def entries(view: LedgerView, account: int, before: int, start_ns: int, end_ns: int) -> pb.ListPartnerEntriesResponse:
@@ -218,14 +218,13 @@ def _incoming_item(view: LedgerView, account: int, shown: pb.Difference) -> tupl
         return OpenItem(shown), []
     payment = incoming_review.described_payment(view, facts)
     payee = payment.payee_account or facts.payee_account
-    if shown.customer_account not in (0, payee, facts.payee_account) or len(namesakes(view.store, facts)) > 1:
+    if shown.customer_account not in (0, payee, facts.payee_account) or len(with_reference(view.store, facts)) > 1:
         shown.customer_account = 0  # Sending banks can share a reference, so staff must name the payee.
     elif payee and view.parties.kind_of(payee) not in (AccountKind.SUSPENSE, AccountKind.LIQUIDITY):
         shown.customer_account = payee
     review, shown.receipt = incoming.REVIEW.read_or_empty(view.store, number), payment.received.receipt
-    shown.is_pending = (
-        payment.shortfall_minor > 0 or payment.is_in_suspense or (review.is_overdue and not facts.is_provisional)
-    )
+    is_overdue = review.is_overdue and not facts.is_provisional
+    shown.is_pending = payment.shortfall_minor > 0 or payment.is_in_suspense or is_overdue
     return OpenItem(shown, incoming=facts), incoming.postings_of(view, facts)
 
 

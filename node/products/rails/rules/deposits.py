@@ -16,25 +16,14 @@ from msgspec.structs import replace
 from kibubu_client.bank_references import normalise
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.default_amounts import minor_like
-from node.ledger.columns import Column
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import BUSINESS_KEYS
 from node.payments.plan import Leg, derived_id, pack_chain
 from node.products.rails import terms
 from node.products.rails.records.incoming import INCOMING, REVIEW, Deposit, Facts, facts_of_attempt, standing_of
 from node.products.rails.rules import amendments
-from node.products.treasury.public import (
-    DEBIT,
-    ISO,
-    LINES,
-    USED,
-    BankReferences,
-    Conflict,
-    FloatLine,
-    day_in,
-    line_of,
-)
-from node.service.accounts.status import SHUT
+from node.products.treasury import public as treasury
+from node.products.treasury.public import LINES, FloatLine
 from node.service.payments.screening import BlockedParties
 from node.service.product import NodeParts
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
@@ -49,8 +38,8 @@ _DOUBTS = {number: name.removeprefix("DOUBT_").lower() for name, number in staff
 def _line_of(given: staff_pb2.BankLine, facts: Facts, amount_minor: int) -> FloatLine:
     if facts.currency not in CURRENCIES:
         raise InvalidRequestError("currency: must be a known currency code")
-    line = line_of(given, CURRENCIES[facts.currency].number, amount_minor, facts.reference, facts.time_ns)
-    return line if given.doubt == staff_pb2.DOUBT_NO_BANK_REFERENCE else replace(line, source=ISO)
+    line = treasury.line_of(given, CURRENCIES[facts.currency].number, amount_minor, facts.reference, facts.time_ns)
+    return line if given.doubt == staff_pb2.DOUBT_NO_BANK_REFERENCE else replace(line, source=treasury.ISO)
 
 
 def _deposit_of(facts: Facts) -> Deposit:
@@ -61,14 +50,14 @@ def _deposit_of(facts: Facts) -> Deposit:
 class TrustDeposits:
     def __init__(self, parts: NodeParts, suspense: Callable[[Facts], Awaitable[int]]) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
-        self._bank_references = BankReferences(self._store, self._admission, parts.view.time_ns)
+        self._bank_references = treasury.BankReferences(self._store, self._admission, parts.view.time_ns)
         self._blocked, self._suspense = parts.view.cached(BlockedParties), suspense
-        self._turn = asyncio.Lock()  # Checking a bank reference reads all pending proposals.
+        self._lock = asyncio.Lock()  # Checking a bank reference reads all pending proposals.
 
     def with_line(self, new: Facts, given: staff_pb2.BankLine) -> Facts:
         """Add the bank's line to a deposit's facts, with any reason to hold it. Raises InvalidRequestError."""
         line, hold = _line_of(given, new, new.amount_minor), _DOUBTS.get(given.doubt, "")
-        value_day = day_in("value_day", given.value_day) or line.day
+        value_day = treasury.day_in("value_day", given.value_day) or line.day
         ceiling_minor = terms.routes_of(self._view).partner(new.currency, new.partner, new.time_ns).deposit_max_minor
         if value_day > CURRENCIES[new.currency].clock.day_number(new.time_ns):
             hold = hold or "future_value_date"
@@ -81,7 +70,7 @@ class TrustDeposits:
 
     def place_of(self, new: Facts) -> tuple[int, Facts | None]:
         """Return a deposit's slot, and its earlier report or the reversal that overtook it. Banks reuse references."""
-        stored, line = amendments.namesakes(self._store, new), _deposit_of(new).line
+        stored, line = amendments.with_reference(self._store, new), _deposit_of(new).line
         for one in stored:
             if one.is_awaited:
                 review = REVIEW.read_or_empty(self._store, one.incoming_id)
@@ -92,31 +81,30 @@ class TrustDeposits:
         return amendments.free_slot(stored), None
 
     async def issue(self, facts: Facts, transfer_id: int) -> None:
-        async with self._turn:
+        async with self._lock:
             facts = INCOMING.read(self._store, facts.incoming_id) or facts
             if standing_of(self._view, facts).next_id == transfer_id:  # A concurrent repeat may have finished it.
                 await self._issue_float(facts, transfer_id)
 
     async def _issue_float(self, facts: Facts, transfer_id: int) -> None:
         ledger, deposit = CURRENCIES[facts.currency].number, _deposit_of(facts)
-        if not self._is_open(issuance := self._view.parties.system(ledger, "issuance")):
+        if not terms.is_open(self._store, issuance := self._view.parties.system(ledger, "issuance")):
             raise NotAppliedError("the issuance account is missing or frozen")
         line = replace(deposit.line, account=self._depositor(ledger, facts.payee))
         other = await self._bank_references.claim(ledger, facts.reference, transfer_id)
         if other is None and facts.batch_reference:
             other = await self._claim_batch(ledger, facts, transfer_id)
-        if other is not None and other.status_name != USED:
+        if other is not None and other.status_name != treasury.USED:
             raise NotAppliedError("other float under this bank reference is in progress, or pending approval")
         if other is not None and await self._join(facts, line, other.transfer_id):
             return
         rivals = await self._bank_references.rivals(transfer_id, line)
         if other is not None or not all(map(self._was_notified, rivals)):
             deposit = replace(deposit, is_doubtful=True)
-            await self._admission.submit(
-                commands=[INCOMING.put(facts.incoming_id, replace(facts, deposit=deposit), author=_AUTHOR)]
-            )
-        is_held = deposit.reasons or facts.is_held or facts.is_from(self._blocked) or not self._is_open(line.account)
-        payee = await self._suspense(facts) if is_held else line.account
+            doubted = INCOMING.put(facts.incoming_id, replace(facts, deposit=deposit), author=_AUTHOR)
+            await self._admission.submit(commands=[doubted])
+        is_held = deposit.reasons or facts.is_held or facts.is_from(self._blocked)
+        payee = await self._suspense(facts) if is_held or not terms.is_open(self._store, line.account) else line.account
         leg = Leg(issuance, payee, facts.amount_minor, TransferCode.ISSUE, ledger, narrative=line.reference.encode())
         await self._admission.submit(transfers=pack_chain(transfer_id, [leg]))
 
@@ -139,10 +127,10 @@ class TrustDeposits:
             await self._admission.submit(commands=commands)
         return is_same
 
-    async def _claim_batch(self, ledger: int, facts: Facts, transfer_id: int) -> Conflict | None:
+    async def _claim_batch(self, ledger: int, facts: Facts, transfer_id: int) -> treasury.Conflict | None:
         """The first payment of a batch uses the batch's reference up, so that nobody issues the whole batch again."""
         other = await self._bank_references.claim(ledger, facts.batch_reference, transfer_id)
-        if other is None or other.status_name != USED:
+        if other is None or other.status_name != treasury.USED:
             return other
         first = facts_of_attempt(self._store, other.transfer_id)
         return None if first is not None and first.batch_reference == facts.batch_reference else other
@@ -155,8 +143,8 @@ class TrustDeposits:
         line, item = _line_of(debit.bank_line, named, -debit.amount_minor), (debit.amendment_id, debit.amount_minor)
         own_id = derived_id(0, f"debit\x1f{named.partner}\x1f{item}")
         unmatched = replace(named, reference=f"debit {debit.amendment_id}", identifiers=(("line", f"{own_id:032x}"),))
-        stored = amendments.namesakes(self._store, named)
-        for one in (*stored, *amendments.namesakes(self._store, unmatched)):
+        stored = amendments.with_reference(self._store, named)
+        for one in (*stored, *amendments.with_reference(self._store, unmatched)):
             if item in REVIEW.read_or_empty(self._store, one.incoming_id).claims:
                 return one
         if await self._bank_references.has_moved(line):
@@ -170,7 +158,7 @@ class TrustDeposits:
         if debit.bank_line.doubt != staff_pb2.DOUBT_REVERSAL or (stored and len(found) != 1):
             return unmatched
         # The register keeps staff from redeeming the same debit from a statement, before this or afterwards.
-        if await self._bank_references.rivals(own_id, replace(line, source=DEBIT)):
+        if await self._bank_references.rivals(own_id, replace(line, source=treasury.DEBIT)):
             return unmatched
         return found[0] if found else named
 
@@ -181,6 +169,3 @@ class TrustDeposits:
         keys = [named[1].replace(" ", "")] if named[1] else BUSINESS_KEYS
         accounts = {self._view.parties.account(ledger, key, named[2]) for key in keys} - {0}
         return accounts.pop() if len(accounts) == 1 else 0
-
-    def _is_open(self, account: int) -> bool:
-        return bool(account) and not self._store.columns[account, Column.FLAGS] & SHUT

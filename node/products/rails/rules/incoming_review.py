@@ -1,6 +1,8 @@
 """Lists incoming payments for staff, and builds the proposals that settle them.
 
 An allocation moves money out of the suspense account. A resolution ends a payment that is overdue or was taken back.
+
+All proposals for one payment share a transfer ID until the ledger refuses it, so the money leaves the account once.
 """
 
 from __future__ import annotations
@@ -22,21 +24,9 @@ from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
 from node.products.rails import terms
 from node.products.rails.records import incoming
-from node.products.rails.records.incoming import (
-    ATTEMPTS_MAX,
-    CANCELLED,
-    INCOMING,
-    INDEX,
-    REVIEW,
-    Facts,
-    Review,
-    allocation_of,
-    open_reviews,
-    source_of,
-    standing_of,
-)
+from node.products.rails.records.incoming import INCOMING, INDEX, REVIEW, Facts, Review, source_of, standing_of
 from node.products.rails.rules import amendments
-from node.products.rails.rules.review import checked_reason
+from node.products.rails.rules.review import checked_reason, is_outdated, to_propose
 from node.products.rails.terms import BUSINESS_KINDS
 from node.products.treasury.public import DEBIT, FloatLine, enter, near
 from node.service.approvals.proposals import ProposalPolicy
@@ -51,10 +41,6 @@ from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore
 
-# Lists incoming payments for staff, and builds the transfers that move them out of the suspense account.
-#
-# All proposals for one payment share a transfer ID until the ledger refuses it, so the money leaves the account once.
-
 PAGE_MAX, READ_MAX = 200, 2_000  # payments returned, and index records read, in one call
 EVIDENCE = RecordType("incoming-allocation", ID_KEY, TEXT)  # by incoming ID: the reason that staff gave
 _ID = re.compile(r"[0-9a-f]{32}", re.ASCII)
@@ -63,16 +49,16 @@ _ID = re.compile(r"[0-9a-f]{32}", re.ASCII)
 def described_payment(view: LedgerView, facts: Facts) -> pb.IncomingPayment:
     standing, allocated_to, left_minor = standing_of(view, facts), 0, 0
     if standing.received.result == pb.INCOMING_RESULT_IN_SUSPENSE:
-        _, allocated_to, left_minor = allocation_of(view.store, facts, standing.account)
+        _, allocated_to, left_minor = incoming.allocation_of(view.store, facts, standing.account)
     review = REVIEW.read_or_empty(view.store, facts.incoming_id)
     standing.received.receive_time_ns = standing.received.receive_time_ns or facts.time_ns
-    incoming = pb.Incoming(
+    reported = pb.Incoming(
         partner=facts.partner, reference=facts.reference, amount_minor=facts.amount_minor, currency=facts.currency,
         payee=facts.payee, payer_name=facts.payer_name, payer_account=facts.payer_account, may_refuse=facts.may_refuse,
         is_trust_deposit=facts.is_trust_deposit,
     )  # fmt: skip
     return pb.IncomingPayment(
-        incoming_id=f"{facts.incoming_id:032x}", incoming=incoming, received=standing.received,
+        incoming_id=f"{facts.incoming_id:032x}", incoming=reported, received=standing.received,
         payee_account=allocated_to or standing.account, is_in_suspense=left_minor > 0 and not allocated_to,
         recovered_minor=review.recovered_minor, shortfall_minor=review.shortfall_minor(facts),
         taken_back_minor=review.claimed_minor(facts),
@@ -116,10 +102,11 @@ def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: st
     # PRINCIPAL counts against a customer's maximum balance, and ISSUE shows finance that e-money was redeemed.
     codes = {int(AccountKind.CUSTOMER): TransferCode.PRINCIPAL, int(AccountKind.ISSUANCE): TransferCode.ISSUE}
     _check_final(store, facts, account, view.time_ns())
-    transfer_id, _, left_minor = allocation_of(store, facts, suspense)
+    transfer_id, _, left_minor = incoming.allocation_of(store, facts, suspense)
     narrative, code = narrative_of(facts.reference).encode(), codes.get(kind, MANUAL_CODE)
     leg = Leg(suspense, account, left_minor, code, ledger, transfer_id=transfer_id, narrative=narrative)
-    group_id = facts.incoming_id + 2 * ATTEMPTS_MAX - 1 if is_partner else transfer_id  # for take_backs.incoming_of
+    # With this group ID, `incoming.incoming_of` finds the payment.
+    group_id = facts.incoming_id + 2 * incoming.ATTEMPTS_MAX - 1 if is_partner else transfer_id
     return EVIDENCE.put(facts.incoming_id, reason, request_id=transfer_id, author=maker), pack_chain(group_id, [leg])
 
 
@@ -135,7 +122,7 @@ def _check_final(store: LedgerStore, facts: Facts, account: int, now_ns: int) ->
         return
     if facts.deposit is not None and facts.deposit.value_day > CURRENCIES[facts.currency].clock.day_number(now_ns):
         raise InvalidRequestError(f"incoming_id: the deposit's value date is {date_of_day(facts.deposit.value_day)}")
-    for number, review in open_reviews(store):
+    for number, review in incoming.open_reviews(store):
         debit = INCOMING.read_or_empty(store, number)
         is_equal = (review.currency, review.shortfall_minor(debit)) == (facts.currency, facts.amount_minor)
         if debit.is_trust_deposit and debit.is_awaited and is_equal:
@@ -201,7 +188,7 @@ def resolving(
 ) -> tuple[list[raft_pb2.Command], bytes]:
     """Return the commands and the transfers that an approval applies. Raises InvalidRequestError."""
     store, resolution, reason = view.store, request.resolution, checked_reason(request.reason)
-    number = int(request.incoming_id, 16) if re.fullmatch("[0-9a-f]{32}", request.incoming_id) else 0
+    number = int(request.incoming_id, 16) if _ID.fullmatch(request.incoming_id) else 0
     review_version, facts_version = REVIEW.version(store, number), INCOMING.version(store, number)
     review, facts = REVIEW.read_or_empty(store, number), INCOMING.read_or_empty(store, number)
     if not (review.is_open or review.is_overdue):
@@ -222,15 +209,14 @@ def resolving(
     elif resolution in (pb.INCOMING_RESOLUTION_RELEASE, pb.INCOMING_RESOLUTION_CANCEL):
         is_released = resolution == pb.INCOMING_RESOLUTION_RELEASE  # It stays overdue until the job has credited it.
         review = replace(review, is_overdue=is_released)
-        facts = facts.committed() if is_released else replace(facts, refusal=CANCELLED)
+        facts = facts.committed() if is_released else replace(facts, refusal=incoming.CANCELLED)
         commands.append(INCOMING.command(number, facts, maker, facts_version))
     else:
         if resolution == pb.INCOMING_RESOLUTION_WRITE_OFF:
             parts = {terms.system_account(store, facts.currency, "fees"): payment.shortfall_minor}
             review, transfers = incoming.returning(store, facts, review, parts)
-        settled_minor = (
-            review.claimed_minor(facts) if payment.payee_account else 0
-        )  # A later credit is still recovered.
+        # A later credit is still recovered.
+        settled_minor = review.claimed_minor(facts) if payment.payee_account else 0
         review = replace(review, settled_minor=settled_minor, doubted_minor=0, is_open=False)
     review = replace(review, is_open=review.shortfall_minor(facts) > 0, detail=reason)
     return [REVIEW.command(number, review, maker, review_version), *commands], transfers
@@ -240,7 +226,7 @@ def _assigning(view: LedgerView, debit: Facts, review: Review, reference: str, m
     """Return the commands that make a debit the reversal of a deposit, which the crediting job then recovers."""
     transaction = Transaction(view.store, view.time_ns(), maker)
     found = [
-        one for one in amendments.namesakes(view.store, replace(debit, reference=reference))
+        one for one in amendments.with_reference(view.store, replace(debit, reference=reference))
         if (one.amount_minor, one.currency) == (review.claimed_minor(debit), review.currency)
         and standing_of(view, one).received.result in (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE)
         and transaction.read(REVIEW, one.incoming_id) is None
@@ -249,10 +235,7 @@ def _assigning(view: LedgerView, debit: Facts, review: Review, reference: str, m
         raise InvalidRequestError("deposit_reference: must name one notified, unreversed deposit of the debit's amount")
     transaction.put(REVIEW, found[0].incoming_id, review)
     enter(transaction, debit.incoming_id, _line_of(debit, review))  # to warn whoever redeems it from a statement
-    commands = transaction.commands()
-    for command in commands:
-        command.request_id = b""  # so that a retry is the same proposal
-    return commands
+    return to_propose(transaction)
 
 
 def _line_of(debit: Facts, review: Review) -> FloatLine:
@@ -262,8 +245,7 @@ def _line_of(debit: Facts, review: Review) -> FloatLine:
 
 
 def _check_resolution(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
-    puts = [one.put_document for one in proposed.commands]
-    if any(store.document_version(one.kind, one.key) != one.replaces_version for one in puts):
+    if is_outdated(store, proposed):
         raise InvalidRequestError("proposal_id: the payment has changed since; reject this proposal")
 
 
@@ -282,10 +264,8 @@ def _summarise_resolution(store: LedgerStore, proposed: raft_pb2.Proposed) -> Su
     amount, shortfall = (money_text(ledger, one) for one in (facts.amount_minor, before.shortfall_minor(facts)))
     now = f'{amount} for "{facts.payee}". The shortfall is {shortfall}.'
     if len(proposed.commands) > 1 and _is_debit(facts, before):
-        deposit, line = (
-            INCOMING.read_or_empty(store, int(proposed.commands[1].put_document.key, 16)),
-            _line_of(facts, before),
-        )
+        deposit = INCOMING.read_or_empty(store, int(proposed.commands[1].put_document.key, 16))
+        line = _line_of(facts, before)
         what = f'Take back the deposit {deposit.reference} of {shortfall} for "{deposit.payee}"'
         now = f"The bank has debited {shortfall} under the reference {line.reference}."
         if rivals := [str(one) for _, one in near(store, line) if line.may_repeat(one)]:

@@ -21,11 +21,11 @@ from node.products.rails.records import outgoing
 from node.products.rails.records.destinations import party_of
 from node.products.rails.records.outgoing import DETAIL_LENGTH_MAX, FOLLOW_UP, PROGRESS, OutgoingState, Standing
 from node.products.rails.rules import booking
-from node.products.rails.rules.booking import stored_of
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary
 from node.service.payments.history import PaymentHistory, receipt_text, reference_text
 from node.service.payments.view import LedgerView
+from node.service.records.transaction import Transaction
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -61,7 +61,7 @@ def described(view: LedgerView, standing: Standing) -> pb.OutgoingPayment:
     payment, progress = standing.payment, standing.progress
     return pb.OutgoingPayment(
         payment_id=payment.payment_id.to_bytes(16, "big"),
-        receipt=receipt_text(view.store, stored_of(view, payment)),
+        receipt=receipt_text(view.store, booking.stored_of(view, payment)),
         partner=payment.partner,
         state=standing.public_state,
         payer_account=payment.payer_account,
@@ -85,10 +85,10 @@ def described(view: LedgerView, standing: Standing) -> pb.OutgoingPayment:
 
 
 def changes_of(store: LedgerStore, standing: Standing) -> list[pb.Change]:
-    key, final = standing.payment.key, outgoing.public_state(standing.progress.state)
+    key, final = standing.payment.key, outgoing.PUBLIC_STATES[standing.progress.state]
     changes = [pb.Change(time_ns=standing.payment.create_time_ns, state=pb.STATE_RESERVED)]
     for step in reversed(PROGRESS.versions(store, key)):
-        state = outgoing.public_state(step.value.state)
+        state = outgoing.PUBLIC_STATES[step.value.state]
         changes.append(pb.Change(time_ns=step.timestamp_ns, state=state, author=step.author, detail=step.value.detail))
     for late in reversed(FOLLOW_UP.versions(store, key)):
         state = pb.STATE_REVERSED if late.value.is_reversed else final
@@ -104,6 +104,20 @@ def checked_reason(text: str) -> str:
     return reason
 
 
+def to_propose(transaction: Transaction) -> list[raft_pb2.Command]:
+    """Return a transaction's commands without their random request IDs, so that a retry is the same proposal."""
+    commands = transaction.commands()
+    for command in commands:
+        command.request_id = b""
+    return commands
+
+
+def is_outdated(store: LedgerStore, proposed: raft_pb2.Proposed) -> bool:
+    """Return whether a record that the proposal writes has changed since its maker read it."""
+    puts = (one.put_document for one in proposed.commands)
+    return any(store.document_version(one.kind, one.key) != one.replaces_version for one in puts)
+
+
 def resolving(
     view: LedgerView, payments: Sequence[outgoing.Outgoing], request: pb.ProposeResolutionRequest, maker: str
 ) -> list[raft_pb2.Command]:
@@ -114,15 +128,10 @@ def resolving(
         raise InvalidRequestError(f"{field}: a node still runs an older release; upgrade all nodes first")
     if request.tokens and (len(payments) > 1 or request.resolution != pb.RESOLUTION_DELIVERED):
         raise InvalidRequestError("tokens: must belong to one payment that was delivered")
-    are_valid = (
-        one.strip() and one.isascii() and one == outgoing.printable(one, outgoing.TOKEN_LENGTH_MAX)
-        for one in request.tokens
-    )
-    if len(request.tokens) > outgoing.TOKENS_MAX or not all(are_valid):
-        raise InvalidRequestError(
-            f"tokens: at most {outgoing.TOKENS_MAX}, "
-            f"each of 1 to {outgoing.TOKEN_LENGTH_MAX} printable ASCII characters"
-        )
+    tokens, count_max, length_max = request.tokens, outgoing.TOKENS_MAX, outgoing.TOKEN_LENGTH_MAX
+    are_valid = (one.strip() and one.isascii() and one == outgoing.printable(one, length_max) for one in tokens)
+    if len(tokens) > count_max or not all(are_valid):
+        raise InvalidRequestError(f"tokens: at most {count_max}, each of 1 to {length_max} printable ASCII characters")
     return [command for payment in payments for command in _resolving(view, payment, request, maker)]
 
 
@@ -132,7 +141,7 @@ def _resolving(
     store, reason, key = view.store, checked_reason(request.reason), payment.key
     # Read the versions first: if an entry is applied in between, the command is outdated rather than wrong.
     progress_version, follow_up_version = PROGRESS.version(store, key), FOLLOW_UP.version(store, key)
-    standing, receipt = outgoing.standing_of(store, payment), receipt_text(store, stored_of(view, payment))
+    standing, receipt = outgoing.standing_of(store, payment), receipt_text(store, booking.stored_of(view, payment))
     if request.tokens:
         if not _takes_tokens(standing):
             raise InvalidRequestError(f"tokens: {receipt} must be airtime or a bill, and be settled or in review")
@@ -147,10 +156,9 @@ def _resolving(
     state = OutgoingState.SETTLED if request.resolution == pb.RESOLUTION_DELIVERED else OutgoingState.FAILED
     resolved = replace(standing.progress, state=state, detail=reason, tokens=tuple(request.tokens))
     command = PROGRESS.put(key, resolved, author=maker, replaces_version=progress_version)
-    # The booking hands over the tokens, unless it has happened already.
-    return (
-        [command, booking.entering_tokens(payment, request.tokens, maker)] if standing.progress.is_final else [command]
-    )
+    if not standing.progress.is_final:  # The booking will hand over the tokens.
+        return [command]
+    return [command, booking.entering_tokens(payment, request.tokens, maker)]
 
 
 def _only_enters_tokens(proposed: raft_pb2.Proposed) -> bool:
@@ -201,16 +209,13 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     if _only_enters_tokens(proposed):
         action, now = "Send the tokens of", "The payment is settled. These tokens replace any earlier ones."
     payments = {put.key: _stored_at(store, put.key) for put in puts}
-    if changed := [
-        receipt_text(store, payments[put.key]) for put in puts if version_of(store, put.key) != put.replaces_version
-    ]:
+    outdated = (payments[put.key] for put in puts if version_of(store, put.key) != put.replaces_version)
+    if changed := [receipt_text(store, one) for one in outdated]:
         now = f"Approving has no effect on what has changed since this was proposed: {', '.join(changed)}."
     lines = [f"{action} {_named(store, one)}" for one in payments.values()]
-    what = (
-        lines[0]
-        if len(puts) == 1
-        else f"{action} {len(puts)} outgoing payments, {_total([*payments.values()])} in total"
-    )
+    what = lines[0]
+    if len(puts) > 1:
+        what = f"{action} {len(puts)} outgoing payments, {_total([*payments.values()])} in total"
     return Summary(what, now, "\n".join([*(f"{line}." for line in lines), *notes]))
 
 

@@ -2,8 +2,8 @@
 
 The schedule says which payments to send, to query and to book, and when.
 
-Each partner has its own queues, so a partner that hangs delays no other. The index decides only when work is offered.
-The records decide what may happen, so losing the index at a leader change is harmless.
+Each partner has its own queues, so a partner that hangs delays no other. The schedule decides only when work is
+offered. The records decide what may happen, so losing the schedule at a leader change is harmless.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Entry:
     query_pause_ns: int = QUERY_PAUSE_NS_MIN
     is_leased: bool = False
     is_in_backlog: bool = False
-    is_query_requested: bool = False  # keeps a payment that has ended in the index until a connector has asked
+    is_query_requested: bool = False  # keeps a payment that has ended in the schedule until a connector has asked
     query_until_ns: int = 0  # A requested query without an answer is repeated at least until then.
     book_time_ns: int = 0  # the earliest time for the next attempt to book
 
@@ -126,11 +126,6 @@ class OutgoingSchedule:
             entry.query_pause_ns = 0
         elif not 0 < entry.query_time_ns <= now_ns:
             self._plan_query(entry, now_ns, is_leased=False)
-
-    def standing(self, payment: Outgoing) -> Standing | None:
-        """Return a pending payment's state as it was last read."""
-        entry = self.entries.get(payment.payment_id)
-        return entry.standing if entry is not None else None
 
     def with_reference(self, partner: str, provider_reference: str) -> Outgoing | None:
         entry = self._by_reference.get((partner, provider_reference))

@@ -25,7 +25,7 @@ from node.products.rails.records.incoming import INCOMING, INDEX, REVIEW, Facts,
 from node.products.rails.records.outgoing import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Progress, Standing
 from node.products.rails.rules import booking, books
 from node.products.rails.rules.books import DAY, DIFFERENCE, Difference, account_of, key_of_payment, key_of_reference
-from node.products.rails.rules.review import checked_reason
+from node.products.rails.rules.review import checked_reason, is_outdated, to_propose
 from node.products.rails.terms import BUSINESS_KINDS, routes_of
 from node.service.accounts.status import SHUT
 from node.service.approvals.proposals import ProposalPolicy
@@ -52,10 +52,7 @@ def settling(view: LedgerView, request: pb.ProposeSettlementRequest, maker: str)
     transaction = Transaction(view.store, view.time_ns(), maker)
     for one in request.settlements:
         _settle(view, transaction, one, reason)
-    proposed = raft_pb2.Proposed(commands=transaction.commands(), transfers=transaction.transfers)
-    for command in proposed.commands:
-        command.request_id = b""  # so that a retry is the same proposal
-    return _checked(view.store, proposed)
+    return _checked(view.store, raft_pb2.Proposed(commands=to_propose(transaction), transfers=transaction.transfers))
 
 
 def _settle(view: LedgerView, transaction: Transaction, asked: pb.Settlement, reason: str) -> None:
@@ -234,8 +231,7 @@ def _require_same(is_same: bool) -> None:
 
 
 def _checked(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
-    for put in (one.put_document for one in proposed.commands):
-        _require_same(store.document_version(put.kind, put.key) == put.replaces_version)
+    _require_same(not is_outdated(store, proposed))
     if obstacle := _obstacle(store, proposed.transfers):
         raise InvalidRequestError(f"settlements: {obstacle}")
     return proposed

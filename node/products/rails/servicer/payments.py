@@ -100,8 +100,7 @@ class ConnectorServicer(Servicer, rails_pb2_grpc.ConnectorServiceServicer):
         self, request: pb.GetReceivedPaymentRequest, context: Any
     ) -> pb.GetReceivedPaymentResponse:
         await self._barrier()
-        result = await self._incoming.result_of(request)
-        return pb.GetReceivedPaymentResponse(result=result)
+        return pb.GetReceivedPaymentResponse(result=await self._incoming.result_of(request))
 
 
 class DestinationsServicer(Servicer, rails_pb2_grpc.DestinationsServiceServicer):

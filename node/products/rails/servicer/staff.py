@@ -40,21 +40,22 @@ from node.service.rpc.guard import Servicer, leader_only
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 
 _TIME_NS_MAX = (1 << 64) - 1
+DAYS_MAX, DAYS_SHOWN, AMOUNT_MINOR_MAX = 366, 62, 10**15
 
 
-def page_token(token: str, form: str) -> str:
+def _page_token(token: str, form: str) -> str:
     if token and not re.fullmatch(form, token, re.ASCII):
         raise InvalidRequestError("page_token: must be empty, or come from the previous page")
     return token
 
 
-def partner_account(store: LedgerStore, currency: str, partner: str) -> int:
+def _partner_account(store: LedgerStore, currency: str, partner: str) -> int:
     if not (account := terms.partner_account(store, currency, partner)):
         raise InvalidRequestError("partner: has no account in this currency")
     return account
 
 
-def day_ns(text: str, currency: str, field: str = "day") -> tuple[int, int]:
+def _day_ns(text: str, currency: str, field: str = "day") -> tuple[int, int]:
     """Return the start and the end of a day in the currency's country."""
     try:
         day = date.fromisoformat(text)
@@ -81,7 +82,7 @@ class RailsServicer(Servicer, rails_pb2_grpc.RailsServiceServicer):
         entries = (schedule.in_review if request.only_review else schedule.entries).values()
         pending = [one.standing for one in entries if one.standing.is_pending]
         pending = [one for one in pending if request.partner in ("", one.payment.partner)]
-        after = int(page_token(request.page_token, "[0-9a-f]{16}") or "0", 16)
+        after = int(_page_token(request.page_token, "[0-9a-f]{16}") or "0", 16)
         later = [one for one in pending if one.payment.reference > after]
         oldest = heapq.nsmallest(BATCH_MAX, later, key=lambda one: one.payment.reference)
         return pb.ListOutgoingPaymentsResponse(
@@ -134,10 +135,10 @@ class RailsServicer(Servicer, rails_pb2_grpc.RailsServiceServicer):
 
     @leader_only
     async def GetPartnerReport(self, request: pb.GetPartnerReportRequest, context: Any) -> pb.GetPartnerReportResponse:
-        start_ns, end_ns = day_ns(request.day, request.currency)
-        token = page_token(request.page_token, "[0-9]{8}/[0-9a-f]{16}")
+        start_ns, end_ns = _day_ns(request.day, request.currency)
+        token = _page_token(request.page_token, "[0-9]{8}/[0-9a-f]{16}")
         await self._barrier()
-        account = partner_account(self._store, request.currency, request.partner)
+        account = _partner_account(self._store, request.currency, request.partner)
         after_key = f"{account}/{token}" if token else self._key_before(account, start_ns)
         return await long_read(self._store, self._report_page, account, after_key, self._key_before(account, end_ns))
 
@@ -154,18 +155,16 @@ class RailsServicer(Servicer, rails_pb2_grpc.RailsServiceServicer):
     async def ListIncomingPayments(
         self, request: pb.ListIncomingPaymentsRequest, context: Any
     ) -> pb.ListIncomingPaymentsResponse:
-        if request.currency not in CURRENCIES:
-            raise InvalidRequestError("currency: must be a known currency code")
-        start_ns, end_ns = day_ns(request.day, request.currency) if request.day else (0, _TIME_NS_MAX)
-        token = page_token(request.page_token, "[0-9a-f]{32}")
+        _check_currency(request.currency)
+        start_ns, end_ns = _day_ns(request.day, request.currency) if request.day else (0, _TIME_NS_MAX)
+        token = _page_token(request.page_token, "[0-9a-f]{32}")
         await self._barrier()
         if request.only_review:
             return await asyncio.to_thread(incoming_review.listed_reviews, self._view, request.currency, token)
-        owner = partner_account(self._store, request.currency, request.partner) if request.day else request.currency
+        owner = _partner_account(self._store, request.currency, request.partner) if request.day else request.currency
         after_key = f"{owner}/{token}" if token else index_start(owner, start_ns)
-        return await asyncio.to_thread(
-            incoming_review.listed_payments, self._view, owner, after_key, index_start(owner, end_ns)
-        )
+        end_key = index_start(owner, end_ns)
+        return await asyncio.to_thread(incoming_review.listed_payments, self._view, owner, after_key, end_key)
 
     @leader_only
     async def ProposeAllocation(
@@ -213,9 +212,6 @@ class RailsServicer(Servicer, rails_pb2_grpc.RailsServiceServicer):
         return payment
 
 
-DAYS_MAX, DAYS_SHOWN, AMOUNT_MINOR_MAX = 366, 62, 10**15
-
-
 class ReconciliationServicer(Servicer, reconciliation_pb2_grpc.ReconciliationServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._guard, self._barrier, self._admission = parts.guard, parts.barrier, parts.admission
@@ -225,9 +221,9 @@ class ReconciliationServicer(Servicer, reconciliation_pb2_grpc.ReconciliationSer
     async def ListPartnerEntries(
         self, request: reconciliation_pb2.ListPartnerEntriesRequest, context: Any
     ) -> reconciliation_pb2.ListPartnerEntriesResponse:
-        span, before = _span_ns(request.period), int(page_token(request.page_token, "[0-9]{1,19}") or 0)
+        span, before = _span_ns(request.period), int(_page_token(request.page_token, "[0-9]{1,19}") or 0)
         await self._barrier()
-        account = partner_account(self._store, request.period.currency, request.period.partner)
+        account = _partner_account(self._store, request.period.currency, request.period.partner)
         try:
             return await asyncio.to_thread(books.entries, self._view, account, before, span.start, span.stop)
         except UnknownReferenceError as error:
@@ -241,7 +237,7 @@ class ReconciliationServicer(Servicer, reconciliation_pb2_grpc.ReconciliationSer
         _check_text("source", request.source, DETAIL_LENGTH_MAX)
         period, span, now_ns = request.period, _span_ns(request.period), self._view.time_ns()
         await self._barrier()
-        account = partner_account(self._store, period.currency, period.partner)
+        account = _partner_account(self._store, period.currency, period.partner)
         if self._store.rules < ATOMIC_GROUPS:
             raise InvalidRequestError("period: some node still runs an older release; upgrade all nodes first")
         if span[-1] > max(now_ns, self._store.last_timestamp_ns):
@@ -264,18 +260,17 @@ class ReconciliationServicer(Servicer, reconciliation_pb2_grpc.ReconciliationSer
         self, request: reconciliation_pb2.ListDifferencesRequest, context: Any
     ) -> reconciliation_pb2.ListDifferencesResponse:
         _check_currency(request.currency)
-        page_token(request.page_token, settling.DIFFERENCE_ID.pattern)
+        _page_token(request.page_token, settling.DIFFERENCE_ID.pattern)
         await self._barrier()
-        prefix = f"{partner_account(self._store, request.currency, request.partner)}-" if request.partner else ""
+        prefix = f"{_partner_account(self._store, request.currency, request.partner)}-" if request.partner else ""
         return await asyncio.to_thread(self._differences, request, prefix)
 
     def _differences(
         self, request: reconciliation_pb2.ListDifferencesRequest, prefix: str
     ) -> reconciliation_pb2.ListDifferencesResponse:
         page = DIFFERENCE.page(self._store, max(request.page_token, prefix), BATCH_MAX, f"{prefix}z")
-        response = reconciliation_pb2.ListDifferencesResponse(
-            next_page_token=page[-1].key if len(page) == BATCH_MAX else ""
-        )
+        token = page[-1].key if len(page) == BATCH_MAX else ""
+        response = reconciliation_pb2.ListDifferencesResponse(next_page_token=token)
         for key, stored in ((one.key, one.value) for one in page):
             if books.currency_of(self._view, books.account_of(key)) != request.currency:
                 continue
@@ -326,8 +321,8 @@ class ReconciliationServicer(Servicer, reconciliation_pb2_grpc.ReconciliationSer
 
 def _span_ns(period: reconciliation_pb2.Period) -> range:
     """Return the midnights at which the period's days begin."""
-    start_ns, _ = day_ns(period.first_day, period.currency, "first_day")
-    span = range(start_ns, day_ns(period.last_day, period.currency, "last_day")[1], DAY_S * NS)
+    start_ns, _ = _day_ns(period.first_day, period.currency, "first_day")
+    span = range(start_ns, _day_ns(period.last_day, period.currency, "last_day")[1], DAY_S * NS)
     if not 0 < len(span) <= DAYS_MAX:
         raise InvalidRequestError(f"last_day: the period must have 1 to {DAYS_MAX} days")
     return span
@@ -349,9 +344,8 @@ def _joined(transaction: Transaction, reference_key: str, key: str) -> str:
     earlier, own = (transaction.read_or_empty(DIFFERENCE, one) for one in (reference_key, key))
     if (earlier.days or earlier.settled) and key.endswith(earlier.payment_id):  # A partner may reuse a reference.
         transaction.put(DIFFERENCE, reference_key, replace(earlier, days=(), settled=()))
-        transaction.put(
-            DIFFERENCE, key, replace(own, days=own.days + earlier.days, settled=own.settled + earlier.settled)
-        )
+        joined = replace(own, days=own.days + earlier.days, settled=own.settled + earlier.settled)
+        transaction.put(DIFFERENCE, key, joined)
     return key
 
 
@@ -376,7 +370,7 @@ def _record(
         key = _joined(transaction, key, books.key_of_payment(account, int(new.payment_id, 16)))
     old, currency = transaction.read_or_empty(DIFFERENCE, key), request.period.currency
     amounts = [one for one in old.days if one.day not in days] + [
-        DayAmounts(one.day, one.ours_minor, one.theirs_minor, min(request.read_time_ns, day_ns(one.day, currency)[1]))
+        DayAmounts(one.day, one.ours_minor, one.theirs_minor, min(request.read_time_ns, _day_ns(one.day, currency)[1]))
         for one in new.days
     ]
     if len(amounts) > DAYS_MAX:
