@@ -75,14 +75,8 @@ def _check(order: PresentBill) -> None:
 
 def _index(draft: Draft, bill: Bill, name: str, business: str) -> None:
     biller, customer = bill.biller.account_number, bill.customer.account_number
-    lists = (
-        str(biller),
-        name,
-        str(customer),
-        bill_key(customer, bill.reference.encode()),
-        business_key(customer, business),
-    )
-    for key in dict.fromkeys(lists):
+    of_customer = str(customer), bill_key(customer, bill.reference.encode()), business_key(customer, business)
+    for key in dict.fromkeys((str(biller), name, *of_customer)):
         draft.append(BILLS, key, name)
     if draft.read(BILLERS, f"{customer}/{biller}") is None:
         draft.put(BILLERS, f"{customer}/{biller}", "")

@@ -40,6 +40,7 @@ BILL = RecordType("bill", TEXT_KEY, versioned_proto(StoredBill))  # by bill_key
 PAYMENTS = RecordType("bill-payments", TEXT_KEY, BYTES, AUTHOR)  # payment IDs, by bill_key
 BILLS = RecordType("bills", TEXT_KEY, TEXT)  # bill keys: by account, by account and reference, and by business_key
 BILLERS = RecordType("billers-of-customer", TEXT_KEY, TEXT)  # account numbers, by customer
+_ACCOUNTS_AT_ONCE = 4_096
 
 
 def bill_key(account: int, reference: bytes) -> str:
@@ -76,14 +77,12 @@ class BillNotes:
         return self._has_bills[payee_account]
 
 
-# Lists billers, bills and their payments.
-#
-# A bill is visible to its biller and to anyone who may read its customer's account.
-
-_ACCOUNTS_AT_ONCE = 4_096
-
-
 class Bills:
+    """Lists billers, bills and their payments.
+
+    A bill is visible to its biller and to anyone who may read its customer's account.
+    """
+
     def __init__(self, view: LedgerView) -> None:
         self._view, self._store = view, view.store
         self._paybills: set[int] = set()  # An account's kind never changes, so each account is checked once.
@@ -155,9 +154,8 @@ class Bills:
         seen = set[bytes]()  # One of the key's paybills may be a customer of another.
         for listed in heapq.merge(*lists, key=lambda one: -one.position):
             bill = BILL.read_or_empty(self._store, listed.value).bill
-            is_shown = readable or any(
-                parties.own_account(key, one.account_number) for one in (bill.biller, bill.customer)
-            )
+            sides = bill.biller, bill.customer
+            is_shown = readable or any(parties.own_account(key, one.account_number) for one in sides)
             yield bill if is_shown and listed.body not in seen else None
             seen.add(listed.body)
 
@@ -179,9 +177,8 @@ class Bills:
         parties.require(key, RIGHT_READ)
         if not request.reference:
             named = request.account if request.account.number else Party(kind="paybill")
-            return await list_entries(
-                view, key, pb.ListEntriesRequest(account=named, window=window, kinds=[PAYMENT_KIND_PAY_BILL])
-            )
+            paid = pb.ListEntriesRequest(account=named, window=window, kinds=[PAYMENT_KIND_PAY_BILL])
+            return await list_entries(view, key, paid)
         bill = next(filter(None, self._bills(key, request, paging.EVER)), None)
         if bill is None:
             raise RefusedError(REASON_NOT_FOUND, "reference", "no bill with this reference is visible to this API key")

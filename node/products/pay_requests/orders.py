@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 
 from kibubu.business.v1.operations_pb2 import Operation
-from kibubu.payments.v1 import payments_pb2
 from kibubu.payments.v1.payments_pb2 import PayRequest
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
@@ -13,9 +12,9 @@ from msgspec.structs import replace
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import CHECK_BALANCE, PIN_ALONE
 from node.payments.plan import content_hash, derived_id
-from node.products.pay_requests.records import REFUSED, PayRequests, payment_hash, problem_of, request_of
+from node.products.pay_requests.records import REFUSED, PayRequests, payment_hash, request_of
 from node.service.operations import payment_orders, stored
-from node.service.payments.order import OK, Order, Posting, Request, Signing
+from node.service.payments.order import Order, Posting, Request, Signing
 from node.service.payments.view import LedgerView
 
 _NO_TRY = frozenset({
@@ -54,9 +53,9 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
         payee_name=view.parties.name_of(payee),
         amount_minor=pay_request.amount_minor,
         reference=pay_request.reference.encode(),
-        refusal=problem_of(requests.state(pay_request)) or OK,
+        refusal=requests.problem(pay_request),
         # The request may end while the payee validates the payment.
-        signing=Signing(recheck=lambda: problem_of(requests.state(pay_request)) or OK),
+        signing=Signing(recheck=partial(requests.problem, pay_request)),
         posting=Posting(first_id=requests.paid_id(pay_request)),
     )
     if payment.amount_minor not in (0, pay_request.amount_minor):
@@ -70,18 +69,15 @@ def _of_operation(
     order = payment_orders.order_of(view, operation, request.payment_id)
     if isinstance(order, PaymentStatus):
         return order
-
-    def problem() -> PaymentStatus:
-        return problem_of(requests.state(due)) or OK
-
     if request.payment.amount_minor not in (0, due.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
     if request.is_quote:
         requester = operation.transaction.requester
         promise = replace(order.promise, requester=(requester.name, requester.number))
-        return replace(order, promise=promise).refused(problem())
+        return replace(order, promise=promise).refused(requests.problem(due))
     number = stored.number_of(due.pay_request_id)
-    return replace(order, signing=Signing(alone_on=number, recheck=problem, if_refused=partial(_ending, number)))
+    signing = Signing(alone_on=number, recheck=partial(requests.problem, due), if_refused=partial(_ending, number))
+    return replace(order, signing=signing)
 
 
 def _ending(number: int, status: PaymentStatus) -> raft_pb2.Command | None:
@@ -90,7 +86,7 @@ def _ending(number: int, status: PaymentStatus) -> raft_pb2.Command | None:
     return REFUSED.put(number, status, request_id=derived_id(number, "refused"), replaces_version=0)
 
 
-def pin_of_merchant(view: LedgerView, request: payments_pb2.PayRequest) -> Order | PaymentStatus:
+def pin_of_merchant(view: LedgerView, request: PayRequest) -> Order | PaymentStatus:
     """Return the order that checks the merchant's PIN. The attempt is counted and logged once per request ID."""
     account = PayRequests(view).merchant_account(request)
     if not account:

@@ -16,8 +16,7 @@ from bisect import bisect_left
 
 from kibubu.business.v1.common_pb2 import REASON_EXPIRED, REASON_PAYER_BUSY, REASON_UNAVAILABLE
 from kibubu.business.v1.operations_pb2 import WAIT_CUSTOMER, Operation
-from kibubu.payments.v1 import payments_pb2
-from kibubu.payments.v1.payments_pb2 import PAY_REQUEST_STATE_OPEN, OpenPayRequests
+from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.phones import normalised
@@ -41,25 +40,34 @@ from node.service.records.record_type import RecordType, always
 from node.storage.books.ledger_store import StoredPayment
 
 # A request never changes, and normally expires long before it is archived.
-REQUEST = RecordType(
-    "pay-request", BYTES_KEY, plain_proto(payments_pb2.PayRequest), author="payments", is_finished=always
-)
-OPEN = RecordType("pay-requests-open", NUMBER_KEY, plain_proto(payments_pb2.OpenPayRequests), author="payments")
+REQUEST = RecordType("pay-request", BYTES_KEY, plain_proto(pb.PayRequest), author="payments", is_finished=always)
+OPEN = RecordType("pay-requests-open", NUMBER_KEY, plain_proto(pb.OpenPayRequests), author="payments")
 REFUSED = RecordType("pay-request-refused", ID_KEY, DECIMAL, author="payments")  # the payment's status
 OPEN_REQUESTS_MAX = 10  # per customer
 EXPIRE_S_MIN, EXPIRE_S_MAX, EXPIRE_S_DEFAULT = 60, 7 * 24 * 3_600, 24 * 3_600
-_State = payments_pb2.PayRequestState
+_OF_HELD = {  # the request's state, by how its held payment ended
+    0: pb.PAY_REQUEST_STATE_HELD,
+    layout.POSTED: pb.PAY_REQUEST_STATE_PAID,
+    layout.VOIDED: pb.PAY_REQUEST_STATE_DECLINED,
+    layout.EXPIRED: pb.PAY_REQUEST_STATE_DECLINED,
+}
+PROBLEMS = {  # why a request that is not open can be neither paid nor declined
+    pb.PAY_REQUEST_STATE_HELD: PaymentStatus.REQUEST_ALREADY_PAID,
+    pb.PAY_REQUEST_STATE_PAID: PaymentStatus.REQUEST_ALREADY_PAID,
+    pb.PAY_REQUEST_STATE_DECLINED: PaymentStatus.REQUEST_WAS_DECLINED,
+    pb.PAY_REQUEST_STATE_EXPIRED: PaymentStatus.REQUEST_EXPIRED,
+}
 
 
 class PayRequests:
     def __init__(self, view: LedgerView) -> None:
         self._store = view.store
-        self._past = view.history
+        self._history = view.history
         self._parties = view.parties
         self._tariffs = view.tariffs
         self._time_ns = view.time_ns
 
-    def checked(self, request: payments_pb2.RequestPaymentRequest) -> payments_pb2.PayRequest | PaymentStatus:
+    def checked(self, request: pb.RequestPaymentRequest) -> pb.PayRequest | PaymentStatus:
         ledger = self._tariffs.ledger_of(request.currency)
         if not any(request.pay_request_id):
             return PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
@@ -81,7 +89,7 @@ class PayRequests:
             return PaymentStatus.PAYER_IS_PAYEE
         if not self._has_price(ledger, payee, request.amount_minor, now_ns):
             return PaymentStatus.AMOUNT_OUTSIDE_TARIFF
-        return payments_pb2.PayRequest(
+        return pb.PayRequest(
             pay_request_id=request.pay_request_id,
             merchant=merchant,
             payer_msisdn=customer,
@@ -105,11 +113,11 @@ class PayRequests:
         is_biller = self._parties.kind_of(merchant_account) == AccountKind.PAYBILL
         return PAY_REQUEST_OF_BILLER if is_biller else PAY_REQUEST_OF_TILL
 
-    def merchant_account(self, request: payments_pb2.PayRequest) -> int:
+    def merchant_account(self, request: pb.PayRequest) -> int:
         ledger = self._tariffs.ledger_of(request.currency)
         return request.merchant_account or self._parties.by_keys(ledger, MERCHANT_KEYS, request.merchant)
 
-    def merchant_name(self, request: payments_pb2.PayRequest) -> str:
+    def merchant_name(self, request: pb.PayRequest) -> str:
         return self._parties.name_of(self.merchant_account(request))
 
     def _merchant_of(self, ledger: int, msisdn: str) -> str:
@@ -125,28 +133,27 @@ class PayRequests:
         found = OPEN.versions(self._store, account, number + 1, 1) if number else []
         return found[0].value.pay_request_ids[-1] if found and found[0].version == number else b""
 
-    def find(self, pay_request_id: bytes) -> payments_pb2.PayRequest | None:
+    def find(self, pay_request_id: bytes) -> pb.PayRequest | None:
         found = self.find_stored(pay_request_id)
         return request_of(found) if isinstance(found, Operation) else found
 
-    def find_stored(self, pay_request_id: bytes) -> payments_pb2.PayRequest | Operation | None:
+    def find_stored(self, pay_request_id: bytes) -> pb.PayRequest | Operation | None:
         """Return the stored request, or the API operation that contains it, or None."""
-        stored = REQUEST.read(self._store, pay_request_id) if len(pay_request_id) == 16 else None
-        if stored is not None:
+        if len(pay_request_id) == 16 and (stored := REQUEST.read(self._store, pay_request_id)) is not None:
             return stored
         operation = operations.read(self._store, pay_request_id)
         return operation if operation is not None and operation.request_number else None
 
-    def account_of(self, request: payments_pb2.PayRequest) -> int:
+    def account_of(self, request: pb.PayRequest) -> int:
         ledger = self._tariffs.ledger_of(request.currency)
         return request.payer_account or self._parties.account(ledger, "msisdn", request.payer_msisdn)
 
-    def open_of(self, account: int) -> list[payments_pb2.PayRequest]:
+    def open_of(self, account: int) -> list[pb.PayRequest]:
         """Return the customer's open requests, oldest first."""
         listed = OPEN.newest(self._store, account)
         ids = () if listed is None or self._has_expired(listed.timestamp_ns) else listed.value.pay_request_ids
         found = [request for one in ids if (request := self.find(one)) is not None]
-        return [request for request in found if self.state(request) == _State.PAY_REQUEST_STATE_OPEN]
+        return [request for request in found if self.state(request) == pb.PAY_REQUEST_STATE_OPEN]
 
     def expired_ids(self, account: int) -> list[bytes]:
         """Return the customer's stored list if its age alone shows that every request on it has expired."""
@@ -157,7 +164,7 @@ class PayRequests:
         """Checking this first keeps a customer from waiting while old requests are read from the archive."""
         return self._time_ns() > listed_ns + EXPIRE_S_MAX * 10**9
 
-    def commands(self, new: payments_pb2.PayRequest, account: int) -> list[raft_pb2.Command]:
+    def commands(self, new: pb.PayRequest, account: int) -> list[raft_pb2.Command]:
         """Return the commands that store a request and add it to the customer's list.
 
         The ledger refuses the list if another version was written in the meantime.
@@ -166,7 +173,7 @@ class PayRequests:
         version = OPEN.version(self._store, account)
         new.number = version + 1
         ids = [one.pay_request_id for one in self.open_of(account) if one.pay_request_id != request_id]
-        listing = payments_pb2.OpenPayRequests(pay_request_ids=[*ids, request_id])
+        listing = pb.OpenPayRequests(pay_request_ids=[*ids, request_id])
         stored_as = derived_id(_number(request_id), "asked")
         listed_as = derived_id(_number(request_id), "listed", version)
         return [
@@ -174,20 +181,23 @@ class PayRequests:
             OPEN.put(account, listing, request_id=listed_as, replaces_version=version),
         ]
 
-    def state(self, request: payments_pb2.PayRequest) -> payments_pb2.PayRequestState.ValueType:
+    def state(self, request: pb.PayRequest) -> pb.PayRequestState.ValueType:
         paid = self._store.lookup_transfer(self.paid_id(request))
         if paid is not None and not int(paid.outcome["status"]):
             if not int(paid.record["flags"]) & TransferFlag.PENDING:
-                return _State.PAY_REQUEST_STATE_PAID
+                return pb.PAY_REQUEST_STATE_PAID
             return _OF_HELD[self._store.pending_end(reference_of(paid.position, paid.offset))]
         operation = operations.read(self._store, request.pay_request_id) if request.kind else None
         if operation is not None and operations.is_final(operation):
             has_expired = operation.refusal.reason == REASON_EXPIRED
-            return _State.PAY_REQUEST_STATE_EXPIRED if has_expired else _State.PAY_REQUEST_STATE_DECLINED
+            return pb.PAY_REQUEST_STATE_EXPIRED if has_expired else pb.PAY_REQUEST_STATE_DECLINED
         if (request.kind and paid is not None) or self.refusal(request.pay_request_id):
-            return _State.PAY_REQUEST_STATE_DECLINED
+            return pb.PAY_REQUEST_STATE_DECLINED
         is_over = self._time_ns() >= request.expire_time_ns
-        return _State.PAY_REQUEST_STATE_EXPIRED if is_over else _State.PAY_REQUEST_STATE_OPEN
+        return pb.PAY_REQUEST_STATE_EXPIRED if is_over else pb.PAY_REQUEST_STATE_OPEN
+
+    def problem(self, request: pb.PayRequest) -> PaymentStatus:
+        return PROBLEMS.get(self.state(request), PaymentStatus.OK)
 
     def refusal(self, pay_request_id: bytes) -> int:
         """Return the status with which the customer's response ended the request unpaid, or 0 if it has not."""
@@ -196,15 +206,15 @@ class PayRequests:
         declined = self._store.remembered(derived_id(_number(pay_request_id), "declined").to_bytes(16, "big"))
         return PaymentStatus.REQUEST_WAS_DECLINED if declined is not None else 0
 
-    def paid_id(self, request: payments_pb2.PayRequest) -> int:
+    def paid_id(self, request: pb.PayRequest) -> int:
         """Return the ID of the leg that paid the request, or that the next attempt will use."""
         number = _number(request.pay_request_id)
         if request.kind:
             return number
-        tries = self._past.tries(lambda tries: derived_id(number, "paid", tries), PaymentKind.PAY_REQUEST)
+        tries = self._history.tries(lambda tries: derived_id(number, "paid", tries), PaymentKind.PAY_REQUEST)
         return derived_id(number, "paid", tries)
 
-    def decline(self, request: payments_pb2.PayRequest) -> raft_pb2.Command:
+    def decline(self, request: pb.PayRequest) -> raft_pb2.Command:
         request_id = derived_id(_number(request.pay_request_id), "declined").to_bytes(16, "big")
         note = raft_pb2.NoteDeclined(pay_request_id=request.pay_request_id)
         return raft_pb2.Command(request_id=request_id, note_declined=note)
@@ -227,37 +237,18 @@ class PayRequests:
         return b""
 
 
-_OF_HELD = {  # the request's state, by how its held payment ended
-    0: _State.PAY_REQUEST_STATE_HELD,
-    layout.POSTED: _State.PAY_REQUEST_STATE_PAID,
-    layout.VOIDED: _State.PAY_REQUEST_STATE_DECLINED,
-    layout.EXPIRED: _State.PAY_REQUEST_STATE_DECLINED,
-}
-_PROBLEMS = {
-    _State.PAY_REQUEST_STATE_HELD: PaymentStatus.REQUEST_ALREADY_PAID,
-    _State.PAY_REQUEST_STATE_PAID: PaymentStatus.REQUEST_ALREADY_PAID,
-    _State.PAY_REQUEST_STATE_DECLINED: PaymentStatus.REQUEST_WAS_DECLINED,
-    _State.PAY_REQUEST_STATE_EXPIRED: PaymentStatus.REQUEST_EXPIRED,
-}
-
-
-def problem_of(state: payments_pb2.PayRequestState.ValueType) -> PaymentStatus | None:
-    """Return why a request in this state can be neither paid nor declined, or None if it is open."""
-    return _PROBLEMS.get(state)
-
-
-def request_of(operation: Operation) -> payments_pb2.PayRequest:
+def request_of(operation: Operation) -> pb.PayRequest:
     """Convert an API operation to the payment request that the customer's phone shows."""
     made, kind = operation.transaction, operation.transaction.kind
     merchant = made.requester if made.HasField("requester") else made.payee
     if kind == PaymentKind.PAY_REQUEST:
         kind = PaymentKind.PAY_BILL if made.payee.kind == "paybill" else PaymentKind.PAY_TILL
     reference = reference_beginning(made.reference)
-    return payments_pb2.PayRequest(
+    return pb.PayRequest(
         pay_request_id=operation.operation_id, merchant=merchant.number, payer_msisdn=made.payer.number,
         amount_minor=made.amount_minor, currency=made.currency, reference=reference,
         ask_time_ns=operation.create_time_ns, expire_time_ns=operation.expire_time_ns, number=operation.request_number,
-        kind=payments_pb2.PaymentKind.ValueType(kind), payer_account=made.payer.account_number,
+        kind=pb.PaymentKind.ValueType(kind), payer_account=made.payer.account_number,
         merchant_account=merchant.account_number, whole_reference=made.reference if made.reference != reference else "",
     )  # fmt: skip
 
@@ -267,7 +258,7 @@ def list_claim(account: int) -> int:
     return -account
 
 
-def payment_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:
+def payment_hash(request: pb.PayRequest, amount_minor: int) -> int:
     """Return the content hash of a payment of this request. `amount_minor` is 0 if the payment omits the amount."""
     return request_payment_hash(
         request.pay_request_id, request.payer_msisdn, amount_minor, request.currency, request.reference
@@ -286,13 +277,13 @@ def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
     before = draft.read(OPEN, account)
     askers = _others(draft, requests, before, operation) if before is not None else {}
     askers[operation.operation_id] = operation.business
-    listed = OpenPayRequests(pay_request_ids=[*askers], businesses=[*askers.values()])
+    listed = pb.OpenPayRequests(pay_request_ids=[*askers], businesses=[*askers.values()])
     draft.append(OPEN, account, listed)
     operation.wait, operation.request_number = WAIT_CUSTOMER, draft.version(OPEN, account)
     operation.expire_time_ns = draft.now_ns + (operation.order.pay.expire_s or ANSWER_S_DEFAULT) * NS
 
 
-def _others(draft: Draft, requests: PayRequests, listed: OpenPayRequests, operation: Operation) -> dict[bytes, str]:
+def _others(draft: Draft, requests: PayRequests, listed: pb.OpenPayRequests, operation: Operation) -> dict[bytes, str]:
     """Return the requests that stay on the customer's list. Raise RefusedError if there is no space for another.
 
     The requests themselves are read only if the list alone does not show that there is space.
@@ -324,6 +315,8 @@ def _still_open(draft: Draft, requests: PayRequests, request_ids: list[bytes]) -
         if (operation := draft.operation(request_id)) is not None:
             if operation.wait == WAIT_CUSTOMER and draft.now_ns < operation.expire_time_ns:
                 askers[request_id] = operation.business
-        elif (request := requests.find(request_id)) is not None and requests.state(request) == PAY_REQUEST_STATE_OPEN:
+        elif (request := requests.find(request_id)) is not None and requests.state(
+            request
+        ) == pb.PAY_REQUEST_STATE_OPEN:
             askers[request_id] = ""
     return askers

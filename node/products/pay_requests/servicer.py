@@ -5,19 +5,14 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
+from kibubu.payments.v1 import payments_pb2 as pb
+from kibubu.payments.v1 import payments_pb2_grpc
 
 from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
 from node.payments.status_categories import gsma_error
+from node.products.pay_requests import records
 from node.products.pay_requests.orders import pin_of_merchant
-from node.products.pay_requests.records import (
-    EXPIRE_S_MAX,
-    EXPIRE_S_MIN,
-    OPEN_REQUESTS_MAX,
-    PayRequests,
-    list_claim,
-    problem_of,
-)
+from node.products.pay_requests.records import EXPIRE_S_MAX, EXPIRE_S_MIN, OPEN_REQUESTS_MAX, PayRequests, list_claim
 from node.products.reversals.public import RESERVED_S
 from node.service.operations.operation_limits import REQUESTS_OF_BUSINESS_MAX
 from node.service.payments.history import id_of, original_of
@@ -32,7 +27,6 @@ from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
-_Response = payments_pb2.RequestPaymentResponse
 _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
 REVERSALS_SHOWN_MAX = 10
 
@@ -51,23 +45,19 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         self._guard = guard
 
     @leader_only
-    async def RequestPayment(
-        self, request: payments_pb2.RequestPaymentRequest, context: Any
-    ) -> payments_pb2.RequestPaymentResponse:
+    async def RequestPayment(self, request: pb.RequestPaymentRequest, context: Any) -> pb.RequestPaymentResponse:
         id_from_bytes(request.pay_request_id, "pay_request_id")
         if request.expire_s and not EXPIRE_S_MIN <= request.expire_s <= EXPIRE_S_MAX:
             raise InvalidRequestError(f"expire_s: must be {EXPIRE_S_MIN} to {EXPIRE_S_MAX}, not {request.expire_s}")
         await self._barrier()
-        return await self._ask(request, needs_pin=role_of(context.auth_context()) != "operator")
-
-    async def _ask(self, request: payments_pb2.RequestPaymentRequest, *, needs_pin: bool) -> _Response:
+        needs_pin = role_of(context.auth_context()) != "operator"
         new = self._requests.checked(request)
         if isinstance(new, PaymentStatus):
             return _response(new)
         refused = await self._refused_by_pin(new, request.pin) if needs_pin or request.pin else None
         return refused or await self._put(request, new)
 
-    async def _refused_by_pin(self, new: payments_pb2.PayRequest, pin: str) -> _Response | None:
+    async def _refused_by_pin(self, new: pb.PayRequest, pin: str) -> pb.RequestPaymentResponse | None:
         """Check the merchant's PIN, and return the refusal or None.
 
         Customers trust the name on a request, so holding a business's phone must not be enough to send one.
@@ -82,30 +72,18 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         response.pin_tries_left = outcome.pin_tries_left
         return response
 
-    async def _put(self, request: payments_pb2.RequestPaymentRequest, new: payments_pb2.PayRequest) -> _Response:
+    async def _put(self, request: pb.RequestPaymentRequest, new: pb.PayRequest) -> pb.RequestPaymentResponse:
         before = self._requests.find(request.pay_request_id)
         account = self._requests.account_of(new)
         if before is not None:
             new.ask_time_ns, new.expire_time_ns, new.number = before.ask_time_ns, before.expire_time_ns, before.number
             if before != new:
                 return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
-            state, is_open = self._requests.state(before), payments_pb2.PAY_REQUEST_STATE_OPEN
+            state, is_open = self._requests.state(before), pb.PAY_REQUEST_STATE_OPEN
             if state != is_open or before in self._requests.open_of(account):
                 return _response(PaymentStatus.OK, before, state=state, duplicate=True)
-        if list_claim(account) in self._pipeline.claims:
-            raise self._guard.queue_full(
-                "pay_requests", "another request to this customer is being stored; nothing was applied, so try again"
-            )
-        merchants = [self._requests.merchant_account(one) for one in self._requests.open_of(account)]
-        if merchants.count(self._requests.merchant_account(new)) >= REQUESTS_OF_BUSINESS_MAX:
-            raise self._guard.queue_full(
-                "pay_requests",
-                f"merchant: has {REQUESTS_OF_BUSINESS_MAX} open requests to this customer; nothing was applied",
-            )
-        if len(merchants) >= OPEN_REQUESTS_MAX:
-            raise self._guard.queue_full(
-                "pay_requests", f"payer_msisdn: has {OPEN_REQUESTS_MAX} open requests; nothing was applied"
-            )
+        if obstacle := self._obstacle(new, account):
+            raise self._guard.queue_full("pay_requests", obstacle)
         self._pipeline.claims.add(list_claim(account))
         try:
             stored, listed = (await self._admission.submit(commands=self._requests.commands(new, account))).commands
@@ -118,10 +96,19 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
             )
         return _response(PaymentStatus.OK, new, position=stored.position)
 
+    def _obstacle(self, new: pb.PayRequest, account: int) -> str:
+        """Return why the customer's list cannot take the request now, or ""."""
+        if list_claim(account) in self._pipeline.claims:
+            return "another request to this customer is being stored; nothing was applied, so try again"
+        merchants = [self._requests.merchant_account(one) for one in self._requests.open_of(account)]
+        if merchants.count(self._requests.merchant_account(new)) >= REQUESTS_OF_BUSINESS_MAX:
+            return f"merchant: has {REQUESTS_OF_BUSINESS_MAX} open requests to this customer; nothing was applied"
+        if len(merchants) >= OPEN_REQUESTS_MAX:
+            return f"payer_msisdn: has {OPEN_REQUESTS_MAX} open requests; nothing was applied"
+        return ""
+
     @leader_only
-    async def DeclinePayRequest(
-        self, request: payments_pb2.DeclinePayRequestRequest, context: Any
-    ) -> payments_pb2.RequestPaymentResponse:
+    async def DeclinePayRequest(self, request: pb.DeclinePayRequestRequest, context: Any) -> pb.RequestPaymentResponse:
         if not request.number:
             id_from_bytes(request.pay_request_id, "pay_request_id")
         await self._barrier()
@@ -130,53 +117,48 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         if found is None or account != self._requests.account_of(found):
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
         state = self._requests.state(found)
-        problem = problem_of(state)
+        problem = records.PROBLEMS.get(state)
         if problem is not None and problem is not PaymentStatus.REQUEST_WAS_DECLINED:
             return _response(problem, found, state=state)
         (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)])).commands
         self._pipeline.claims.on_decided(int.from_bytes(found.pay_request_id, "big"))
-        state = payments_pb2.PAY_REQUEST_STATE_DECLINED
+        state = pb.PAY_REQUEST_STATE_DECLINED
         return _response(PaymentStatus.OK, found, state=state, position=outcome.position)
 
-    def _declined(self, request: payments_pb2.DeclinePayRequestRequest) -> payments_pb2.PayRequest | None:
+    def _declined(self, request: pb.DeclinePayRequestRequest) -> pb.PayRequest | None:
         if not request.number:
             return self._requests.find(request.pay_request_id)
         account = self._view.parties.customer(request.currency, request.payer_msisdn)
         return self._requests.find(self._requests.numbered(account, request.number))
 
-    async def GetPayRequest(
-        self, request: payments_pb2.GetPayRequestRequest, context: Any
-    ) -> payments_pb2.RequestPaymentResponse:
+    async def GetPayRequest(self, request: pb.GetPayRequestRequest, context: Any) -> pb.RequestPaymentResponse:
         id_from_bytes(request.pay_request_id, "pay_request_id")
         await self._barrier()
-        found = self._requests.find(request.pay_request_id)
-        if found is None:
+        if (found := self._requests.find(request.pay_request_id)) is None:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
         return _response(PaymentStatus.OK, found, state=self._requests.state(found))
 
-    async def ListWaiting(
-        self, request: payments_pb2.ListWaitingRequest, context: Any
-    ) -> payments_pb2.ListWaitingResponse:
+    async def ListWaiting(self, request: pb.ListWaitingRequest, context: Any) -> pb.ListWaitingResponse:
         """List the payment requests and reversals that await the customer. It needs no PIN, as an SMS reports each."""
         await self._barrier()
         account = self._view.parties.customer(request.currency, request.msisdn)
         if not account:
-            return payments_pb2.ListWaitingResponse()
+            return pb.ListWaitingResponse()
         requests = self._requests.open_of(account)
         for one in requests:
             one.merchant_name = self._requests.merchant_name(one)
-        return payments_pb2.ListWaitingResponse(requests=requests, reversals=self._reversals(account))
+        return pb.ListWaitingResponse(requests=requests, reversals=self._reversals(account))
 
-    def _reversals(self, account: int) -> list[payments_pb2.WaitingReversal]:
+    def _reversals(self, account: int) -> list[pb.WaitingReversal]:
         """Return the pending reversals that have reserved this customer's money, oldest first."""
-        found: list[payments_pb2.WaitingReversal] = []
+        found: list[pb.WaitingReversal] = []
         reserved = partial(self._store.waiting_references, (TransferCode.REVERSAL,))
         references = [one for own in fund_accounts(self._view.store, account) for one in reserved(debit_account=own)]
         for leg in map(self._store.transfer_at, sorted(references)):
             stored = self._view.history.payment_of(leg)
             if stored is None or leg.offset != int(stored.record["first_transfer"]):
                 continue
-            reversal = payments_pb2.WaitingReversal(
+            reversal = pb.WaitingReversal(
                 payment_id=id_of(stored).to_bytes(16, "big"),
                 original_payment_id=original_of(self._store, stored.record["reference"]),
                 amount_minor=int(stored.record["amount_minor"]),
@@ -190,15 +172,12 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
 
 
 def _response(
-    status: PaymentStatus, request: payments_pb2.PayRequest | None = None, *, position: int = 0,
-    state: payments_pb2.PayRequestState.ValueType = payments_pb2.PAY_REQUEST_STATE_OPEN, duplicate: bool = False,
-) -> _Response:  # fmt: skip
+    status: PaymentStatus, request: pb.PayRequest | None = None, *, position: int = 0,
+    state: pb.PayRequestState.ValueType = pb.PAY_REQUEST_STATE_OPEN, duplicate: bool = False,
+) -> pb.RequestPaymentResponse:  # fmt: skip
     error = gsma_error(status)
-    response = _Response(
+    return pb.RequestPaymentResponse(
         status=status, status_name=status.name.lower(), gsma_category=error.category, gsma_code=error.code,
-        position=position, duplicate=duplicate,
+        position=position, duplicate=duplicate, request=request,
+        state=state if request is not None else pb.PAY_REQUEST_STATE_UNSPECIFIED,
     )  # fmt: skip
-    if request is not None:
-        response.request.CopyFrom(request)
-        response.state = state
-    return response

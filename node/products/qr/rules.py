@@ -1,4 +1,8 @@
-"""Converts between what a code means and its EMVCo text. docs/integrate/qr-codes.md lists the tags."""
+"""Converts between what a code means and its EMVCo text. docs/integrate/qr-codes.md lists the tags.
+
+The text is a list of objects. Each has a two-digit tag, a two-digit length in characters, and a value. The value of a
+template is such a list again. The last object is a CRC, which detects damage but is no signature.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +16,17 @@ from typing import NamedTuple
 from kibubu_client.currencies import CURRENCIES
 from node.products.qr.terms import Terms
 
-# Writes and reads the text of an EMVCo merchant-presented QR code.
-#
-# The text is a list of objects. Each has a two-digit tag, a two-digit length in characters, and a value. The value of a
-# template is such a list again. The last object is a CRC, which detects damage but is no signature.
-
 CODE_CHARACTERS_MAX, VALUE_CHARACTERS_MAX = 512, 99
 _VERSION, _CRC_HEAD, _CRC_CHARACTERS = "000201", "6304", 4
 _HEAD = re.compile(r"([0-9]{2})([0-9]{2})")
+REFERENCE_CHARACTERS_MAX, NAME_CHARACTERS_MAX, SERIAL_BYTES = 25, 25, 8
+ASK_PAYER = "***"
+_STATIC, _DYNAMIC = "11", "12"
+_ACCOUNT_TAGS = [str(tag) for tag in range(26, 52)]
+_KINDS = {"03": "till", "04": "paybill", "05": "agent"}
+_KIND_DIGITS = {kind: digits for digits, kind in _KINDS.items()}
+_EXPIRY = re.compile(r"[0-9]{1,10}")
+_SIGNATURE_BYTES = 8
 
 
 class CodeError(ValueError):
@@ -71,16 +78,6 @@ def read_template(text: str) -> dict[str, str]:
 
 def _crc(text: str) -> str:
     return f"{binascii.crc_hqx(text.encode(errors='surrogatepass'), 0xFFFF):04X}"
-
-
-REFERENCE_CHARACTERS_MAX, NAME_CHARACTERS_MAX, SERIAL_BYTES = 25, 25, 8
-ASK_PAYER = "***"
-_STATIC, _DYNAMIC = "11", "12"
-_ACCOUNT_TAGS = [str(tag) for tag in range(26, 52)]
-_KINDS = {"03": "till", "04": "paybill", "05": "agent"}
-_KIND_DIGITS = {kind: digits for digits, kind in _KINDS.items()}
-_EXPIRY = re.compile(r"[0-9]{1,10}")
-_SIGNATURE_BYTES = 8
 
 
 class Code(NamedTuple):

@@ -60,8 +60,7 @@ def terms_now(view: LedgerView, currency: str) -> Terms | None:
 
 
 def needed_terms(view: LedgerView, currency: str) -> Terms:
-    terms = terms_now(view, currency)
-    if terms is None:
+    if (terms := terms_now(view, currency)) is None:
         sentence = "the operator does not offer QR codes in this currency"
         raise RefusedError(REASON_CURRENCY_NOT_SUPPORTED, "currency", sentence)
     return terms

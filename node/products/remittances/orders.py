@@ -8,8 +8,6 @@ payment, or had another fee.
 
 from __future__ import annotations
 
-import tomllib
-
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
@@ -18,8 +16,8 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.plan import Leg, content_hash
-from node.payments.rates import VALID_S_MAX, Quote, Rate, converted_minor, parse_rate, verified_quote
-from node.products.remittances.terms import RATES, REMITTANCE
+from node.payments.rates import VALID_S_MAX, Quote, converted_minor, verified_quote
+from node.products.remittances.terms import RATES, REMITTANCE, rate_in
 from node.service.payments.order import NOT_PRICED, Order, Posting, Promise, Request
 from node.service.payments.view import LedgerView
 
@@ -49,15 +47,15 @@ def send(view: LedgerView, request: Request) -> Order | PaymentStatus:
         signer_account=payer_account,
         payee_name=view.parties.name_of(receiver),
     )
-    order = _judged(view, order, payment, receiver)
-    return _offered(view, order, payment, receiver) if request.is_quote else _promised(view, order, payment, receiver)
+    order = _checked(view, order, payment, receiver)
+    return _quoted(view, order, payment, receiver) if request.is_quote else _promised(view, order, payment, receiver)
 
 
 def _liquidity(view: LedgerView, currency: str) -> int:
     return view.parties.account(CURRENCIES[currency].number, "system", f"{currency}/liquidity")
 
 
-def _judged(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
+def _checked(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
     if payment.amount_minor <= 0:
         order = order.refused(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
     if payment.reference:
@@ -76,26 +74,16 @@ def _judged(view: LedgerView, order: Order, payment: payments_pb2.Payment, recei
     return order
 
 
-def _rate(view: LedgerView, payment: payments_pb2.Payment) -> tuple[Rate, int] | None:
-    """Return the current rate and the version of its document, or None if the rate is missing or too old."""
+def _quoted(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
     stored = view.store.document(RATES, f"{payment.currency}/{payment.payee_currency}")
-    if stored is None:
-        return None
-    rate = parse_rate(tomllib.loads(stored.body.decode()))
-    return None if rate.is_too_old(view.time_ns() - stored.timestamp_ns) else (rate, stored.version)
-
-
-def _offered(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
-    found = _rate(view, payment)
-    if found is None:
+    if stored is None or (rate := rate_in(stored.body)).is_too_old(view.time_ns() - stored.timestamp_ns):
         return order.refused(PaymentStatus.RATE_MISSING)
-    rate, version = found
     source, target = CURRENCIES[payment.currency], CURRENCIES[payment.payee_currency]
     minor = converted_minor(order.amount_minor, rate, source.exponent, target.exponent)
     expires_ns = view.time_ns() + rate.valid_s * 1_000_000_000
     quote = Quote(
-        source.number, target.number, order.payer_account, receiver, order.amount_minor, minor, NOT_PRICED, version,
-        expires_ns,
+        source.number, target.number, order.payer_account, receiver, order.amount_minor, minor, NOT_PRICED,
+        stored.version, expires_ns,
     )  # fmt: skip
     return _converted(view, order, payment, quote, rate.text)
 

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Callable, Iterable
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from node.payments.rates import parse_rate
 from node.products.remittances import orders, terms
 from node.service.payments.holdings import Holdings
 from node.service.product import PaymentType, Product, Setting
@@ -23,16 +21,13 @@ class RateAges:
     def collect(self) -> Iterable[Metric]:
         age = GaugeMetricFamily("kibubu_rate_age_seconds", "Age of the newest exchange rate", labels=["pair"])
         most = GaugeMetricFamily(
-            "kibubu_rate_age_max_seconds",
-            "Age at which the exchange rate expires, if it has a limit",
-            labels=["pair"],
+            "kibubu_rate_age_max_seconds", "Age at which the exchange rate expires, if it has a limit", labels=["pair"]
         )
         key = ""
         while page := self._store.documents(terms.RATES, key):
             for one in page:
                 age.add_metric([one.key], max(self._time_ns() - one.timestamp_ns, 0) / 1e9)
-                age_s_max = parse_rate(tomllib.loads(one.body.decode())).age_s_max
-                if age_s_max:
+                if age_s_max := terms.rate_in(one.body).age_s_max:
                     most.add_metric([one.key], age_s_max)
             key = page[-1].key
         yield from (age, most)

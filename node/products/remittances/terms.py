@@ -21,16 +21,18 @@ REMITTANCE = KindTerms(
 RATES = "rates"  # the kind of configuration document
 
 
+def rate_in(body: bytes) -> Rate:
+    """Parse a `rates` document. Raises ValueError."""
+    return parse_rate(tomllib.loads(body.decode()))
+
+
 def check_document(key: str, body: bytes) -> str:
-    try:
-        parse_rate(tomllib.loads(body.decode()))
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise ValueError(str(error)) from error
+    rate_in(body)
     return check_pair(key)
 
 
 def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
-    rate = parse_rate(tomllib.loads(put.body.decode()))
+    rate = rate_in(put.body)
     if rate.age_s_max and present.store.rules < RETURNS_AND_NUMBERS:
         raise ValueError(
             "age_s_max: a node still runs an older release that cannot read this field; upgrade all nodes first"
@@ -47,4 +49,4 @@ def describe_change(present: DocumentChanges, put: raft_pb2.PutDocument) -> Chan
 
 def _rate(present: DocumentChanges, key: str) -> Rate | None:
     stored = present.store.document(RATES, key)
-    return parse_rate(tomllib.loads(stored.body.decode())) if stored is not None else None
+    return rate_in(stored.body) if stored is not None else None

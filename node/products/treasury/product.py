@@ -16,9 +16,8 @@ from node.service.settings.documents import DocumentChanges
 def _describe_interest(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
     agreed, currency = terms.interest_from(put.body), CURRENCIES[put.key.partition("/")[0]]
     if agreed.last_day >= currency.clock.date_of(max(present.time_ns(), present.store.last_timestamp_ns)):
-        raise ValueError(
-            "last_day: must be in the past"
-        )  # A mistyped year would otherwise block those days permanently.
+        # A mistyped year would otherwise block those days permanently.
+        raise ValueError("last_day: must be in the past")
     if other := terms.paying_key(present.store, put.key, agreed):
         raise ValueError(f"key: {other} already pays interest for some of these days")
     total = currency.plain(sum(total for _, total in agreed.pages))

@@ -20,7 +20,6 @@ from typing import NamedTuple
 
 import numpy as np
 from kibubu.staff.v1 import staff_pb2
-from msgspec.structs import replace
 
 from kibubu_client.bank_references import is_same_account, narrative_of, normalise
 from kibubu_client.country_clock import date_of_day, day_of_date
@@ -40,21 +39,30 @@ from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.replies import NOT_APPLIED
 
-# The register of the bank lines for which float was issued, whichever file, message or person brought them.
-#
-# A bank reference is used once, but the formats give one line different references, and banks reuse them. The register
-# therefore finds lines by amount and day. A line is entered before it looks for its rivals, so of two concurrent
-# requests at least one sees the other.
-
 # Where a line's reference is from: ISO 20022's AcctSvcrRef, another statement, a person, or an earlier release.
 ISO, STATEMENT, TYPED, UNKNOWN = "iso", "statement", "typed", ""
 DEBIT = "debit"  # a notified reversal, which has no transfer under its own ID
 NEAR_DAYS = 7  # One format may give a line's booking date, and another its value date.
 _ACCOUNT_LENGTH_MAX = 64
 _NUMBER = re.compile(r"[0-9]+")
+USED, PENDING = "bank_reference_already_used", "bank_reference_is_pending"
+_HOLDER = RecordType("bank-reference", TEXT_KEY, DECIMAL)  # the ID of the transfer that may use the reference
+# The newest scanned transfer, by issuance account. Release 0.3.0 had no register, and wrote keys without the prefix.
+_SCANNED: RecordType[int, int] = RecordType("bank-reference-scan", "lines/{}".format, DECIMAL)
+_IN_FLIGHT_NS = 60 * 10**9  # how long a claim is respected while neither its transfer nor its proposal is in the log
+_SCAN_WAIT_S = 2.0
+_SCAN_ENTRIES = 200  # log entries in one step of a scan; a shorter scan is repeated instead of being recorded
+_SCAN_WRITES = 300  # transfers whose records are in one log entry
 
 
 class FloatLine(JsonRecord, frozen=True, kw_only=True):
+    """A bank line for which float was issued, whichever file, message or person brought it.
+
+    A bank reference is used once, but the formats give one line different references, and banks reuse them. The
+    register therefore finds lines by amount and day. A line is entered before it looks for its rivals, so of two
+    concurrent requests at least one sees the other.
+    """
+
     ledger: int = 0
     amount_minor: int = 0  # negative for a withdrawal
     reference: str = ""  # as in the transfer's narrative
@@ -95,9 +103,8 @@ class FloatLine(JsonRecord, frozen=True, kw_only=True):
         return is_near and (self.amount_minor in other.amounts_minor or other.amount_minor == self.batch_minor)
 
 
-LINES = RecordType(
-    "bank-line", ID_KEY, versioned_json(FloatLine), is_finished=always
-)  # by the ID of the float's transfer
+# By the ID of the float's transfer.
+LINES = RecordType("bank-line", ID_KEY, versioned_json(FloatLine), is_finished=always)
 _INDEX = RecordType("bank-line-index", TEXT_KEY, DECIMAL, is_finished=always)  # those IDs by amount and day
 
 
@@ -120,17 +127,6 @@ def line_of(given: staff_pb2.BankLine, ledger: int, amount_minor: int, reference
         source=ISO if given.has_iso_reference else STATEMENT if day else TYPED, batch_minor=given.batch_minor,
         day=day or BY_NUMBER[ledger].clock.day_number(now_ns),
         bank_account=given.bank_account[:_ACCOUNT_LENGTH_MAX],
-    )  # fmt: skip
-
-
-def line_in(transfer: Records, time_ns: int, *, is_deposit: bool) -> FloatLine:
-    """Return what a transfer shows of its line, for float that was requested without the register."""
-    ledger = int(transfer["ledger"])
-    return FloatLine(
-        ledger=ledger, amount_minor=int(transfer["amount_minor"]) * (1 if is_deposit else -1),
-        reference=bytes(transfer["narrative"]).rstrip(b"\0").decode(errors="replace"),
-        day=BY_NUMBER[ledger].clock.day_number(time_ns),
-        account=int(transfer["credit_account" if is_deposit else "debit_account"]),
     )  # fmt: skip
 
 
@@ -157,16 +153,6 @@ def near(store: LedgerStore, line: FloatLine) -> Iterator[tuple[int, FloatLine]]
                 for transfer_id in (one.value for one in page):
                     if (found := store.lookup_transfer(transfer_id)) is None or not int(found.outcome["status"]):
                         yield transfer_id, LINES.read_or_empty(store, transfer_id)
-
-
-USED, PENDING = "bank_reference_already_used", "bank_reference_is_pending"
-_HOLDER = RecordType("bank-reference", TEXT_KEY, DECIMAL)  # the ID of the transfer that may use the reference
-# The newest scanned transfer, by issuance account. Release 0.3.0 had no register, and wrote keys without the prefix.
-_SCANNED: RecordType[int, int] = RecordType("bank-reference-scan", "lines/{}".format, DECIMAL)
-_IN_FLIGHT_NS = 60 * 10**9  # how long a claim is respected while neither its transfer nor its proposal is in the log
-_SCAN_WAIT_S = 2.0
-_SCAN_ENTRIES = 200  # log entries in one step of a scan; a shorter scan is repeated instead of being recorded
-_SCAN_WRITES = 300  # transfers whose records are in one log entry
 
 
 class Conflict(NamedTuple):
@@ -244,10 +230,17 @@ class BankReferences:
                     yield _id_of(one), self._line_in(one)
 
     def _line_in(self, transfer: Records) -> FloatLine:
+        """Return what a transfer shows of its line, for float that was requested without the register."""
         stored = self._store.lookup_transfer(_id_of(transfer))
-        time_ns = self._time_ns() if stored is None else stored.timestamp_ns
-        line = line_in(transfer, time_ns, is_deposit=self._is_issuance(transfer["debit_account"]))
-        return replace(line, account=0) if kind_of(self._store, line.account) == AccountKind.SUSPENSE else line
+        ledger, is_deposit = int(transfer["ledger"]), self._is_issuance(transfer["debit_account"])
+        account = int(transfer["credit_account" if is_deposit else "debit_account"])
+        return FloatLine(
+            ledger=ledger,
+            amount_minor=int(transfer["amount_minor"]) * (1 if is_deposit else -1),
+            reference=_narrative(transfer),
+            day=BY_NUMBER[ledger].clock.day_number(self._time_ns() if stored is None else stored.timestamp_ns),
+            account=0 if kind_of(self._store, account) == AccountKind.SUSPENSE else account,
+        )
 
     async def check_approval(self, transfers: bytes) -> None:
         """Raise InvalidRequestError if a proposal moves float under a bank reference that another transfer has."""

@@ -57,10 +57,8 @@ def check_document(key: str, body: bytes) -> str:
         raise ValueError(f"key: must be a currency and the first day, such as KES/2026-10-01, not {key[:40]!r}")
     if str(interest.last_day) < first_day:
         raise ValueError("last_day: must not be before the first day, which is in the key")
-    if interest.holders_percent < HOLDERS_PERCENT_MIN.get(letters, 0):
-        raise ValueError(
-            f"holders_percent: must be at least {HOLDERS_PERCENT_MIN[letters]} for {letters}, as the law requires"
-        )
+    if interest.holders_percent < (percent_min := HOLDERS_PERCENT_MIN.get(letters, 0)):
+        raise ValueError(f"holders_percent: must be at least {percent_min} for {letters}, as the law requires")
     if sum(total for _, total in interest.pages) != -(-interest.earned_minor * interest.holders_percent // 100):
         raise ValueError("pages: the sums must add up to holders_percent of earned_minor, rounded up")
     return key

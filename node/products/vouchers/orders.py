@@ -46,49 +46,10 @@ from node.service.records.record_type import RecordType
 from node.service.settings.key_ring import ON_ITS_WAY_S
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-# Counts wrong voucher secrets for each account that enters them.
-#
 # A voucher locks after five wrong secrets. One account may use only three of those attempts, so that no single agent
 # can lock a voucher, and only ten a day across all vouchers.
-
 WRONG_FOR_A_VOUCHER_MAX, WRONG_IN_A_DAY_MAX = 3, 10
 _DAY_NS = 86_400 * NS
-_KEPT_NS = 7 * _DAY_NS  # as long as a voucher lasts
-
-
-class WrongSecret(msgspec.Struct, frozen=True):
-    voucher: str  # the payment's ID, in hex
-    time_ns: int
-
-
-_WRONG_SECRETS = RecordType("wrong_secrets", NUMBER_KEY, plain_json(list[WrongSecret]))  # by account
-
-
-def is_account_barred(store: LedgerStore, account: int, voucher_id: int, now_ns: int) -> bool:
-    """Return whether the account has used up its attempts, either for this voucher or for the last 24 hours."""
-    tries = _recent_wrong_secrets(store, account, now_ns)
-    for_voucher = sum(int(one.voucher, 16) == voucher_id for one in tries)
-    return (
-        for_voucher >= WRONG_FOR_A_VOUCHER_MAX
-        or sum(one.time_ns > now_ns - _DAY_NS for one in tries) >= WRONG_IN_A_DAY_MAX
-    )
-
-
-def wrong_secret_command(
-    store: LedgerStore, account: int, voucher_id: int, number: int, now_ns: int
-) -> raft_pb2.Command:
-    """Return the command that counts a wrong secret for the account. `number` is the voucher's attempt number.
-
-    The caller must hold the account's lock until the command is applied.
-    """
-    tries = [*_recent_wrong_secrets(store, account, now_ns), WrongSecret(f"{voucher_id:032x}", now_ns)]
-    return _WRONG_SECRETS.put(account, tries, request_id=derived_id(voucher_id, _WRONG_SECRETS.name, number))
-
-
-def _recent_wrong_secrets(store: LedgerStore, account: int, now_ns: int) -> list[WrongSecret]:
-    return [one for one in _WRONG_SECRETS.read_or_empty(store, account) if one.time_ns > now_ns - _KEPT_NS]
-
-
 VOUCHER_S = 7 * 24 * 3_600
 SECRET_DIGITS = 6
 SECRET_TRIES_MAX = 5
@@ -100,6 +61,26 @@ _NOTICES = {  # the notification to the sender, by the number of wrong secrets
 }
 _ENDED = {layout.POSTED: PaymentStatus.VOUCHER_ALREADY_REDEEMED, layout.VOIDED: PaymentStatus.VOUCHER_EXPIRED,
           layout.EXPIRED: PaymentStatus.VOUCHER_EXPIRED}  # fmt: skip
+
+
+class WrongSecret(msgspec.Struct, frozen=True):
+    voucher: str  # the payment's ID, in hex
+    time_ns: int
+
+
+_WRONG_SECRETS = RecordType("wrong_secrets", NUMBER_KEY, plain_json(list[WrongSecret]))  # by account
+
+
+def _is_account_barred(store: LedgerStore, account: int, voucher_id: int, now_ns: int) -> bool:
+    """Return whether the account has used up its attempts, either for this voucher or for the last 24 hours."""
+    tries = _recent_wrong_secrets(store, account, now_ns)
+    for_voucher = sum(int(one.voucher, 16) == voucher_id for one in tries)
+    in_a_day = sum(one.time_ns > now_ns - _DAY_NS for one in tries)
+    return for_voucher >= WRONG_FOR_A_VOUCHER_MAX or in_a_day >= WRONG_IN_A_DAY_MAX
+
+
+def _recent_wrong_secrets(store: LedgerStore, account: int, now_ns: int) -> list[WrongSecret]:
+    return [one for one in _WRONG_SECRETS.read_or_empty(store, account) if one.time_ns > now_ns - VOUCHER_S * NS]
 
 
 def secret_of(key: bytes, voucher_id: int) -> str:
@@ -157,9 +138,8 @@ def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
 def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
     """Build the order that redeems a voucher, as cash at an agent or into the recipient's own account."""
     payment_id, terms, payment = request.payment_id, request.terms, request.payment
-    named, account = view.parties.caller(
-        view.tariffs.ledger_of(payment.currency), ("agent",), payment, request.first_caller
-    )
+    ledger = view.tariffs.ledger_of(payment.currency)
+    named, account = view.parties.caller(ledger, ("agent",), payment, request.first_caller)
     is_agent = view.parties.kind_of(account) in terms.payer_kinds
     # A retry gets its first outcome, even if the setting was switched on in between.
     is_new_at_agent = is_agent and (request.is_quote or not view.history.payment(payment_id))
@@ -176,7 +156,7 @@ def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
     )
     if is_new_at_agent and lacks_number and needs_number:
         return PaymentStatus.VOUCHER_NOT_FOUND if payment.payee else PaymentStatus.PAYEE_NOT_FOUND
-    if int(voucher.record["ledger"]) != view.tariffs.ledger_of(payment.currency):
+    if int(voucher.record["ledger"]) != ledger:
         return PaymentStatus.CURRENCY_DIFFERS
     if not account:
         return PaymentStatus.PAYER_NOT_FOUND
@@ -216,14 +196,15 @@ def _order(
     out = Leg(order.payer_account, payee, order.amount_minor, TransferCode.PRINCIPAL, order.ledger)
     ends = view.history.ending_legs(voucher, b"redeemed", TransferFlag.POST, TransferCode.VOUCHER_END)
     order = replace(order, posting=Posting([*ends, out], is_covered=True), signing=Signing(alone_on=id_of(voucher)))
-    if int(view.store.columns[int(record["payer_account"]), Column.FLAGS]) & AccountFlag.FROZEN:
+    sender, recipient = int(record["payer_account"]), reference_text(voucher)
+    if (
         # A frozen sender's vouchers cannot be redeemed. Their money stays reserved or returns to the sender.
-        order = order.refused(PaymentStatus.PAYER_FROZEN)
-    if has_legal_freeze(view.store, view.parties.account(order.ledger, "msisdn", reference_text(voucher))):
-        order = order.refused(PaymentStatus.PAYER_FROZEN)  # The recipient has registered since, and may get no cash.
-    if view.cached(BlockedParties).has(reference_text(voucher)):
-        order = order.refused(PaymentStatus.PAYER_FROZEN)
-    if waits.waits_with_payer(voucher) and is_blocked(view.store, int(record["payer_account"])):
+        int(view.store.columns[sender, Column.FLAGS]) & AccountFlag.FROZEN
+        # The recipient has registered since, and may get no cash.
+        or has_legal_freeze(view.store, view.parties.account(order.ledger, "msisdn", recipient))
+        or view.cached(BlockedParties).has(recipient)
+        or (waits.waits_with_payer(voucher) and is_blocked(view.store, sender))
+    ):
         order = order.refused(PaymentStatus.PAYER_FROZEN)
     if view.time_ns() < waits.due_ns(view.store, voucher) and view.history.end(voucher) == layout.ACTIVE:
         order = order.refused(PaymentStatus.ORIGINAL_MAY_STILL_BE_STOPPED)
@@ -238,7 +219,7 @@ def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret:
     voucher_id, tries = id_of(voucher), _tries(view, id_of(voucher))
 
     def lock() -> PaymentStatus:
-        is_barred = is_account_barred(view.store, order.signer_account, voucher_id, view.time_ns())
+        is_barred = _is_account_barred(view.store, order.signer_account, voucher_id, view.time_ns())
         return PaymentStatus.VOUCHER_LOCKED if is_barred or tries >= SECRET_TRIES_MAX else OK
 
     if order.refusal:
@@ -253,12 +234,16 @@ def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret:
 
 
 def _counting(view: LedgerView, voucher: StoredPayment, account: int, tries: int) -> list[raft_pb2.Command]:
-    """Return the commands that count one more wrong secret, for the voucher and for the account that entered it."""
-    voucher_id, record = id_of(voucher), voucher.record
+    """Return the commands that count one more wrong secret, for the voucher and for the account that entered it.
+
+    The caller must hold the account's lock until they are applied.
+    """
+    voucher_id, record, now_ns = id_of(voucher), voucher.record, view.time_ns()
+    wrong = [*_recent_wrong_secrets(view.store, account, now_ns), WrongSecret(f"{voucher_id:032x}", now_ns)]
     note = raft_pb2.NoteWrongSecret(payment_id=voucher_id.to_bytes(16, "big"), number=tries)
     commands = [
         raft_pb2.Command(request_id=_try_id(voucher_id, tries), note_wrong_secret=note),
-        wrong_secret_command(view.store, account, voucher_id, tries, view.time_ns()),
+        _WRONG_SECRETS.put(account, wrong, request_id=derived_id(voucher_id, _WRONG_SECRETS.name, tries)),
     ]
     if change := _NOTICES.get(tries + 1):
         number = derived_id(voucher_id, "wrong-secret-notice", tries)
