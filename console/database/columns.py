@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import sqlalchemy as sa
@@ -34,6 +35,18 @@ class Text(sa.TypeDecorator[str]):
         return value if value is None else storable(value)
 
 
+def _required(kind: sa.types.TypeEngine[Any], *names: str, **options: Any) -> list[sa.Column[Any]]:
+    """Return columns of one type that are NOT NULL. Revisions use this too, so what it declares must never change."""
+    return [sa.Column(name, kind, nullable=False, **options) for name in names]
+
+
+integers = partial(_required, Int64)
+texts = partial(_required, Text())
+blobs = partial(_required, sa.LargeBinary())
+dates = partial(_required, sa.Date())
+booleans = partial(_required, sa.Boolean())
+
+
 def total(column: sa.ColumnElement[Any]) -> sa.ColumnElement[int]:
     """Return a sum that is an integer, and 0 for no rows. PostgreSQL's own sum of 64-bit integers is a decimal."""
     return sa.cast(sa.func.coalesce(sa.func.sum(column), 0), sa.BigInteger)
@@ -45,6 +58,17 @@ def among(db: sa.Connection, column: sa.ColumnElement[int], numbers: Iterable[in
     if is_postgres(db):
         return column == sa.any_(sa.cast(sa.literal(f"{{{listed[1:-1]}}}"), postgresql.ARRAY(sa.BigInteger)))
     return column.in_(sa.select(sa.func.json_each(listed).table_valued("value")))
+
+
+def newest_first(query: sa.Select[Any], before: int, count: int) -> sa.Select[Any]:
+    """Return one page of a query in descending order of `number`. Unless `before` is 0, it has only lower numbers."""
+    number = query.selected_columns.number
+    return (query.where(number < before) if before else query).order_by(number.desc()).limit(count)
+
+
+def insert_numbered(db: sa.Connection, table: sa.Table, row: Values) -> int:
+    """Insert a row, and return the number that the database has given it."""
+    return int(db.execute(table.insert().returning(table.c.number), row).scalar_one())
 
 
 def insert_new(db: sa.Connection, table: sa.Table, row: Values) -> bool:

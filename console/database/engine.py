@@ -9,21 +9,26 @@ import hashlib
 import secrets
 import sqlite3
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeAlias, TypeVar
 
 import sqlalchemy as sa
 from sqlalchemy.exc import SQLAlchemyError
+
+from console.errors import not_found
+from kibubu_shared.process.tasks import in_thread
 
 CONNECTIONS_KEPT, CONNECTIONS_MAX = 4, 20  # for each Database
 WAIT_S = 30  # for a connection or a lock
 STALLED_S = 60  # PostgreSQL ends a transaction that is idle for this long, which releases a stalled console's locks
 _CONNECT_S = 5
 _CHECKPOINT_WAIT_MS = 1_000  # writers wait while a checkpoint waits for readers
+AnyRow: TypeAlias = "sa.Row[*tuple[Any, ...]]"
+T = TypeVar("T")
 
 
 class UnusableDatabaseError(SQLAlchemyError):
@@ -52,6 +57,18 @@ def take_lock(db: sa.Connection, lock: str) -> None:
     """Hold a named lock until this write transaction ends. See Database.transaction."""
     if lock and is_postgres(db):
         db.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_key_of(lock)})")
+
+
+async def in_transaction(
+    unopened: AbstractContextManager[sa.Connection], work: Callable[..., T], *arguments: object
+) -> T:
+    """Open a transaction or a snapshot in a thread, and call `work` there with its connection and the arguments."""
+
+    def run() -> T:
+        with unopened as db:
+            return work(db, *arguments)
+
+    return await in_thread(run)
 
 
 class _Current(threading.local):
@@ -115,6 +132,24 @@ class Database:
             return
         with self._writer if self.place is None else nullcontext(), self._begun(is_writing=False) as db:
             yield db
+
+    def rows(self, query: sa.Executable) -> Sequence[AnyRow]:
+        """Run one query in a snapshot of its own, or in the thread's open transaction."""
+        with self.reading() as db:
+            return db.execute(query).all()
+
+    def first(self, query: sa.Executable) -> AnyRow | None:
+        return next(iter(self.rows(query)), None)
+
+    def required(self, query: sa.Executable) -> AnyRow:
+        """Return the row that a page is about. Raises RefusedError, with the status 404, if there is none."""
+        if (row := self.first(query)) is None:
+            raise not_found()
+        return row
+
+    def scalar(self, query: sa.Executable) -> Any:
+        with self.reading() as db:
+            return db.scalar(query)
 
     @contextmanager
     def _begun(self, *, is_writing: bool) -> Iterator[sa.Connection]:
@@ -199,18 +234,17 @@ def _connect_postgres(place: Postgres, schema: str) -> Any:
     return connection
 
 
-# This module lets one process at a time do a piece of work that several consoles could do.
-#
-# Every write transaction begins by renewing the lease, and fails if another process has taken it. A process that wakes
-# from a stall therefore cannot write.
-
-
 class LeaseLostError(Exception):
     """Another process holds the lease. Nothing was written."""
 
 
 class Lease:
-    """A lease in the columns `follower` and `renewed_ms` of a table that has one row."""
+    """A lease in the columns `follower` and `renewed_ms` of a table that has one row.
+
+    It lets one process at a time do a piece of work that several consoles could do. Every write transaction begins by
+    renewing the lease, and fails if another process has taken it. A process that wakes from a stall therefore cannot
+    write.
+    """
 
     def __init__(self, database: Database, table: sa.Table, lock: str) -> None:
         self._database, self._table, self._lock = database, table, lock

@@ -18,7 +18,6 @@ from console.database.engine import Database, UnusableDatabaseError
 BASELINE = "1"
 # The user_version of a SQLite file. Release 0.2.0 writes the first, and refuses a file that has any later one.
 _RELEASED_FORMAT, _ALEMBIC_FORMAT = 1, 2
-_LATER_RELEASE = "the console's database was written by a later release"
 _ONE_AT_A_TIME = threading.Lock()  # Alembic keeps its state in global variables
 logging.getLogger("alembic").setLevel(logging.WARNING)
 
@@ -53,7 +52,7 @@ def migrate(database: Database) -> None:
         file_format = db.exec_driver_sql("PRAGMA user_version").scalar_one() if isinstance(database.place, Path) else 0
         found = MigrationContext.configure(db).get_current_revision()
         if file_format > _ALEMBIC_FORMAT or found not in (None, *known):
-            raise UnusableDatabaseError(_LATER_RELEASE)
+            raise UnusableDatabaseError("the console's database was written by a later release")
         if found == known[0]:
             return
         if file_format == _RELEASED_FORMAT:

@@ -2,45 +2,33 @@
 
 import sqlalchemy as sa
 
-from console.database.columns import Int64, Text
-from console.database.tables.base import metadata
+from console.database.columns import Text, blobs, booleans, integers, texts
+from console.database.tables.base import table
 
-secret = sa.Table(
-    "secret",
-    metadata,
-    sa.Column("value", sa.LargeBinary, nullable=False),
-)
-factors = sa.Table(
+secret = table("secret", *blobs("value"))
+factors = table(
     "factors",
-    metadata,
-    sa.Column("name", Text, primary_key=True),
-    sa.Column("invitation_hash", Text, nullable=False),
-    sa.Column("salt", sa.LargeBinary, nullable=False),
-    sa.Column("sealed", sa.LargeBinary, nullable=False),
-    sa.Column("code_step", Int64, nullable=False, server_default="0"),
+    *texts("name", primary_key=True),
+    *texts("invitation_hash"),
+    *blobs("salt", "sealed"),
+    *integers("code_step", server_default="0"),
     sa.Column("subject", Text, unique=True),
 )
-passkeys = sa.Table(
+passkeys = table(
     "passkeys",
-    metadata,
-    sa.Column("id", sa.LargeBinary, primary_key=True),
-    sa.Column("name", Text, nullable=False),
-    sa.Column("public_key", sa.LargeBinary, nullable=False),
-    sa.Column("uses", Int64, nullable=False),
+    *blobs("id", primary_key=True),
+    *texts("name"),
+    *blobs("public_key"),
+    *integers("uses"),
     sa.Index("passkeys_by_name", "name"),
 )
 # The audit log. Triggers refuse every change but an insert.
-trail = sa.Table(
+trail = table(
     "trail",
-    metadata,
-    sa.Column("number", Int64, primary_key=True),
-    sa.Column("time_ns", Int64, nullable=False),
-    sa.Column("person", Text, nullable=False),
-    sa.Column("role", Text, nullable=False),
-    sa.Column("action", Text, nullable=False),
-    sa.Column("subject", Text, nullable=False),
-    sa.Column("detail", Text, nullable=False),
-    sa.Column("outcome", Text, nullable=False, server_default=""),
+    *integers("number", primary_key=True),
+    *integers("time_ns"),
+    *texts("person", "role", "action", "subject", "detail"),
+    *texts("outcome", server_default=""),
     sa.Column("hash", sa.LargeBinary),
     sa.Index("trail_by_subject", "subject", "number"),
     sa.Index("trail_by_person", "person", "number"),
@@ -49,59 +37,43 @@ trail = sa.Table(
 )
 # The details that may name a customer, with a row for each account that they are about. An erasure deletes them.
 # `number` is the entry's, and is negative for an entry of the compliance log.
-trail_details = sa.Table(
+trail_details = table(
     "trail_details",
-    metadata,
-    sa.Column("number", Int64, primary_key=True, autoincrement=False),
-    sa.Column("account", Int64, primary_key=True, autoincrement=False),
-    sa.Column("salt", sa.LargeBinary, nullable=False),
-    sa.Column("text", Text, nullable=False),
+    *integers("number", "account", primary_key=True, autoincrement=False),
+    *blobs("salt"),
+    *texts("text"),
     sa.Index("trail_details_by_account", "account"),
 )
 # `id` is the hash of the session ID, and only the session ID itself decrypts `sealed` and `notice`.
-logins = sa.Table(
+logins = table(
     "logins",
-    metadata,
-    sa.Column("id", sa.LargeBinary, primary_key=True),
-    sa.Column("name", Text, nullable=False),
-    sa.Column("is_finished", sa.Boolean, nullable=False),
-    sa.Column("number", Int64, nullable=False),
-    sa.Column("began_ns", Int64, nullable=False),
-    sa.Column("used_ns", Int64, nullable=False),
-    sa.Column("sealed", sa.LargeBinary, nullable=False),
+    *blobs("id", primary_key=True),
+    *texts("name"),
+    *booleans("is_finished"),
+    *integers("number", "began_ns", "used_ns"),
+    *blobs("sealed"),
     sa.Column("notice", sa.LargeBinary),
     sa.Column("challenge", sa.LargeBinary),
 )
-login_attempts = sa.Table(
-    "login_attempts",
-    metadata,
-    sa.Column("name", Text, primary_key=True),
-    sa.Column("what", Text, primary_key=True),
-    sa.Column("times_ns", sa.JSON, nullable=False),
+login_attempts = table(
+    "login_attempts", *texts("name", "what", primary_key=True), sa.Column("times_ns", sa.JSON, nullable=False)
 )
-jobs = sa.Table(
+jobs = table(
     "jobs",
-    metadata,
-    sa.Column("key", Text, primary_key=True),
-    sa.Column("run", Text, nullable=False),
-    sa.Column("is_running", sa.Boolean, nullable=False),
-    sa.Column("renewed_ms", Int64, nullable=False),
-    sa.Column("progress", sa.LargeBinary, nullable=False),
+    *texts("key", primary_key=True),
+    *texts("run"),
+    *booleans("is_running"),
+    *integers("renewed_ms"),
+    *blobs("progress"),
 )
 # One row: when the last scheduled backup that could be read back was taken.
-last_backup = sa.Table(
-    "last_backup",
-    metadata,
-    sa.Column("number", Int64, primary_key=True, autoincrement=False),
-    sa.Column("time_ns", Int64, nullable=False),
-)
-pending_uploads = sa.Table(
+last_backup = table("last_backup", *integers("number", primary_key=True, autoincrement=False), *integers("time_ns"))
+pending_uploads = table(
     "pending_uploads",
-    metadata,
-    sa.Column("key", Text, primary_key=True),
-    sa.Column("person", Text, nullable=False),
-    sa.Column("time_ns", Int64, nullable=False),
-    sa.Column("name", Text, nullable=False),
+    *texts("key", primary_key=True),
+    *texts("person"),
+    *integers("time_ns"),
+    *texts("name"),
     sa.Column("form", sa.JSON, nullable=False),
-    sa.Column("content", sa.LargeBinary, nullable=False),
+    *blobs("content"),
 )

@@ -2,151 +2,120 @@
 
 import sqlalchemy as sa
 
-from console.database.columns import Int64, Text
-from console.database.tables.base import metadata
+from console.database.columns import Int64, blobs, booleans, dates, integers, texts
+from console.database.tables.base import table
 
-bank_accounts = sa.Table(
+bank_accounts = table(
     "bank_accounts",
-    metadata,
-    sa.Column("currency", Text, primary_key=True),
-    sa.Column("name", Text, primary_key=True),
-    sa.Column("first_day", sa.Date, nullable=False),
-    sa.Column("last_day", sa.Date, nullable=False),
-    sa.Column("opening_minor", Int64, nullable=False),
-    sa.Column("closing_minor", Int64, nullable=False),
+    *texts("currency", "name", primary_key=True),
+    *dates("first_day", "last_day"),
+    *integers("opening_minor", "closing_minor"),
     sa.Column("closed_day", sa.Date),
-    sa.Column("is_removed", sa.Boolean, nullable=False, server_default=sa.false()),  # its name then has a suffix
+    *booleans("is_removed", server_default=sa.false()),  # its name then has a suffix
 )
-bank_statements = sa.Table(
+bank_statements = table(
     "bank_statements",
-    metadata,
-    sa.Column("digest", sa.LargeBinary, primary_key=True),
-    sa.Column("currency", Text, nullable=False),
-    sa.Column("bank_account", Text, nullable=False),
-    sa.Column("time_ns", Int64, nullable=False),
-    sa.Column("person", Text, nullable=False),
+    *blobs("digest", primary_key=True),
+    *texts("currency", "bank_account"),
+    *integers("time_ns"),
+    *texts("person"),
     # The days that had ended when the statement was imported. Release 0.2.0 did not store them.
     sa.Column("first_day", sa.Date),
     sa.Column("last_complete_day", sa.Date),
 )
-bank_files = sa.Table(
+bank_files = table(
     "bank_files",
-    metadata,
-    sa.Column("number", Int64, primary_key=True),
-    sa.Column("currency", Text, nullable=False),
-    sa.Column("sha256", Text, nullable=False),
-    sa.Column("name", Text, nullable=False),
-    sa.Column("time_ns", Int64, nullable=False),
-    sa.Column("person", Text, nullable=False),
-    sa.Column("content", sa.LargeBinary, nullable=False),
+    *integers("number", primary_key=True),
+    *texts("currency", "sha256", "name"),
+    *integers("time_ns"),
+    *texts("person"),
+    *blobs("content"),
     sa.Index("bank_files_by_hash", "currency", "sha256", unique=True),
 )
-bank_lines = sa.Table(
+bank_lines = table(
     "bank_lines",
-    metadata,
-    sa.Column("number", Int64, primary_key=True),
-    sa.Column("currency", Text, nullable=False),
-    sa.Column("bank_account", Text, nullable=False),
-    sa.Column("day", sa.Date, nullable=False),
-    sa.Column("amount_minor", Int64, nullable=False),
-    sa.Column("reference", Text, nullable=False),
-    sa.Column("text", Text, nullable=False),
+    *integers("number", primary_key=True),
+    *texts("currency", "bank_account"),
+    *dates("day"),
+    *integers("amount_minor"),
+    *texts("reference", "text"),
     sa.Column("settlement", Int64),
-    sa.Column("was_reopened", sa.Boolean, nullable=False, server_default=sa.false()),
+    *booleans("was_reopened", server_default=sa.false()),
     sa.Column("file", Int64),
     # The batch entry of which this line is a part, or its own number once it is replaced. Balances omit such lines.
     sa.Column("entry", Int64),
-    sa.Column("is_retired", sa.Boolean, nullable=False, server_default=sa.false()),  # split into parts, or removed
-    sa.Column("reference_key", Text, nullable=False, server_default=""),  # the normalised reference
-    sa.Column("bank_reference", Text, nullable=False, server_default=""),  # as in BankLine
-    sa.Column("is_iso", sa.Boolean, nullable=False, server_default=sa.false()),
-    sa.Column("kind", Text, nullable=False, server_default=""),
+    *booleans("is_retired", server_default=sa.false()),  # split into parts, or removed
+    *texts("reference_key", server_default=""),  # the normalised reference
+    *texts("bank_reference", server_default=""),  # as in BankLine
+    *booleans("is_iso", server_default=sa.false()),
+    *texts("kind", server_default=""),
     sa.Column("value_day", sa.Date),
-    sa.Column("used_for", Text, nullable=False, server_default=""),  # a float's reference, or an interest period
+    *texts("used_for", server_default=""),  # a float's reference, or an interest period
     sa.Index("bank_lines_by_reference", "currency", "reference_key"),
     sa.Index("bank_lines_open", "currency", "settlement", "day"),
     sa.Index("bank_lines_by_day", "currency", "bank_account", "day", "amount_minor"),
 )
-settlements = sa.Table(
+settlements = table(
     "settlements",
-    metadata,
-    sa.Column("number", Int64, primary_key=True),
-    sa.Column("currency", Text, nullable=False),
-    sa.Column("time_ns", Int64, nullable=False),
-    sa.Column("person", Text, nullable=False),
-    sa.Column("note", Text, nullable=False),
-    sa.Column("difference_minor", Int64, nullable=False),
-    sa.Column("rule", Text, nullable=False, server_default="manual"),  # a key of matches.RULES
-    sa.Column("checker", Text, nullable=False, server_default=""),
+    *integers("number", primary_key=True),
+    *texts("currency"),
+    *integers("time_ns"),
+    *texts("person", "note"),
+    *integers("difference_minor"),
+    *texts("rule", server_default="manual"),  # a key of matches.RULES
+    *texts("checker", server_default=""),
     sa.Column("undone_ns", Int64),
-    sa.Column("undone_by", Text, nullable=False, server_default=""),
+    *texts("undone_by", server_default=""),
     sqlite_autoincrement=True,
 )
-settled_lines = sa.Table(  # keeps a match's lines after it is undone
-    "settled_lines",
-    metadata,
-    sa.Column("settlement", Int64, primary_key=True),
-    sa.Column("line", Int64, primary_key=True),
+settled_lines = table(  # keeps a match's lines after it is undone
+    "settled_lines", *integers("settlement", "line", primary_key=True)
 )
-settled_issues = sa.Table(
+settled_issues = table(
     "settled_issues",
-    metadata,
-    sa.Column("id", Text, primary_key=True),
-    sa.Column("settlement", Int64, primary_key=True),
-    sa.Column("amount_minor", Int64, nullable=False),
+    *texts("id", primary_key=True),
+    *integers("settlement", primary_key=True),
+    *integers("amount_minor"),
     sa.Column("day", Int64),  # the issue's day in the search index; release 0.2.0 did not store it
     sa.Index("settled_issues_by_settlement", "settlement"),
 )
-bank_adjustments = sa.Table(  # write-offs, removals and closures, which need a second approver
+bank_adjustments = table(  # write-offs, removals and closures, which need a second approver
     "bank_adjustments",
-    metadata,
-    sa.Column("number", Int64, primary_key=True),
-    sa.Column("request_id", sa.LargeBinary, nullable=False),
-    sa.Column("currency", Text, nullable=False),
-    sa.Column("kind", Text, nullable=False),
+    *integers("number", primary_key=True),
+    *blobs("request_id"),
+    *texts("currency", "kind"),
     sa.Column("terms", sa.JSON, nullable=False),
-    sa.Column("amount_minor", Int64, nullable=False),
-    sa.Column("note", Text, nullable=False),
-    sa.Column("maker", Text, nullable=False),
-    sa.Column("time_ns", Int64, nullable=False),
-    sa.Column("state", Text, nullable=False),
-    sa.Column("checker", Text, nullable=False, server_default=""),
-    sa.Column("comment", Text, nullable=False, server_default=""),
+    *integers("amount_minor"),
+    *texts("note", "maker"),
+    *integers("time_ns"),
+    *texts("state"),
+    *texts("checker", "comment", server_default=""),
     sa.Index("bank_adjustments_by_request", "request_id", unique=True),
 )
-bank_reports = sa.Table(  # signed daily reports, which are never changed
+bank_reports = table(  # signed daily reports, which are never changed
     "bank_reports",
-    metadata,
-    sa.Column("currency", Text, primary_key=True),
-    sa.Column("day", sa.Date, primary_key=True),
-    sa.Column("version", Int64, primary_key=True),
-    sa.Column("content", Text, nullable=False),
-    sa.Column("note", Text, nullable=False),
-    sa.Column("person", Text, nullable=False),
-    sa.Column("time_ns", Int64, nullable=False),
+    *texts("currency", primary_key=True),
+    *dates("day", primary_key=True),
+    *integers("version", primary_key=True),
+    *texts("content", "note", "person"),
+    *integers("time_ns"),
 )
 
 
-bank_layouts = sa.Table(
+bank_layouts = table(
     "bank_layouts",
-    metadata,
-    sa.Column("currency", Text, primary_key=True),
-    sa.Column("bank_account", Text, primary_key=True),
-    sa.Column("signature", Text, nullable=False),  # of the header for which the layout was chosen
+    *texts("currency", "bank_account", primary_key=True),
+    *texts("signature"),  # of the header for which the layout was chosen
     sa.Column("layout", sa.JSON, nullable=False),
-    sa.Column("encoding", Text, nullable=False),
-    sa.Column("sheet", Text, nullable=False),
+    *texts("encoding", "sheet"),
 )
 
 # Tables that were uploaded for a preview. They are here so that any console can serve the next step.
-bank_uploads = sa.Table(
+bank_uploads = table(
     "bank_uploads",
-    metadata,
-    sa.Column("id", sa.LargeBinary, primary_key=True),
-    sa.Column("person", Text, nullable=False),
-    sa.Column("time_ns", Int64, nullable=False),
-    sa.Column("currency", Text, nullable=False),
-    sa.Column("bank_account", Text, nullable=False),
-    sa.Column("file_name", Text, nullable=False),
-    sa.Column("content", sa.LargeBinary, nullable=False),
+    *blobs("id", primary_key=True),
+    *texts("person"),
+    *integers("time_ns"),
+    *texts("currency", "bank_account", "file_name"),
+    *blobs("content"),
 )

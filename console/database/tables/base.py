@@ -10,3 +10,7 @@ metadata = sa.MetaData(
         "fk": "%(table_name)s_%(column_0_N_name)s_fkey",
     }
 )
+
+
+def table(name: str, *items: sa.schema.SchemaItem, sqlite_autoincrement: bool = False) -> sa.Table:
+    return sa.Table(name, metadata, *items, sqlite_autoincrement=sqlite_autoincrement)

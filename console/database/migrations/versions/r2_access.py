@@ -7,7 +7,7 @@ import sqlalchemy as sa
 from alembic import op
 
 from console.database.audit_chain import ANYBODY, FIELDS, SALT_BYTES, erasable_detail, hash_of
-from console.database.columns import Int64, Text
+from console.database.columns import Text, blobs, booleans, integers, texts
 from console.database.engine import is_postgres
 
 revision = "2"
@@ -21,38 +21,33 @@ _REFUSAL = "'the audit log is append-only'"
 def upgrade() -> None:
     op.create_table(
         "logins",
-        sa.Column("id", sa.LargeBinary, primary_key=True),
-        sa.Column("name", Text, nullable=False),
-        sa.Column("is_finished", sa.Boolean, nullable=False),
-        sa.Column("number", Int64, nullable=False),
-        sa.Column("began_ns", Int64, nullable=False),
-        sa.Column("used_ns", Int64, nullable=False),
-        sa.Column("sealed", sa.LargeBinary, nullable=False),
+        *blobs("id", primary_key=True),
+        *texts("name"),
+        *booleans("is_finished"),
+        *integers("number", "began_ns", "used_ns"),
+        *blobs("sealed"),
         sa.Column("notice", sa.LargeBinary),
         sa.Column("challenge", sa.LargeBinary),
     )
     op.create_table(
-        "login_attempts",
-        sa.Column("name", Text, primary_key=True),
-        sa.Column("what", Text, primary_key=True),
-        sa.Column("times_ns", sa.JSON, nullable=False),
+        "login_attempts", *texts("name", "what", primary_key=True), sa.Column("times_ns", sa.JSON, nullable=False)
     )
     op.create_table(
         "jobs",
-        sa.Column("key", Text, primary_key=True),
-        sa.Column("run", Text, nullable=False),
-        sa.Column("is_running", sa.Boolean, nullable=False),
-        sa.Column("renewed_ms", Int64, nullable=False),
-        sa.Column("progress", sa.LargeBinary, nullable=False),
+        *texts("key", primary_key=True),
+        *texts("run"),
+        *booleans("is_running"),
+        *integers("renewed_ms"),
+        *blobs("progress"),
     )
     op.create_table(
         "pending_uploads",
-        sa.Column("key", Text, primary_key=True),
-        sa.Column("person", Text, nullable=False),
-        sa.Column("time_ns", Int64, nullable=False),
-        sa.Column("name", Text, nullable=False),
+        *texts("key", primary_key=True),
+        *texts("person"),
+        *integers("time_ns"),
+        *texts("name"),
         sa.Column("form", sa.JSON, nullable=False),
-        sa.Column("content", sa.LargeBinary, nullable=False),
+        *blobs("content"),
     )
     op.add_column("trail", sa.Column("outcome", Text, nullable=False, server_default=""))
     op.add_column("trail", sa.Column("hash", sa.LargeBinary))
@@ -63,15 +58,17 @@ def upgrade() -> None:
     op.create_index("trail_by_time", "trail", ["time_ns"])
     details = op.create_table(
         "trail_details",
-        sa.Column("number", Int64, primary_key=True, autoincrement=False),
-        sa.Column("account", Int64, primary_key=True, autoincrement=False),
-        sa.Column("salt", sa.LargeBinary, nullable=False),
-        sa.Column("text", Text, nullable=False),
+        *integers("number", "account", primary_key=True, autoincrement=False),
+        *blobs("salt"),
+        *texts("text"),
         sa.Index("trail_details_by_account", "account"),
     )
     _make_details_erasable(op.get_bind(), details)
     _chain_entries(op.get_bind())
-    _forbid_changes(op.get_bind())
+    if is_postgres(op.get_bind()):
+        body = f"$$ BEGIN RAISE EXCEPTION {_REFUSAL}; END $$"
+        op.execute(f"CREATE FUNCTION refuse_audit_log_change() RETURNS trigger LANGUAGE plpgsql AS {body}")
+    forbid_changes("trail")
 
 
 def _make_details_erasable(db: sa.Connection, details: sa.Table) -> None:
@@ -103,16 +100,15 @@ def _chain_entries(db: sa.Connection) -> None:
         db.execute(sa.text("UPDATE trail SET hash = :hash WHERE number = :number"), hashes)
 
 
-def _forbid_changes(db: sa.Connection) -> None:
-    if is_postgres(db):
-        body = f"$$ BEGIN RAISE EXCEPTION {_REFUSAL}; END $$"
-        op.execute(f"CREATE FUNCTION refuse_audit_log_change() RETURNS trigger LANGUAGE plpgsql AS {body}")
-        op.execute("""CREATE TRIGGER trail_is_append_only BEFORE UPDATE OR DELETE OR TRUNCATE ON trail
+def forbid_changes(log: str) -> None:
+    """Make a log's table append-only. Revision 6 does the same for the compliance log."""
+    if is_postgres(op.get_bind()):
+        op.execute(f"""CREATE TRIGGER {log}_is_append_only BEFORE UPDATE OR DELETE OR TRUNCATE ON {log}
             EXECUTE FUNCTION refuse_audit_log_change()""")
         return
     refusal = f"BEGIN SELECT RAISE(ABORT, {_REFUSAL}); END"
-    op.execute(f"CREATE TRIGGER trail_has_no_update BEFORE UPDATE ON trail {refusal}")
-    op.execute(f"CREATE TRIGGER trail_has_no_delete BEFORE DELETE ON trail {refusal}")
+    op.execute(f"CREATE TRIGGER {log}_has_no_update BEFORE UPDATE ON {log} {refusal}")
+    op.execute(f"CREATE TRIGGER {log}_has_no_delete BEFORE DELETE ON {log} {refusal}")
     # REPLACE deletes a row without running the trigger above.
-    op.execute(f"""CREATE TRIGGER trail_has_no_replace BEFORE INSERT ON trail
-        WHEN NEW.number <= (SELECT max(number) FROM trail) {refusal}""")
+    op.execute(f"""CREATE TRIGGER {log}_has_no_replace BEFORE INSERT ON {log}
+        WHEN NEW.number <= (SELECT max(number) FROM {log}) {refusal}""")

@@ -1,9 +1,8 @@
 """Add the register of outages and security incidents."""
 
-import sqlalchemy as sa
 from alembic import op
 
-from console.database.columns import Int64, Text
+from console.database.columns import blobs, integers, texts
 
 revision = "8"
 down_revision = "7"
@@ -12,14 +11,11 @@ down_revision = "7"
 def upgrade() -> None:
     op.create_table(
         "incidents",
-        sa.Column("number", Int64, primary_key=True),
-        sa.Column("request_id", sa.LargeBinary, nullable=False, unique=True),
-        sa.Column("kind", Text, nullable=False),
-        sa.Column("service", Text, nullable=False),
-        sa.Column("start_ns", Int64, nullable=False),
-        sa.Column("end_ns", Int64, nullable=False),
-        sa.Column("description", Text, nullable=False),
-        sa.Column("author", Text, nullable=False),
-        sa.Column("time_ns", Int64, nullable=False),
-        sa.Column("withdrawn_by", Text, nullable=False, server_default=""),
+        *integers("number", primary_key=True),
+        *blobs("request_id", unique=True),
+        *texts("kind", "service"),
+        *integers("start_ns", "end_ns"),
+        *texts("description", "author"),
+        *integers("time_ns"),
+        *texts("withdrawn_by", server_default=""),
     )
