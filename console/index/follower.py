@@ -15,10 +15,11 @@ from contextlib import suppress
 import grpc
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from sqlalchemy.exc import SQLAlchemyError
 
-from console.database.engine import LeaseLostError
+from console.database.engine import LeaseLostError, in_transaction
 from console.feed_reading import LeaderMarks, reading_ahead
 from console.index import tables, writer
 from console.index.search_index import SearchIndex, is_damage
@@ -49,9 +50,9 @@ class Follower:
         self._index, self._leader, self._time_ns = index, leader, time_ns
         self._retention_months = retention_months
         self._accounts = self._reread = self._as_of_ns = 0
-        self._looked_s = self._prune_at_s = 0.0
+        self._accounts_read_s = self._prune_at_s = 0.0
         self._marks = LeaderMarks()
-        self._trouble = ""  # the last error that was logged
+        self._last_error = ""  # the last error that was logged
 
     async def run(self) -> None:
         """Follow the feed until cancelled. After a failure, start at the next node, which may run a newer release."""
@@ -63,11 +64,11 @@ class Follower:
                 except LeaseLostError:
                     _log.warning("another console has taken over the search index")
                 except Exception as error:  # nobody awaits this task, so it would otherwise end silently
-                    if (trouble := f"{type(error).__name__}: {error}") != self._trouble:
+                    if (message := f"{type(error).__name__}: {error}") != self._last_error:
                         is_foreseen = isinstance(error, KibubuError | grpc.RpcError | SQLAlchemyError | OSError)
-                        _log.warning("the search index cannot be updated: %s", trouble, exc_info=not is_foreseen)
+                        _log.warning("the search index cannot be updated: %s", message, exc_info=not is_foreseen)
                     self._index.is_damaged |= is_damage(error)
-                    self._trouble, turn = trouble, turn + 1
+                    self._last_error, turn = message, turn + 1
                     await asyncio.sleep(RETRY_S)
         finally:
             with suppress(SQLAlchemyError):
@@ -90,7 +91,7 @@ class Follower:
         """Write pages until the index must be rebuilt. Reading, preparing and writing overlap."""
         start = await in_thread(self._resume)
         self._marks = LeaderMarks()
-        self._looked_s = 0.0
+        self._accounts_read_s = 0.0
         channels = self._leader.channels
         feed = Feed(channels, *start, notices=True, first_node=turn, brief=True, all_brief=True, spares_leader=True)
         writing: asyncio.Task[bool] | None = None
@@ -121,14 +122,10 @@ class Follower:
         return cursor.position, cursor.offset
 
     async def _prepare(self, pages: Sequence[feed_pb2.FollowResponse]) -> writer.Batch:
-        def prepare() -> writer.Batch:
-            with self._index.reading(_PREPARE_S_MAX) as db:
-                return writer.prepare(db, pages, numbers)
-
         numbers = await in_thread(writer.accounts_in, (event for page in pages for event in page.events))
-        if max(numbers, default=0) > self._accounts or time.monotonic() >= self._looked_s + LOOK_EVERY_S:
-            await self._look_at_accounts()
-        return await in_thread(prepare)
+        if max(numbers, default=0) > self._accounts or time.monotonic() >= self._accounts_read_s + LOOK_EVERY_S:
+            await self._read_accounts()
+        return await in_transaction(self._index.reading(_PREPARE_S_MAX), writer.prepare, pages, numbers)
 
     def _write(self, batch: writer.Batch, start: tuple[int, int], as_of_ns: int) -> bool:
         """Write a batch that begins at `start`, and return whether somebody has asked for a rebuild."""
@@ -137,7 +134,7 @@ class Follower:
             if (cursor.position, cursor.offset) != start:  # another console held the lease, and released it
                 raise LeaseLostError
             batch.write(db, as_of_ns)
-        self._as_of_ns, self._trouble = as_of_ns, ""
+        self._as_of_ns, self._last_error = as_of_ns, ""
         self._has_erasures |= bool(batch.erasures)
         if self._has_erasures and (began_s := time.monotonic()) >= self._erase_at_s:
             self._has_erasures = not self._apply_erasures()
@@ -156,7 +153,7 @@ class Follower:
         except SQLAlchemyError as error:
             _log.info("expired payments stay in the search index for now: %s", error)
 
-    async def _look_at_accounts(self) -> None:
+    async def _read_accounts(self) -> None:
         """Look up new accounts at the leader, which knows every account that a page can name.
 
         It pauses between calls, so that payments have priority.
@@ -169,13 +166,13 @@ class Follower:
             began_s, last = time.monotonic(), self._accounts + count
             accounts = await self._look_up([*older, *range(self._accounts + 1, last + 1)])
             took_s, found = time.monotonic() - began_s, [one for one in accounts if one.account_number]
-            await in_thread(self._write_accounts, found)
+            await in_transaction(self._index.writing(), writer.take_accounts, found)
             self._accounts = max([self._accounts, *(one.account_number for one in found)])
             if self._accounts < last:
                 break
             older, count = range(0), min(8 * count, _NEW_MAX)
             await asyncio.sleep(took_s)
-        self._looked_s = time.monotonic()
+        self._accounts_read_s = time.monotonic()
 
     async def _forget_lost_accounts(self) -> None:
         """Remove the accounts that a restore has lost.
@@ -185,28 +182,14 @@ class Follower:
         """
         while self._accounts:
             (newest,) = await self._look_up([self._accounts])
-            if await in_thread(self._has_account, newest):
+            if await in_transaction(self._index.reading(), writer.has_account, newest):
                 return
             kept = max(self._accounts - _NEW_MAX, 0)
-            await in_thread(self._forget_accounts_after, kept)
+            await in_transaction(self._index.writing(), writer.forget_accounts_after, kept)
             self._accounts = kept
 
     async def _look_up(self, numbers: list[int]) -> list[ledger_pb2.Account]:
         asked_ns, request = self._time_ns(), ledger_pb2.LookupAccountsRequest(account_numbers=numbers)
-        answer = await self._leader.call(
-            ledger_pb2_grpc.LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S
-        )
+        answer = await self._leader.call(LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S)
         self._marks.add(answer.as_of_position, asked_ns)
         return list(answer.accounts)
-
-    def _has_account(self, account: ledger_pb2.Account) -> bool:
-        with self._index.reading() as db:
-            return writer.has_account(db, account)
-
-    def _forget_accounts_after(self, number: int) -> None:
-        with self._index.writing() as db:
-            writer.forget_accounts_after(db, number)
-
-    def _write_accounts(self, accounts: list[ledger_pb2.Account]) -> None:
-        with self._index.writing() as db:
-            writer.take_accounts(db, accounts)

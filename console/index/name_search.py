@@ -22,20 +22,34 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from console.database.engine import is_postgres
 from console.index.names import words_of
 
-# This module encrypts the names in the search index, and turns their words into tokens for searching.
-#
-# A name is encrypted with AES-256-GCM. A word's token consists of a keyed hash (BLAKE2b) of each of its prefixes, so
-# the databases' own prefix search works on tokens. Tokens show which words are equal or begin alike.
-
 PREFIX_LETTERS_MIN = 3
 FIRST_DIGITS, LETTER_DIGITS = 10, 5  # a token's digits for the shortest prefix, and for each further letter
 _LETTERS_MAX = 64  # the rest of a word is ignored
 _WORDS_CACHED_MAX = 65_536
 _NONCE_BYTES = 12
+_BEYOND_ALL = (1 << 63) - 1
+_NEWEST = 50_000  # how many names PostgreSQL reads in order before it uses its inverted index
+_IN_NEWEST = sa.text(f"""
+    SELECT number FROM (SELECT * FROM names WHERE number < :before ORDER BY number DESC LIMIT {_NEWEST}) newest
+    WHERE words @@ CAST(:query AS tsquery) ORDER BY number DESC LIMIT :count
+""")
+_IN_ALL = sa.text("""
+    WITH found AS MATERIALIZED (SELECT number FROM names WHERE words @@ CAST(:query AS tsquery))
+    SELECT number FROM found WHERE number < :before ORDER BY number DESC LIMIT :count
+""")
+_IN_SQLITE = sa.text(
+    "SELECT rowid FROM names WHERE names MATCH :query AND rowid < :before ORDER BY rowid DESC LIMIT :count"
+)
+SQLITE_TABLES = sa.table("names_data"), sa.table("names_idx")  # where FTS5 stores the words
+POSTGRES_INDEX = "CREATE INDEX names_by_word ON names USING gin (words)"
 
 
 class NameKey:
-    """The keys that are derived from the index's secret. It is thread-safe."""
+    """The keys that are derived from the index's secret. It is thread-safe.
+
+    A name is encrypted with AES-256-GCM. A word's token consists of a keyed hash (BLAKE2b) of each of its prefixes, so
+    the databases' own prefix search works on tokens. Tokens show which words are equal or begin alike.
+    """
 
     def __init__(self, secret: bytes) -> None:
         derived = HKDF(SHA256(), 72, None, b"kibubu search index").derive(secret)
@@ -79,23 +93,6 @@ class EncryptedName(sa.TypeDecorator[str]):
 
     def process_result_value(self, value: bytes | None, dialect: sa.Dialect) -> str | None:
         return None if value is None else KEYS[dialect].decrypt(value)
-
-
-_BEYOND_ALL = (1 << 63) - 1
-_NEWEST = 50_000  # how many names PostgreSQL reads in order before it uses its inverted index
-_IN_NEWEST = sa.text(f"""
-    SELECT number FROM (SELECT * FROM names WHERE number < :before ORDER BY number DESC LIMIT {_NEWEST}) newest
-    WHERE words @@ CAST(:query AS tsquery) ORDER BY number DESC LIMIT :count
-""")
-_IN_ALL = sa.text("""
-    WITH found AS MATERIALIZED (SELECT number FROM names WHERE words @@ CAST(:query AS tsquery))
-    SELECT number FROM found WHERE number < :before ORDER BY number DESC LIMIT :count
-""")
-_IN_SQLITE = sa.text(
-    "SELECT rowid FROM names WHERE names MATCH :query AND rowid < :before ORDER BY rowid DESC LIMIT :count"
-)
-SQLITE_TABLES = sa.table("names_data"), sa.table("names_idx")  # where FTS5 stores the words
-POSTGRES_INDEX = "CREATE INDEX names_by_word ON names USING gin (words)"
 
 
 def create(db: sa.Connection) -> None:
@@ -152,14 +149,11 @@ def find(db: sa.Connection, words: Sequence[str], count: int, before: int) -> Se
 
 def _find(db: sa.Connection, words: Sequence[str], count: int, before: int, *, as_prefixes: bool) -> Sequence[int]:
     marked = [(KEYS[db.dialect].token(word), as_prefixes and len(word) >= PREFIX_LETTERS_MIN) for word in words]
+    wanted: dict[str, int | str] = {"count": count, "before": before}
     if not is_postgres(db):
-        query = " ".join(f'"{word}"' + "*" * is_prefix for word, is_prefix in marked)
-        return db.scalars(_IN_SQLITE, {"query": query, "count": count, "before": before}).all()
+        wanted["query"] = " ".join(f'"{word}"' + "*" * is_prefix for word, is_prefix in marked)
+        return db.scalars(_IN_SQLITE, wanted).all()
     # The inverted index returns all matches, in no order, which is slow for a common name.
-    wanted = {
-        "query": " & ".join(f"'{word}'" + ":*" * is_prefix for word, is_prefix in marked),
-        "count": count,
-        "before": before,
-    }
+    wanted["query"] = " & ".join(f"'{word}'" + ":*" * is_prefix for word, is_prefix in marked)
     found = db.scalars(_IN_NEWEST, wanted).all()
     return found if len(found) == count else db.scalars(_IN_ALL, wanted).all()

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import date, timedelta
 from typing import Any
 
 import sqlalchemy as sa
@@ -21,12 +20,12 @@ from console.index import name_search, tables
 from console.index.tables import accounts, issues, place_of
 from console.languages import N_
 from console.limits import PAGE_ROWS, ROWS_SHOWN_MAX
+from kibubu_client.country_clock import date_of_day
 
 _ASKED_NS_MAX = 3_600 * 10**9  # between a step-up challenge and its answer
 _INTEGER_MAX = (1 << 63) - 1
 _LATELY = 200  # how many of an account's last payments are searched
 _POSITION = re.compile(r"([0-9]{1,19})-([0-9]{1,19})")
-_EPOCH = date(1970, 1, 1)
 _p = tables.payments.c
 _payer, _payee = accounts.alias("payer_account"), accounts.alias("payee_account")
 Row = sa.RowMapping
@@ -161,17 +160,11 @@ def _named(db: sa.Connection, query: sa.Select[Any], *, as_ordered: bool = False
         is_inward, other = found.c.kind == PAYMENT_KIND_WITHDRAW_SAVINGS, {"payer": "payee", "payee": "payer"}
         sides = (sa.case((is_inward, found.c[other[one]]), else_=found.c[one]).label(one) for one in other)
         found = sa.select(*sides, *(one for one in found.c if one.name not in other)).subquery()
-    names = (
-        party.c[column].label(f"{side}_{column}")
-        for side, party in (("payer", _payer), ("payee", _payee))
-        for column in ("name", "handle")
-    )
-    joined = found.outerjoin(_payer, _payer.c.number == found.c.payer).outerjoin(
-        _payee, _payee.c.number == found.c.payee
-    )
-    return _rows(
-        db, sa.select(found, *names).select_from(joined).order_by(found.c.time_ns.desc(), found.c.place.desc())
-    )
+    named = sa.select(found)
+    for side, party in (("payer", _payer), ("payee", _payee)):
+        named = named.add_columns(party.c.name.label(f"{side}_name"), party.c.handle.label(f"{side}_handle"))
+        named = named.outerjoin_from(found, party, party.c.number == found.c[side])
+    return _rows(db, named.order_by(found.c.time_ns.desc(), found.c.place.desc()))
 
 
 def payments_where(db: sa.Connection, *conditions: sa.ColumnElement[bool]) -> Rows:
@@ -201,14 +194,11 @@ def events_of(db: sa.Connection, payment_id: bytes, position: int, *, was_asked:
     position.
     """
     own = tables.payments.select().where(_p.id == payment_id)
-    rows = _named(
-        db, own.where(_p.place >= place_of(position, 0), _p.place < place_of(position + 1, 0)), as_ordered=True
-    )
-    if rows and was_asked:
+    at_position = own.where(_p.place >= place_of(position, 0), _p.place < place_of(position + 1, 0))
+    if (rows := _named(db, at_position, as_ordered=True)) and was_asked:
         payer, time_ns = rows[0]["payer"], rows[0]["time_ns"]
-        rows = _named(
-            db, own.where(_p.payer == payer, _p.time_ns.between(time_ns - _ASKED_NS_MAX, time_ns)), as_ordered=True
-        )
+        since_challenge = own.where(_p.payer == payer, _p.time_ns.between(time_ns - _ASKED_NS_MAX, time_ns))
+        rows = _named(db, since_challenge, as_ordered=True)
     return rows[::-1]
 
 
@@ -239,9 +229,8 @@ def activity(
 ) -> Rows:  # fmt: skip
     """Return the number and value of payments from one hour to another or, with `daily`, from one day to another."""
     table = tables.daily if daily else tables.hourly
-    return _rows(
-        db, _summed(table, by, table.c.ledger == ledger, table.c.period.between(first, last), table.c.payments != 0)
-    )
+    wanted = table.c.ledger == ledger, table.c.period.between(first, last), table.c.payments != 0
+    return _rows(db, _summed(table, by, *wanted))
 
 
 def postings(
@@ -279,13 +268,16 @@ def takings(db: sa.Connection, account: int, day: int) -> tuple[int, int, int]:
 # --- issues of e-money ------------------------------------------------------------------------------------------------
 
 
+def named_issues(ledger: int) -> sa.Select[Any]:
+    """Return the query for a ledger's issues, each with the name and handle of its other account."""
+    named = sa.select(issues, accounts.c.name, accounts.c.handle).where(issues.c.ledger == ledger)
+    return named.outerjoin(accounts, accounts.c.number == issues.c.account)
+
+
 def issues_lately(db: sa.Connection, ledger: int, *, skip: int = 0, count: int = PAGE_ROWS + 1) -> list[dict[str, Any]]:
-    named = sa.select(issues, accounts.c.name, accounts.c.handle).outerjoin(
-        accounts, accounts.c.number == issues.c.account
-    )
-    newest = named.where(issues.c.ledger == ledger).order_by(issues.c.day.desc(), issues.c.place.desc())
+    newest = named_issues(ledger).order_by(issues.c.day.desc(), issues.c.place.desc())
     rows = _rows(db, newest.offset(skip).limit(count))
-    return [{**row, "date": str(_EPOCH + timedelta(days=row["day"]))} for row in rows]
+    return [{**row, "date": str(date_of_day(row["day"]))} for row in rows]
 
 
 def issued_minor(db: sa.Connection, ledger: int, text: str) -> int:

@@ -75,9 +75,8 @@ class SearchIndex:
     def _open(self) -> None:
         with self._database.transaction("search index schema") as db:
             if is_postgres(db):
-                found = (
-                    db.scalar(sa.select(cursor.c.format)) if db.scalar(sa.func.to_regclass("cursor").select()) else 0
-                )
+                has_cursor = db.scalar(sa.func.to_regclass("cursor").select())
+                found = db.scalar(sa.select(cursor.c.format)) if has_cursor else 0
             else:
                 found = db.exec_driver_sql("PRAGMA user_version").scalar_one()
             if not found:
@@ -124,11 +123,8 @@ class SearchIndex:
         metadata.create_all(db, checkfirst=False)
         name_search.create(db)
         start = {"format": FORMAT, "position": 1, "offset": 0, "as_of_ns": 0, "needs_rebuild": False}
-        db.execute(
-            cursor.insert().values(
-                **start, key_fingerprint=self._key.fingerprint, follower=follower, renewed_ms=now_ms(db)
-            )
-        )
+        lease = {"follower": follower, "renewed_ms": now_ms(db)}
+        db.execute(cursor.insert().values(**start, **lease, key_fingerprint=self._key.fingerprint))
         if not is_postgres(db):
             db.exec_driver_sql("ANALYZE sqlite_master")
             statistics = [(name, f"10000000 {rows} 1") for name, rows in _ROWS_PER_VALUE.items()]

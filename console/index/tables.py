@@ -2,8 +2,8 @@
 
 Only PostgreSQL has partitions. Months are in UTC, and expired months are removed.
 
-They have no migrations: after a change, raise FORMAT, and the index is rebuilt from the change feed. A day is a local
-day of the currency's country, counted from 1 January 1970.
+The tables have no migrations: after a change, raise FORMAT, and the index is rebuilt from the change feed. A day is a
+local day of the currency's country, counted from 1 January 1970.
 """
 
 from __future__ import annotations
@@ -23,6 +23,10 @@ FORMAT_WITH_PLAIN_NAMES = 3  # of release 0.3.0; only its accounts are rebuilt
 OFFSET_BITS = 20  # a feed event's place is position << OFFSET_BITS | offset
 HOUR_NS = 3_600 * 10**9
 metadata = sa.MetaData()
+DELETED_ROWS_MAX = 20_000  # in one transaction on SQLite, which has no partitions
+_EXISTING_PARTITIONS = sa.text(
+    "SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = 'payments'::regclass"
+)
 
 
 def place_of(position: int, offset: int) -> int:
@@ -35,6 +39,10 @@ def position_and_offset(place: int) -> tuple[int, int]:
 
 def _numbers(*names: str) -> list[sa.Column[int]]:
     return [sa.Column(name, Int64, autoincrement=False) for name in names]
+
+
+def _table(name: str, *items: sa.schema.SchemaItem, key: Sequence[str]) -> sa.Table:
+    return sa.Table(name, metadata, *items, sa.PrimaryKeyConstraint(*key))
 
 
 def _totals(name: str, keys: Sequence[str], sums: Sequence[str]) -> sa.Table:
@@ -56,18 +64,17 @@ cursor = sa.Table(
 )
 ledgers = _totals("ledgers", ["ledger"], [])
 # Release 0.3.0 used another table name, so a console of that release cannot write a plain name into this table.
-accounts = sa.Table(
+accounts = _table(
     "account_details",
-    metadata,
     *_numbers("number", "ledger", "kind"),
     sa.Column("name", EncryptedName),
     sa.Column("handle", Text),
-    sa.PrimaryKeyConstraint("number"),
     sa.Index("accounts_by_kind", "ledger", "kind", "number"),
+    key=["number"],
 )
 # When each account was opened. `owner` is the wallet of a savings or debt account, and otherwise the account itself.
 openings = _totals("openings", ["number"], ["day", "owner"])
-# On PostgreSQL, this table has one partition for each month (see tables.py).
+# On PostgreSQL, this table has one partition for each month.
 payments = sa.Table(
     "payments",
     metadata,
@@ -99,31 +106,24 @@ _partial("by_status", payments.c.status, payments.c.time_ns, where=HAS_STATUS)
 _partial("by_reference", sa.func.upper(payments.c.reference), payments.c.time_ns, where=HAS_REFERENCE)
 _partial("by_original", payments.c.original, where=payments.c.original.is_not(None))
 
-copies = sa.Table(
+copies = _table(
     "copies",
-    metadata,
     *_numbers("original_place", "place"),
     sa.Column("party", Text),
     sa.Column("author", Text),
     *_numbers("time_ns"),
-    sa.PrimaryKeyConstraint("original_place", "place"),
+    key=["original_place", "place"],
 )
 # `is_scrubbed` is set once the file has no remains of the account's name.
-erasures = sa.Table(
-    "erasures",
-    metadata,
-    *_numbers("account", "place"),
-    sa.Column("is_scrubbed", sa.Boolean),
-    sa.PrimaryKeyConstraint("place"),
-)
-issues = sa.Table(
+erasures = _table("erasures", *_numbers("account", "place"), sa.Column("is_scrubbed", sa.Boolean), key=["place"])
+issues = _table(
     "issues",
-    metadata,
-    sa.Column("id", Text, primary_key=True),
+    sa.Column("id", Text),
     *_numbers("ledger", "day", "amount_minor", "account"),
     sa.Column("text", Text),
     *_numbers("place"),  # of the issue's first transfer
     sa.Index("issues_by_day", "ledger", "day", "place"),
+    key=["id"],
 )
 sa.Index("issues_by_text", sa.func.upper(issues.c.text))
 # PostgreSQL's key begins with the day, so that the cost of a day's writes does not grow with the history.
@@ -154,12 +154,6 @@ postings = _totals(
 # All payments by the period in which they began, which is an hour counted from 1970 or a day, and their current state.
 hourly = _totals("hourly", ["ledger", "period", "kind", "state", "status"], ["payments", "amount_minor"])
 daily = _totals("daily", ["ledger", "period", "kind", "state", "status"], ["payments", "amount_minor"])
-
-
-DELETED_ROWS_MAX = 20_000  # in one transaction on SQLite, which has no partitions
-_EXISTING_PARTITIONS = sa.text(
-    "SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = 'payments'::regclass"
-)
 
 
 def month_of(time_ns: int) -> int:

@@ -26,9 +26,6 @@ from kibubu_shared.admin.vocabulary import CODE_INTEREST, AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 
-# This module writes many rows to the index at once. It passes tuples to the driver, which is several times as fast as
-# SQLAlchemy's own inserts.
-
 # Any other column holds text.
 _COPY_TYPES = {
     sa.BigInteger: "int8",
@@ -37,10 +34,37 @@ _COPY_TYPES = {
     EncryptedName: "bytea",
     sa.Boolean: "bool",
 }
+HOLDERS = (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
+SAVINGS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS)
+PAID = (feed.PAYMENT_STATE_DONE, feed.PAYMENT_STATE_RELEASED)
+RETURNS: tuple[int, ...] = (PaymentKind.REVERSAL, PaymentKind.REFUND)
+_ENDS = (feed.PAYMENT_STATE_RELEASED, feed.PAYMENT_STATE_CANCELLED, feed.PAYMENT_STATE_EXPIRED)
+_ABROAD = int(PaymentKind.REMITTANCE)
+_HOLDERS = frozenset(map(int, HOLDERS))
+_SAVINGS = frozenset(map(int, SAVINGS))
+_PAYEE_FEE, _AGENT = int(TransferCode.PAYEE_FEE), int(AccountKind.AGENT)
+# The payer of these kinds need not have done anything.
+_NOT_BY_PAYER = frozenset(map(int, (
+    PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, PaymentKind.RECEIVE_FROM_PARTNER,
+    PAYMENT_KIND_OVERDRAFT_REPAYMENT,
+)))  # fmt: skip
+_CASH_FROM_PAYEE = frozenset({int(PaymentKind.CASH_OUT), int(PaymentKind.REDEEM_VOUCHER)})
+_MERCHANTS = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
+_MOVES_NOTHING = int(TransferFlag.PENDING | TransferFlag.VOID)
+_HANDLES = ("till", "paybill", "agent", "msisdn", "system")
+_COUNT, _AMOUNT, _FEE, _DUTY, _COMMISSION = range(5)  # indexes of the sums in a revenue row
+_DEBITS, _CREDITS = 1, 2  # indexes of the sums in a postings row
+_EARNED: dict[int, int] = {AccountKind.FEE_REVENUE: _FEE, AccountKind.EXCISE_DUTY: _DUTY}
+REFUSED_MINOR_MAX = 10**10  # a refused payment adds at most this to the totals of attempted amounts
+_IDS_AT_ONCE = 5_000  # below SQLite's limit on the parameters of a statement
+_Sums = dict[tuple[int, ...], list[int]]
 
 
 def bulk_insert(db: sa.Connection, table: sa.Table, rows: Sequence[Sequence[Any]]) -> None:
-    """Insert rows that have a value for each column, with names already encrypted. PostgreSQL receives them by COPY."""
+    """Insert rows that have a value for each column, with names already encrypted. PostgreSQL receives them by COPY.
+
+    Like `bulk_merge`, it passes tuples to the driver, which is several times as fast as SQLAlchemy's own inserts.
+    """
     if not rows:
         return
     if not is_postgres(db):
@@ -72,32 +96,6 @@ def bulk_merge(db: sa.Connection, table: sa.Table, rows: Mapping[Any, Sequence[i
         db.exec_driver_sql(f"INSERT INTO {table.name} {source} {conflict}", arrays)
     else:
         db.exec_driver_sql(f"INSERT INTO {table.name} VALUES ({', '.join('?' * len(table.c))}) {conflict}", whole)
-
-
-HOLDERS = (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
-SAVINGS = (AccountKind.SAVINGS, AccountKind.LOCKED_SAVINGS)
-PAID = (feed.PAYMENT_STATE_DONE, feed.PAYMENT_STATE_RELEASED)
-RETURNS: tuple[int, ...] = (PaymentKind.REVERSAL, PaymentKind.REFUND)
-_ENDS = (feed.PAYMENT_STATE_RELEASED, feed.PAYMENT_STATE_CANCELLED, feed.PAYMENT_STATE_EXPIRED)
-_ABROAD = int(PaymentKind.REMITTANCE)
-_HOLDERS = frozenset(map(int, HOLDERS))
-_SAVINGS = frozenset(map(int, SAVINGS))
-_PAYEE_FEE, _AGENT = int(TransferCode.PAYEE_FEE), int(AccountKind.AGENT)
-# The payer of these kinds need not have done anything.
-_NOT_BY_PAYER = frozenset(map(int, (
-    PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, PaymentKind.RECEIVE_FROM_PARTNER,
-    PAYMENT_KIND_OVERDRAFT_REPAYMENT,
-)))  # fmt: skip
-_CASH_FROM_PAYEE = frozenset({int(PaymentKind.CASH_OUT), int(PaymentKind.REDEEM_VOUCHER)})
-_MERCHANTS = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
-_MOVES_NOTHING = int(TransferFlag.PENDING | TransferFlag.VOID)
-_HANDLES = ("till", "paybill", "agent", "msisdn", "system")
-_COUNT, _AMOUNT, _FEE, _DUTY, _COMMISSION = range(5)  # indexes of the sums in a revenue row
-_DEBITS, _CREDITS = 1, 2  # indexes of the sums in a postings row
-_EARNED: dict[int, int] = {AccountKind.FEE_REVENUE: _FEE, AccountKind.EXCISE_DUTY: _DUTY}
-REFUSED_MINOR_MAX = 10**10  # a refused payment adds at most this to the totals of attempted amounts
-_IDS_AT_ONCE = 5_000  # below SQLite's limit on the parameters of a statement
-_Sums = dict[tuple[int, ...], list[int]]
 
 
 class _Payment(NamedTuple):
@@ -245,11 +243,8 @@ class Batch:
         payment, outcome, state = details.payment, details.outcome, details.state
         if outcome.duplicate:
             return
-        place, time_ns, ledger = (
-            place_of(event.position, event.offset),
-            event.timestamp_ns,
-            self._ledger(payment.currency),
-        )
+        place, time_ns = place_of(event.position, event.offset), event.timestamp_ns
+        ledger = self._ledger(payment.currency)
         kind, amount_minor = payment.kind, payment.amount_minor
         if state in _ENDS:
             self._ends.setdefault(payment.payment_id, {"state": state, "end_place": place, "end_ns": time_ns})
@@ -298,9 +293,8 @@ class Batch:
         ):
             kind, handle = self._accounts[number]
             is_holder = kind in _HOLDERS
-            sums = self._postings[
-                ledger, day, kind, number if not is_holder and "/" in handle else 0, code, payment_kind
-            ]
+            system_account = number if not is_holder and "/" in handle else 0
+            sums = self._postings[ledger, day, kind, system_account, code, payment_kind]
             sums[0] += 1
             sums[side] += amount_minor
             if is_holder or (kind in _SAVINGS and not handle):
