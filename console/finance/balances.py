@@ -14,11 +14,11 @@ import sqlalchemy as sa
 
 from console import labels
 from console.finance.bank.coverage import Obligation
-from console.finance.bank.matching import EPOCH
 from console.index import queries
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Total
+from kibubu_client.country_clock import day_of_date
 from kibubu_client.currencies import Currency
 from kibubu_shared.admin.reports import books
 from kibubu_shared.admin.vocabulary import OVERDRAFTS, SANDBOX_FUNDS, SAVINGS_BANK, WITHHOLDING_TAX, AccountKind
@@ -36,6 +36,15 @@ _NAMES = {
     OVERDRAFTS: N_("Overdrafts control account"), "fraud-holds": N_("Fraud hold"),
     "fraud-reimbursements": N_("Fraud reimbursements"),
 }  # fmt: skip
+TAX_TITLES = (N_("Account"), N_("Collected"), N_("Refunded"), N_("Net tax"))
+_TAX_ACCOUNTS_MAX = 1_000
+_OF_ANY_TAX = {
+    N_("Excise duty"): N_("Taxes"),
+    N_("Refunded excise duty"): N_("Refunded taxes"),
+    N_("Fees excluding excise duty"): N_("Fees excluding taxes"),
+    N_("Fees, excise duty and partner discounts"): N_("Fees, taxes and partner discounts"),
+    N_("Fees and excise duty refunded"): N_("Fees and taxes refunded"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,10 +78,6 @@ def obligation_of(rows: Sequence[BalanceRow]) -> Obligation:
         savings_minor=sum(one.closing_minor for one in of_savings if one.handle != SAVINGS_BANK),
         to_savings_bank_minor=sum(one.closing_minor for one in of_savings),
     )
-
-
-def day_number(day: date) -> int:
-    return (day - EPOCH).days
 
 
 def is_tax_account(account: queries.Row) -> bool:
@@ -130,25 +135,14 @@ def _system_accounts(
         listed = queries.accounts_of_kind(db, ledger, kind, count=2)
         if len(listed) == 1 and _handle(listed[0]):
             return [(listed[0], whole)]
-        for row in queries.postings(db, ledger, 0, day_number(first) - 1, by=by):
+        for row in queries.postings(db, ledger, 0, day_of_date(first) - 1, by=by):
             if row["kind"] == kind and row["account"]:
                 sums[row["account"]][0] = row["credits_minor"] - row["debits_minor"]
-        for row in queries.postings(db, ledger, day_number(first), day_number(last), by=by):
+        for row in queries.postings(db, ledger, day_of_date(first), day_of_date(last), by=by):
             if row["kind"] == kind and row["account"]:
                 sums[row["account"]][1:] = row["debits_minor"], row["credits_minor"]
         accounts = queries.accounts_numbered(db, list(sums))
     return [(accounts[number], sums[number]) for number in sorted(sums)]
-
-
-TAX_TITLES = (N_("Account"), N_("Collected"), N_("Refunded"), N_("Net tax"))
-_TAX_ACCOUNTS_MAX = 1_000
-_OF_ANY_TAX = {
-    N_("Excise duty"): N_("Taxes"),
-    N_("Refunded excise duty"): N_("Refunded taxes"),
-    N_("Fees excluding excise duty"): N_("Fees excluding taxes"),
-    N_("Fees, excise duty and partner discounts"): N_("Fees, taxes and partner discounts"),
-    N_("Fees and excise duty refunded"): N_("Fees and taxes refunded"),
-}
 
 
 def tax_accounts(db: sa.Connection, ledger: int) -> list[queries.Row]:

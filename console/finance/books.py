@@ -15,17 +15,8 @@ from starlette.responses import Response
 from console import labels
 from console.care.search import currencies_in_use
 from console.errors import RefusedError
-from console.finance.balances import (
-    TAX_TITLES,
-    account_name,
-    balance_rows,
-    day_number,
-    has_own_row,
-    obligation_of,
-    tax_rows,
-    tax_wording,
-)
-from console.finance.bank.matching import EPOCH
+from console.finance import balances
+from console.finance.balances import TAX_TITLES, balance_rows, obligation_of, tax_rows, tax_wording
 from console.finance.bank.scope import Scope
 from console.index import queries
 from console.languages import N_
@@ -34,6 +25,7 @@ from console.web import paging
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
+from kibubu_client.country_clock import date_of_day, day_of_date
 from kibubu_client.currencies import Currency
 from kibubu_shared.admin.access.console_users import FINANCE
 from kibubu_shared.admin.vocabulary import CODE_INTEREST, CODE_OPERATOR, WITHHOLDING_TAX, AccountKind
@@ -42,15 +34,7 @@ from node.ledger.statuses import TransferCode
 pages = Pages()
 _ROLES = (FINANCE,)
 _TRIAL_TITLES = (N_("Accounts"), N_("Opening"), N_("Debits"), N_("Credits"), N_("Closing"))
-_REVENUE_TITLES = (
-    N_("Day"),
-    N_("Kind"),
-    N_("Payments"),
-    N_("Amount"),
-    N_("Revenue"),
-    N_("Excise duty"),
-    N_("Commission"),
-)
+REVENUE_TITLES = (N_("Kind"), N_("Payments"), N_("Amount"), N_("Revenue"), N_("Excise duty"), N_("Commission"))
 _SUMS = ("amount_minor", "fee_minor", "duty_minor", "commission_minor")
 _ACCOUNT_TITLES = (N_("Day"), N_("Type"), N_("Transfers"), N_("Debits"), N_("Credits"))
 _JOURNAL_TITLES = (
@@ -137,17 +121,16 @@ def _postings(ctx: RequestContext, first: date, last: date) -> list[_Posting]:
     """Return the period's totals by day, type of transfer and row of the trial balance."""
     with ctx.parts.index.reading(_READ_S_MAX) as db:
         by = ("day", "code", "kind", "account")
-        found = queries.postings(db, ctx.currency.number, day_number(first), day_number(last), by=by)
+        found = queries.postings(db, ctx.currency.number, day_of_date(first), day_of_date(last), by=by)
         accounts = queries.accounts_numbered(db, list({row["account"] for row in found}))
-    return [
-        _Posting(
-            EPOCH + timedelta(days=row["day"]), row["code"], row["kind"],
-            row["account"] if has_own_row(row["kind"], accounts.get(row["account"])) else 0,
-            account_name(ctx, row["kind"], accounts.get(row["account"])), row["transfers"], row["debits_minor"],
-            row["credits_minor"],
-        )
-        for row in found
-    ]  # fmt: skip
+    postings = []
+    for row in found:
+        kind, account = row["kind"], accounts.get(row["account"])
+        number = row["account"] if balances.has_own_row(kind, account) else 0
+        name = balances.account_name(ctx, kind, account)
+        sums = row["transfers"], row["debits_minor"], row["credits_minor"]
+        postings.append(_Posting(date_of_day(row["day"]), row["code"], kind, number, name, *sums))
+    return postings
 
 
 def type_name(ctx: RequestContext, code: int, worded: Callable[[str], str]) -> str:
@@ -161,7 +144,7 @@ def _account(ctx: RequestContext) -> Response:
     _require_index(ctx, last)
     own = [one for one in _postings(ctx, first, last) if (one.kind, one.account) == row]
     worded = tax_wording(ctx, currency)
-    name = own[0].name if own else account_name(ctx, row[0], None)
+    name = own[0].name if own else balances.account_name(ctx, row[0], None)
     rows: list[list[Cell]] = [
         [str(one.day), type_name(ctx, one.code, worded), one.transfers, *one.amounts(currency)] for one in own
     ]
@@ -179,7 +162,7 @@ def _account(ctx: RequestContext) -> Response:
 def _journal(ctx: RequestContext) -> Response:
     """Export a summary journal for the general ledger, with one balanced entry for each day and type of transfer."""
     (first, last), currency = _period(ctx, 1), ctx.currency
-    _require_index(ctx, last, is_download=True)
+    Scope.of(ctx).require_index(last)
     worded = tax_wording(ctx, currency)
     rows: list[list[Cell]] = [
         [
@@ -188,9 +171,7 @@ def _journal(ctx: RequestContext) -> Response:
         ]
         for one in _postings(ctx, first, last)
     ]  # fmt: skip
-    sheet = _sheet(ctx, "journal", ctx.say(N_("Journal")), (first, last), _JOURNAL_TITLES, rows)
-    ctx.record("downloaded", ctx.request.url.path, sheet.heading)
-    return download(sheet, ctx.text("as"))
+    return _download(ctx, _sheet(ctx, "journal", ctx.say(N_("Journal")), (first, last), _JOURNAL_TITLES, rows))
 
 
 @pages.get("/commission", _ROLES)
@@ -198,7 +179,7 @@ def _commission(ctx: RequestContext) -> Response:
     """Serve each agent's commission, less what reversals took back."""
     (first, last), currency = _period(ctx, ctx.today.day), ctx.currency
     _require_index(ctx, last)
-    period = currency.number, day_number(first), day_number(last)
+    period = currency.number, day_of_date(first), day_of_date(last)
     after, count = (0, SHEET_ROWS_MAX + 1) if ctx.text("as") else (paging.position(ctx), PAGE_ROWS + 1)
     with ctx.parts.index.reading(_READ_S_MAX) as db:
         agents = queries.commissions(db, *period, after=after, count=count)
@@ -222,11 +203,11 @@ def _revenue(ctx: RequestContext) -> Response:
     (first, last), currency = _period(ctx, 7), ctx.currency
     _require_index(ctx, last)
     with ctx.parts.index.reading() as db:
-        found = queries.revenue(db, currency.number, day_number(first), day_number(last))
-        by_tax = tax_rows(ctx, db, currency, day_number(first), day_number(last))
+        found = queries.revenue(db, currency.number, day_of_date(first), day_of_date(last))
+        by_tax = tax_rows(ctx, db, currency, day_of_date(first), day_of_date(last))
     rows: list[list[Cell]] = [
         [
-            str(EPOCH + timedelta(days=row["day"])), ctx.say(labels.kind(row["kind"])), row["payments"],
+            str(date_of_day(row["day"])), ctx.say(labels.kind(row["kind"])), row["payments"],
             *(Amount(row[name], currency) for name in _SUMS),
         ]
         for row in found
@@ -234,7 +215,8 @@ def _revenue(ctx: RequestContext) -> Response:
     totals = {name: sum(row[name] for row in found) for name in ("payments", *_SUMS)}
     rows.append([ctx.say(N_("Total")), "", totals["payments"], *(Amount(totals[name], currency) for name in _SUMS)])
     worded = tax_wording(ctx, currency)
-    sheet = _sheet(ctx, "revenue", ctx.say(N_("Revenue")), (first, last), [*map(worded, _REVENUE_TITLES)], rows)
+    titles = [N_("Day"), *map(worded, REVENUE_TITLES)]
+    sheet = _sheet(ctx, "revenue", ctx.say(N_("Revenue")), (first, last), titles, rows)
     taxes = _sheet(ctx, "taxes", ctx.say(N_("Taxes")), (first, last), TAX_TITLES, by_tax)
     return _downloaded(ctx, taxes if ctx.text("report") == "taxes" else sheet) or ctx.page(
         "finance/revenue.html", sheet=sheet, taxes=taxes, worded=worded, first=first, last=last, totals=totals,
@@ -242,20 +224,22 @@ def _revenue(ctx: RequestContext) -> Response:
     )  # fmt: skip
 
 
-def _require_index(ctx: RequestContext, last: date, *, is_download: bool = False) -> None:
+def _require_index(ctx: RequestContext, last: date) -> None:
     """Refuse a download while the search index lags, because a file cannot show that it is incomplete."""
-    if is_download or ctx.text("as"):
+    if ctx.text("as"):
         Scope.of(ctx).require_index(last)
 
 
 def _downloaded(ctx: RequestContext, sheet: Sheet) -> Response | None:
-    if not ctx.text("as"):
-        return None
+    return _download(ctx, sheet) if ctx.text("as") else None
+
+
+def _download(ctx: RequestContext, sheet: Sheet) -> Response:
     ctx.record("downloaded", ctx.request.url.path, sheet.heading)
     return download(sheet, ctx.text("as"))
 
 
-@pages.get("/savings", (FINANCE,))
+@pages.get("/savings", _ROLES)
 def _savings(ctx: RequestContext) -> Response:
     rows = balance_rows(ctx, ctx.today, ctx.today)
     return ctx.page(

@@ -65,10 +65,8 @@ def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
     if not is_own and kind not in OUTLETS:
         raise RefusedError(N_("Choose an option from the list."), field="kind")
     key, value = ("system", f"{letters}/{kind}") if is_own else (kind, ctx.needed("number", 32).replace(" ", ""))
-    request = ledger_pb2.LookupAccountsRequest(
-        handles=[ledger_pb2.Handle(key=key, value=value, ledger=ctx.currency.number)]
-    )
-    account: ledger_pb2.Account = ctx.ask(request).accounts[0]
+    handle = ledger_pb2.Handle(key=key, value=value, ledger=ctx.currency.number)
+    account: ledger_pb2.Account = ctx.ask(ledger_pb2.LookupAccountsRequest(handles=[handle])).accounts[0]
     if not account.account_number:
         raise RefusedError(N_("There is no such account in {currency}."), field="number", currency=letters)
     return account
@@ -123,17 +121,12 @@ def _move(ctx: RequestContext) -> Response:
         raise RefusedError(N_("This bank line has already been used. Nothing was changed."), field="reference")
     who = f"{account.name} {ctx.text('number') if kind in OUTLETS else ''}".strip()
     here, is_out, amount = f"/float?currency={scope.letters}", amount_minor < 0, scope.money(abs(amount_minor))
-    facts = [
-        (N_("Amount"), amount),
-        (N_("Debited from") if is_out else N_("Pay to"), who),
-        (N_("Reference"), reference),
-    ]
+    direction = N_("Debited from") if is_out else N_("Pay to")
+    facts = [(N_("Amount"), amount), (direction, who), (N_("Reference"), reference)]
     if evidence.verdict in (FOUND, TAKEN):
         facts.append((N_("Bank line"), f"{evidence.lines[0].day} {evidence.lines[0].text}"))
-    ctx.confirm(
-        N_("Redeem this e-money?") if is_out else N_("Issue this e-money?"), facts, here,
-        remark=_remark(bank, evidence),
-    )  # fmt: skip
+    question = N_("Redeem this e-money?") if is_out else N_("Issue this e-money?")
+    ctx.confirm(question, facts, here, remark=_remark(bank, evidence))
     request = staff_pb2.MoveFloatRequest(
         transfer_id=ctx.request_id, account_number=account.account_number, amount_minor=amount_minor,
         reference=reference,

@@ -17,10 +17,10 @@ import sqlalchemy as sa
 import tomli_w
 
 from console.errors import RefusedError
-from console.finance.bank.matching import EPOCH
 from console.index.writer import HOLDERS
 from console.languages import N_
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
+from kibubu_client.country_clock import day_of_date
 from kibubu_client.currencies import Currency
 
 _BALANCE_DAYS = sa.text("""
@@ -60,12 +60,7 @@ class Shares:
 
     def document(self) -> str:
         """Return the document that describes the shares, in the form that the node validates."""
-        terms = self.terms
-        head = {
-            "last_day": terms.last_day,
-            "earned_minor": terms.earned_minor,
-            "holders_percent": terms.holders_percent,
-        }
+        head = {name: getattr(self.terms, name) for name in ("last_day", "earned_minor", "holders_percent")}
         pages = (
             f'["{hashlib.sha256(page.tobytes()).hexdigest()[:16]}",{page[:, 1].sum()}],\n' for page in self.pages()
         )
@@ -77,17 +72,15 @@ class Shares:
 
 
 def shares_of(db: sa.Connection, terms: Terms) -> Shares:
-    days = {"first": (terms.first_day - EPOCH).days, "end": (terms.last_day - EPOCH).days + 1}
+    days = {"first": day_of_date(terms.first_day), "end": day_of_date(terms.last_day) + 1}
     found = db.execute(_BALANCE_DAYS, days | {"ledger": terms.currency.number}, execution_options={"yield_per": 10_000})
     rows = np.fromiter((value for row in found for value in row), "<i8").reshape(-1, 2)
     if not len(rows):
         raise RefusedError(N_("No account had a balance in this period."))
     rows[:, 1] = shared(terms.holders_minor, rows[:, 1].tolist())
     rows = rows[rows[:, 1] > 0]
-    if len(rows) > INTEREST_PAGE_ROWS * INTEREST_PAGES_MAX:
-        raise RefusedError(
-            N_("At most {count} holders can be paid at once."), count=f"{INTEREST_PAGE_ROWS * INTEREST_PAGES_MAX:,}"
-        )
+    if len(rows) > (holders_max := INTEREST_PAGE_ROWS * INTEREST_PAGES_MAX):
+        raise RefusedError(N_("At most {count} holders can be paid at once."), count=f"{holders_max:,}")
     return Shares(terms, rows)
 
 

@@ -18,9 +18,9 @@ from starlette.responses import Response
 from console.care.search import currencies_in_use
 from console.errors import RefusedError, not_found
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, BankEvidence, Shown
-from console.finance.bank.scope import Scope
+from console.finance.bank.scope import Scope, index_is_behind
 from console.finance.interest import Shares, Terms, shares_of
-from console.finance.setting_pages import propose_document
+from console.finance.setting_pages import listed_documents, propose_document
 from console.index import queries
 from console.index.search_index import SearchIndex
 from console.jobs import Job
@@ -29,7 +29,6 @@ from console.limits import REPORT_DAYS_MAX, ROWS_SHOWN_MAX
 from console.web import paging
 from console.web.context import RequestContext
 from console.web.routes import Pages
-from console.web.templates import time_text
 from kibubu_client.currencies import currency_of
 from kibubu_shared.admin.access.console_users import FINANCE
 from kibubu_shared.admin.calls import Caller, ask_leader
@@ -39,6 +38,7 @@ pages = Pages()
 KIND, _ROLES = "interest", (FINANCE,)
 HOLDERS_PERCENT = 90  # the default share, as Ghana's law requires
 _CALCULATE_S_MAX, _KEPT_S = 3_600.0, 3_600.0
+_UNCHECKED = N_("These shares differ from the console's own calculation, or that calculation has not finished.")
 _VERDICTS = {
     FOUND: (N_("The bank statements show this amount of interest."), "good"),
     DIFFERS: (N_("Warning: the interest on the bank statements differs from this amount."), "bad"),
@@ -64,10 +64,7 @@ class InterestCheck:
 def _calculated(index: SearchIndex, terms: Terms) -> Shares:
     with index.reading(_CALCULATE_S_MAX) as db:
         if index.as_of_ns < terms.currency.clock.end_ns(terms.last_day):
-            as_of = time_text(index.as_of_ns, terms.currency.letters)
-            raise RefusedError(
-                N_("The search index has only reached {time}. Try again when it covers this period."), time=as_of
-            )
+            raise index_is_behind(index.as_of_ns, terms.currency)
         return shares_of(db, terms)
 
 
@@ -83,14 +80,8 @@ def _check(ctx: RequestContext, terms: Terms, claimed: str = "") -> InterestChec
 
 def _terms_in(key: str, body: str) -> Terms:
     table, (letters, _, first_day) = tomllib.loads(body), key.partition("/")
-    last_day = date.fromisoformat(str(table["last_day"]))
-    return Terms(
-        currency_of(letters),
-        date.fromisoformat(first_day),
-        last_day,
-        table["earned_minor"],
-        table["holders_percent"],
-    )
+    days = date.fromisoformat(first_day), date.fromisoformat(str(table["last_day"]))
+    return Terms(currency_of(letters), *days, table["earned_minor"], table["holders_percent"])
 
 
 def check_of(ctx: RequestContext, key: str, body: str) -> InterestCheck:
@@ -112,9 +103,7 @@ def reserve_evidence(ctx: RequestContext, key: str, body: str) -> None:
 
 def require_checked(ctx: RequestContext, key: str, body: str) -> None:
     if not check_of(ctx, key, body).fits:
-        raise RefusedError(
-            N_("These shares differ from the console's own calculation, or that calculation has not finished.")
-        )
+        raise RefusedError(_UNCHECKED)
 
 
 def _agreed(ctx: RequestContext, key: str) -> config_pb2.Document:
@@ -127,7 +116,8 @@ def _agreed(ctx: RequestContext, key: str) -> config_pb2.Document:
 
 @pages.get("/interest", _ROLES)
 def _periods(ctx: RequestContext) -> Response:
-    periods = _approved_periods(ctx)
+    keys = [one.key for one in listed_documents(ctx, KIND, 1_000) if one.key.startswith(ctx.currency.letters)]
+    periods = [(_terms_in(one.key, one.body.decode()), one) for one in (_agreed(ctx, key) for key in keys)]
     paying: list[Terms] = []  # As in the ledger, the first approved of two overlapping periods is the one that pays.
     for terms, _ in sorted(periods, key=lambda one: (one[1].position, one[1].key)):
         if not any(one.first_day <= terms.last_day and terms.first_day <= one.last_day for one in paying):
@@ -138,29 +128,14 @@ def _periods(ctx: RequestContext) -> Response:
     )  # fmt: skip
 
 
-def _approved_periods(ctx: RequestContext) -> list[tuple[Terms, config_pb2.Document]]:
-    request, keys = config_pb2.ListDocumentsRequest(kind=KIND, page_size=1_000), list[str]()
-    while True:
-        listed = ctx.ask(request)
-        keys += [one.key for one in listed.documents if one.key.startswith(ctx.currency.letters)]
-        if not listed.next_page_token:
-            return [(_terms_in(one.key, one.body.decode()), one) for one in (_agreed(ctx, key) for key in keys)]
-        request.page_token = listed.next_page_token
-
-
 def _typed_terms(ctx: RequestContext) -> Terms:
     first, last = ctx.day("from"), ctx.day("to")
     if not 0 <= (last - first).days < REPORT_DAYS_MAX:
         raise RefusedError(N_("Choose 1 to {count} days."), field="from", count=REPORT_DAYS_MAX)
     if last >= ctx.today:
         raise RefusedError(N_("The last day must be in the past."), field="to")
-    return Terms(
-        ctx.currency,
-        first,
-        last,
-        ctx.amount_minor("earned", ctx.currency),
-        ctx.number("percent", low=1, high=100),
-    )
+    earned_minor = ctx.amount_minor("earned", ctx.currency)
+    return Terms(ctx.currency, first, last, earned_minor, ctx.number("percent", low=1, high=100))
 
 
 @pages.get("/interest/shares", _ROLES, back=_periods)
@@ -172,9 +147,7 @@ def _shares(ctx: RequestContext) -> Response:
 def _propose(ctx: RequestContext) -> Response:
     check = _check(ctx, _typed_terms(ctx))
     if check.job.result is None:
-        raise RefusedError(
-            N_("These shares differ from the console's own calculation, or that calculation has not finished.")
-        )
+        raise RefusedError(_UNCHECKED)
     return propose_document(ctx, KIND, check.terms.key, check.job.result.document().encode(), 0)
 
 

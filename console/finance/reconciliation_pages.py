@@ -10,13 +10,14 @@ from datetime import date, timedelta
 from starlette.responses import Response
 
 from console.care.search import currencies_in_use
+from console.database.tables.bank import settlements
 from console.errors import not_found
 from console.finance.balances import balance_rows, obligation_of
 from console.finance.bank import adjustments
 from console.finance.bank.accounts import BankAccounts
 from console.finance.bank.adjustments import Adjustments
 from console.finance.bank.coverage import BankReport, Obligation, Reports, Signed
-from console.finance.bank.matches import EVERYTHING, RULES, Filter, Matches, currency_of_match
+from console.finance.bank.matches import EVERYTHING, RULES, Filter, Matches
 from console.finance.bank.scope import Scope
 from console.languages import N_
 from console.limits import PAGE_ROWS, QUERY_CHARACTERS_MAX
@@ -45,6 +46,7 @@ _STATUSES = {
     "": N_("All"), **{rule: RULES[rule][0] for rule in ("reference", "float", "manual", "write_off")},
     "review": N_("To review"), "undone": N_("Undone"),
 }  # fmt: skip
+_DAYS_SHOWN = 14
 
 
 def filter_in_query(ctx: RequestContext) -> Filter:
@@ -73,8 +75,8 @@ def _matches(ctx: RequestContext) -> Response:
 
 @pages.get("/trust/matches/{number}", _ROLES)
 def _match(ctx: RequestContext) -> Response:
-    number = number_in_path(ctx)
-    match = Matches(Scope.of(ctx, currency_of(currency_of_match(ctx.parts.records, number)))).numbered(number)
+    row = ctx.parts.records.required(settlements.select().filter_by(number=number_in_path(ctx)))
+    match = Matches(Scope.of(ctx, currency_of(row.currency))).numbered(row.number)
     return ctx.page("finance/match.html", match=match, RULES=RULES)
 
 
@@ -115,11 +117,7 @@ def _decide_adjustment(ctx: RequestContext) -> Response:
     return ctx.done(f"/trust/adjustments/{found.number}", said)
 
 
-_REPORT_ROLES = (FINANCE,)
-_DAYS_SHOWN = 14
-
-
-@pages.get("/trust/reports", _REPORT_ROLES)
+@pages.get("/trust/reports", _ROLES)
 def _report_days(ctx: RequestContext) -> Response:
     scope = Scope.of(ctx)
     reports, accounts = Reports(scope), BankAccounts(scope)
@@ -136,7 +134,7 @@ def _obligation(ctx: RequestContext, day: date) -> Obligation:
     return obligation_of(balance_rows(ctx, day, day))
 
 
-@pages.get("/trust/report", _REPORT_ROLES, back=_report_days)
+@pages.get("/trust/report", _ROLES, back=_report_days)
 def _report(ctx: RequestContext) -> Response:
     """Serve a signed version of a day's report. Unsigned or changed figures are calculated, and can be signed."""
     day, reports = min(ctx.day("day"), ctx.today), Reports(Scope.of(ctx))
@@ -199,7 +197,7 @@ def _report_sheet(ctx: RequestContext, report: BankReport, signed: Signed | None
     return Sheet(f"reconciliation-{letters}-{day}", heading, [ctx.say(N_("Details")), ctx.say(N_("Amount"))], rows)
 
 
-@pages.post("/trust/report", _REPORT_ROLES, back=_report)
+@pages.post("/trust/report", _ROLES, back=_report)
 def _sign_report(ctx: RequestContext) -> Response:
     day = min(ctx.day("day"), ctx.today)
     Reports(Scope.of(ctx)).sign(day, _obligation(ctx, day), ctx.text("digest"), ctx.short("note"))

@@ -6,6 +6,7 @@ An allowance is the daily amount that one user may move without approval.
 from __future__ import annotations
 
 import tomllib
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
@@ -32,34 +33,62 @@ from kibubu_shared.tables.problems import TableError
 from node.ledger.statuses import PaymentKind
 from node.protection_settings import Protection, protection_from
 
-# This module reads the daily amounts that one user may move without approval.
-#
-# The leader enforces them, and pages only display them.
-
 ALLOWANCES_KIND = "allowances"
 ALLOWANCE_NAMES = {"float": N_("Float"), "reversal": N_("Reversals"), "bulk": N_("Bulk payments")}
+pages = Pages()
+_ROLES = (FINANCE,)
+_PROTECTION_KIND = "protection"
+_PROTECTION_TYPES = {one.name: inspect.type_info(one.type) for one in fields(Protection)}
+PROTECTION_LABELS = {
+    "risk_amount_max_minor": N_("Largest amount that counts towards the risk"),
+    "report_hold_h": N_("Hours for which a report holds money"),
+    "report_within_days": N_("Days within which a payment can be reported"),
+    "reports_max": N_("Reports by one customer in 30 days"),
+    "report_bar_days": N_("Days without automatic holds after a rejected report"),
+    "wait_h": N_("Hours for which unusual money waits"),
+    "wait_inside_risk_minor": N_("Risk from which received money waits"),
+    "wait_outside_risk_minor": N_("Risk from which an outgoing payment waits"),
+    "wait_from_minor": N_("Daily total from which money waits, without a score"),
+    "cooling_days": N_("Days of cooling-off"),
+    "cooling_growth": N_("Factor by which the allowance grows each day"),
+    "swap_allowance_minor": N_("First allowance after a SIM swap"),
+    "reset_allowance_minor": N_("First allowance after a PIN reset"),
+    "exempts_own_bank": N_("Exempt the customer's own bank account"),
+    "own_limit_raise_h": N_("Hours until a customer's raised limit applies"),
+    "id_check_risk_minor": N_("Risk from which an agent checks the ID"),
+    "id_check_from_minor": N_("Daily total from which an agent checks the ID, without a score"),
+    "warns_of_scams": N_("Warn before a payment that looks like a scam"),
+    "reporters_min": N_("Reporters from which a recipient causes a warning"),
+    "business_reporters_min": N_("Reporters from which a business causes a warning"),
+    "reported_wait_h": N_("Hours for which money to a reported recipient waits"),
+}
+
+
+def _document(ctx: RequestContext, kind: str, key: str) -> dict[str, Any]:
+    return tomllib.loads(ctx.ask(config_pb2.GetDocumentRequest(kind=kind, key=key)).document.body.decode())
+
+
+def listed_documents(ctx: RequestContext, kind: str, page_size: int = 0) -> Iterator[config_pb2.Document]:
+    request = config_pb2.ListDocumentsRequest(kind=kind, page_size=page_size)
+    while True:
+        yield from (page := ctx.ask(request)).documents
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
 
 
 def allowances_minor(ctx: RequestContext, currency: Currency) -> dict[str, int]:
-    found = ctx.ask(config_pb2.GetDocumentRequest(kind=ALLOWANCES_KIND, key=currency.letters))
-    table = tomllib.loads(found.document.body.decode())
+    """Return the daily amounts that one user may move without approval. The leader enforces them, and no page does."""
+    table = _document(ctx, ALLOWANCES_KIND, currency.letters)
     return {name: currency.minor(table.get(name, 0)) for name in ALLOWANCE_NAMES}
-
-
-pages = Pages()
-_ROLES = (FINANCE,)
 
 
 @pages.get("/prices", _ROLES)
 def _prices(ctx: RequestContext) -> Response:
     currency = ctx.currency
     tariff = ctx.ask(config_pb2.GetTariffRequest(currency=currency.letters))
-    tiers = ctx.ask(config_pb2.GetDocumentRequest(kind="tiers", key="tiers"))
-    own_tiers = [
-        one
-        for one in tomllib.loads(tiers.document.body.decode()).get("tier", [])
-        if one.get("currency") == currency.letters
-    ]
+    tiers = _document(ctx, "tiers", "tiers").get("tier", [])
+    own_tiers = [one for one in tiers if one.get("currency") == currency.letters]
     alone = {name: plain(minor, currency) for name, minor in allowances_minor(ctx, currency).items()}
     return ctx.page(
         "finance/prices.html", tariff=tariff, tiers=own_tiers, alone=alone, NAMES=ALLOWANCE_NAMES,
@@ -108,57 +137,25 @@ def propose_document(
     return ctx.done(f"/proposals/{answer.proposal_id}", waits)
 
 
-_PROTECTION_KIND = "protection"
-_PROTECTION_TYPES = {one.name: inspect.type_info(one.type) for one in fields(Protection)}
-PROTECTION_LABELS = {
-    "risk_amount_max_minor": N_("Largest amount that counts towards the risk"),
-    "report_hold_h": N_("Hours for which a report holds money"),
-    "report_within_days": N_("Days within which a payment can be reported"),
-    "reports_max": N_("Reports by one customer in 30 days"),
-    "report_bar_days": N_("Days without automatic holds after a rejected report"),
-    "wait_h": N_("Hours for which unusual money waits"),
-    "wait_inside_risk_minor": N_("Risk from which received money waits"),
-    "wait_outside_risk_minor": N_("Risk from which an outgoing payment waits"),
-    "wait_from_minor": N_("Daily total from which money waits, without a score"),
-    "cooling_days": N_("Days of cooling-off"),
-    "cooling_growth": N_("Factor by which the allowance grows each day"),
-    "swap_allowance_minor": N_("First allowance after a SIM swap"),
-    "reset_allowance_minor": N_("First allowance after a PIN reset"),
-    "exempts_own_bank": N_("Exempt the customer's own bank account"),
-    "own_limit_raise_h": N_("Hours until a customer's raised limit applies"),
-    "id_check_risk_minor": N_("Risk from which an agent checks the ID"),
-    "id_check_from_minor": N_("Daily total from which an agent checks the ID, without a score"),
-    "warns_of_scams": N_("Warn before a payment that looks like a scam"),
-    "reporters_min": N_("Reporters from which a recipient causes a warning"),
-    "business_reporters_min": N_("Reporters from which a business causes a warning"),
-    "reported_wait_h": N_("Hours for which money to a reported recipient waits"),
-}
-
-
 def _protection_versions(ctx: RequestContext) -> dict[str, int]:
     """Return the keys of the currency's document in force and of its later ones, with their effective times."""
-    request, found = config_pb2.ListDocumentsRequest(kind=_PROTECTION_KIND), dict[str, int]()
-    while True:
-        page = ctx.ask(request)
-        for one in page.documents:
-            letters, _, effective = one.key.partition("/")
-            if letters == ctx.currency.letters:
-                if (effective_ns := int(datetime.fromisoformat(effective).timestamp()) * 10**9) <= ctx.parts.time_ns():
-                    found.clear()
-                found[one.key] = effective_ns
-        if not page.next_page_token:
-            return found
-        request.page_token = page.next_page_token
+    found = dict[str, int]()
+    for one in listed_documents(ctx, _PROTECTION_KIND):
+        letters, _, effective = one.key.partition("/")
+        if letters == ctx.currency.letters:
+            if (effective_ns := int(datetime.fromisoformat(effective).timestamp()) * 10**9) <= ctx.parts.time_ns():
+                found.clear()
+            found[one.key] = effective_ns
+    return found
 
 
 def _chosen_protection(ctx: RequestContext, versions: dict[str, int]) -> tuple[str, dict[str, Any]]:
     """Return the key and the table of the requested document, which by default is the first."""
     key = ctx.text("key") if ctx.text("key") in versions else next(iter(versions), "")
-    body = ctx.ask(config_pb2.GetDocumentRequest(kind=_PROTECTION_KIND, key=key)).document.body if key else b""
-    return key, tomllib.loads(body.decode())
+    return key, _document(ctx, _PROTECTION_KIND, key) if key else {}
 
 
-@pages.get("/protection", (FINANCE,))
+@pages.get("/protection", _ROLES)
 def _protection(ctx: RequestContext) -> Response:
     key, table = _chosen_protection(ctx, versions := _protection_versions(ctx))
     return ctx.page(
@@ -177,7 +174,7 @@ def _typed_protection(ctx: RequestContext, name: str) -> int:
     return ctx.choice(name, ("True", "False")) == "True"
 
 
-@pages.post("/protection", (FINANCE,), back=_protection)
+@pages.post("/protection", _ROLES, back=_protection)
 def _propose_protection(ctx: RequestContext) -> Response:
     """Propose the shown document with the user's changes. A value that it leaves at its default stays unnamed."""
     currency, day, versions = ctx.currency, ctx.day("effective"), _protection_versions(ctx)

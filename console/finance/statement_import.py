@@ -21,12 +21,14 @@ from console.database.tables.bank import bank_layouts, bank_uploads
 from console.errors import RefusedError
 from console.finance import trust
 from console.finance.bank import layout as roles
+from console.finance.bank.accounts import BankAccounts
 from console.finance.bank.files import read_statements
 from console.finance.bank.layout import SIDE_WORDS_MAX, Grid, Layout, guess_layout, read_grid, side_word
+from console.finance.bank.matches import Matches
+from console.finance.bank.scope import Scope
 from console.finance.bank.statement import Statement, account_form
 from console.finance.bank.table import Given, TableReader
 from console.languages import N_
-from console.records import Records
 from console.web.context import RequestContext, saved_as, upload_as_file
 from console.web.guards import Upload
 from console.web.routes import Pages
@@ -37,64 +39,6 @@ from kibubu_shared.tables.table import ReadOptions
 
 UPLOADS_MAX = 5  # for each person; a further upload replaces the oldest
 UPLOAD_KEPT_NS = 24 * 3_600 * 10**9
-
-
-class TableUpload(NamedTuple):
-    id: bytes
-    person: str
-    time_ns: int
-    currency: str
-    bank_account: str
-    file_name: str
-    content: bytes
-
-
-class SavedLayout(NamedTuple):
-    signature: str
-    layout: Layout
-    encoding: str
-    sheet: str
-
-
-def keep_upload(records: Records, upload: TableUpload) -> None:
-    """Store an upload, and delete expired ones. It outlives its import, so that the form can be sent again."""
-    newest = (
-        sa.select(bank_uploads.c.id)
-        .where(bank_uploads.c.person == upload.person, bank_uploads.c.id != upload.id)
-        .order_by(bank_uploads.c.time_ns.desc())
-        .limit(UPLOADS_MAX - 1)
-    )
-    is_replaced = sa.and_(bank_uploads.c.person == upload.person, bank_uploads.c.id.not_in(newest))
-    with records.transaction("bank uploads") as db:
-        db.execute(
-            bank_uploads.delete().where(is_replaced | (bank_uploads.c.time_ns < upload.time_ns - UPLOAD_KEPT_NS))
-        )
-        insert_new(db, bank_uploads, upload._asdict())
-
-
-def find_upload(records: Records, upload_id: bytes, person: str, now_ns: int) -> TableUpload | None:
-    query = bank_uploads.select().filter_by(id=upload_id, person=person)
-    with records.reading() as db:
-        row = db.execute(query.where(bank_uploads.c.time_ns >= now_ns - UPLOAD_KEPT_NS)).first()
-    return None if row is None else TableUpload(*row)
-
-
-def save_layout(records: Records, upload: TableUpload, saved: SavedLayout) -> None:
-    key = {"currency": upload.currency, "bank_account": upload.bank_account}
-    with records.transaction() as db:
-        upsert(db, bank_layouts, key | saved._asdict() | {"layout": asdict(saved.layout)})
-
-
-def saved_layout(records: Records, upload: TableUpload) -> SavedLayout | None:
-    query = bank_layouts.select().filter_by(currency=upload.currency, bank_account=upload.bank_account)
-    with records.reading() as db:
-        row = db.execute(query).first()
-    if row is None:
-        return None
-    layout = Layout(**row.layout | {"roles": tuple(row.layout["roles"])})
-    return SavedLayout(row.signature, layout, row.encoding, row.sheet)
-
-
 pages = Pages()
 _ROLES = (FINANCE,)
 _NAME_CHARACTERS_MAX = 200
@@ -112,6 +56,26 @@ _COLUMN_ROLES = {
 }
 _ENCODINGS = {"cp1252": "Windows-1252", "cp1250": "Windows-1250", "mac-roman": "Mac OS Roman", "cp850": "DOS 850"}
 _SIDES = {roles.CREDIT: 1, roles.DEBIT: -1}
+
+
+class TableUpload(NamedTuple):
+    id: bytes
+    person: str
+    time_ns: int
+    currency: str
+    bank_account: str
+    file_name: str
+    content: bytes
+
+
+def _keep_upload(ctx: RequestContext, upload: TableUpload) -> None:
+    """Store an upload, and delete expired ones. It outlives its import, so that the form can be sent again."""
+    c = bank_uploads.c
+    others = sa.select(c.id).where(c.person == upload.person, c.id != upload.id)
+    is_replaced = (c.person == upload.person) & c.id.not_in(others.order_by(c.time_ns.desc()).limit(UPLOADS_MAX - 1))
+    with ctx.parts.records.transaction("bank uploads") as db:
+        db.execute(bank_uploads.delete().where(is_replaced | (c.time_ns < upload.time_ns - UPLOAD_KEPT_NS)))
+        insert_new(db, bank_uploads, upload._asdict())
 
 
 @dataclass
@@ -148,7 +112,7 @@ def _upload(ctx: RequestContext) -> Response:
         if not own:
             raise RefusedError(N_("This statement is in {currency}."), field="file", currency=statements[0].currency)
         others = sorted({one.currency for one in statements} - {letters})
-        return _imported(ctx, trust.import_statements(ctx, own, file.name, file.content), others)
+        return _imported(ctx, _store(ctx, own, file.name, file.content), others)
     if not (account := account_form(ctx.needed("bank_account", 64))):
         raise RefusedError(N_("This field is required."), field="bank_account")
     name = file.name[-_NAME_CHARACTERS_MAX:]
@@ -156,16 +120,17 @@ def _upload(ctx: RequestContext) -> Response:
     preview = _read(ctx, upload)
     if preview.is_certain and ctx.text("step") != "preview" and (response := _import(ctx, preview)):
         return response
-    keep_upload(ctx.parts.records, upload)
+    _keep_upload(ctx, upload)
     return _page(ctx, preview)
 
 
 @pages.post("/trust/statement/{id}", _ROLES, back=trust.trust_page)
 def _confirm(ctx: RequestContext) -> Response:
-    upload = find_upload(ctx.parts.records, ctx.id_in_path(), ctx.login.name, ctx.parts.time_ns())
-    if upload is None or upload.currency != ctx.currency.letters:
+    own = bank_uploads.select().filter_by(id=ctx.id_in_path(), person=ctx.login.name, currency=ctx.currency.letters)
+    is_fresh = bank_uploads.c.time_ns >= ctx.parts.time_ns() - UPLOAD_KEPT_NS
+    if (row := ctx.parts.records.first(own.where(is_fresh))) is None:
         raise RefusedError(N_("This upload has expired. Choose the file again."), field="file")
-    preview = _read(ctx, upload)
+    preview = _read(ctx, TableUpload(*row))
     if ctx.text("step") == "import" and preview.statement is not None:
         if ctx.text("seen") != preview.fingerprint:
             preview.problem = ctx.say(N_("Your changes have altered the preview. Check it, then import the file."))
@@ -180,24 +145,38 @@ def _import(ctx: RequestContext, preview: _Preview) -> Response | None:
     if preview.statement is None or preview.grid is None:
         return None
     try:
-        imported = trust.import_statements(ctx, [preview.statement], upload.file_name, upload.content)
+        message = _store(ctx, [preview.statement], upload.file_name, upload.content)
     except TableError as error:
         preview.problem = str(error)
         return None
-    saved = SavedLayout(preview.grid.signature, preview.layout, options.encoding, options.sheet)
-    save_layout(ctx.parts.records, upload, saved)
-    return _imported(ctx, imported, preview.ignored_titles)
+    saved = {"signature": preview.grid.signature, "encoding": options.encoding, "sheet": options.sheet}
+    with ctx.parts.records.transaction() as db:
+        upsert(db, bank_layouts, _layout_key(upload) | saved | {"layout": asdict(preview.layout)})
+    return _imported(ctx, message, preview.ignored_titles)
 
 
-def _imported(ctx: RequestContext, imported: trust.ImportedFile, left_out: list[str]) -> Response:
-    message = ctx.say(N_("New lines: {new}. Auto-matched: {matched}."), new=imported.new, matched=imported.matched)
+def _layout_key(upload: TableUpload) -> dict[str, str]:
+    return {"currency": upload.currency, "bank_account": upload.bank_account}
+
+
+def _store(ctx: RequestContext, statements: list[Statement], file_name: str, content: bytes) -> str:
+    """Store a file and its statements in one transaction, match what is certain, and say so. Raises TableError.
+
+    A repeat adds no lines, and finishes the matching if the console stopped before it.
+    """
+    scope = Scope.of(ctx)
+    new = BankAccounts(scope).import_file(statements, file_name, content)
+    return ctx.say(N_("New lines: {new}. Auto-matched: {matched}."), new=new, matched=Matches(scope).auto_match())
+
+
+def _imported(ctx: RequestContext, message: str, left_out: list[str]) -> Response:
     if left_out:
         message += " " + ctx.say(N_("Not imported: {names}."), names=", ".join(left_out))
     return ctx.done(f"/trust?currency={ctx.currency.letters}", "{message}", message=message)
 
 
 def _read(ctx: RequestContext, upload: TableUpload) -> _Preview:
-    saved = saved_layout(ctx.parts.records, upload)
+    saved = ctx.parts.records.first(bank_layouts.select().filter_by(**_layout_key(upload)))
     encoding = ctx.text("encoding") if ctx.text("encoding") in _ENCODINGS else ""
     preview = _Preview(upload, replace(saved_as(ctx), encoding=encoding, sheet=ctx.text("sheet")))
     if saved and "encoding" not in ctx.form:
@@ -205,8 +184,10 @@ def _read(ctx: RequestContext, upload: TableUpload) -> _Preview:
     try:
         with upload_as_file(Upload(upload.file_name, upload.content)) as path:
             preview.grid = grid = read_grid(path, preview.options)
-        is_saved = saved is not None and saved.signature == grid.signature
-        proposed, preview.is_certain = (saved.layout, True) if saved and is_saved else guess_layout(grid)
+        if saved and saved.signature == grid.signature:
+            proposed, preview.is_certain = Layout(**saved.layout | {"roles": tuple(saved.layout["roles"])}), True
+        else:
+            proposed, preview.is_certain = guess_layout(grid)
         preview.layout = _chosen_layout(ctx, grid, proposed)
         preview.reader = TableReader(grid, preview.layout, upload.currency)
         preview.layout = replace(preview.layout, date_order=preview.reader.date_order)
@@ -262,7 +243,7 @@ def _given(ctx: RequestContext) -> Given:
 
 def _page(ctx: RequestContext, preview: _Preview) -> Response:
     ctx.problem, grid = preview.problem, preview.grid
-    known = next((one for one in trust.bank_accounts(ctx) if one.name == preview.upload.bank_account), None)
+    known = {one.name: one for one in BankAccounts(Scope.of(ctx)).listed()}.get(preview.upload.bank_account)
     response = ctx.page(
         "finance/statement_preview.html", preview=preview, known=known, encodings=_ENCODINGS,
         column_roles={role: ctx.say(label) for role, label in _COLUMN_ROLES.items()},

@@ -7,14 +7,12 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-import sqlalchemy as sa
 from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import reconciliation_pb2
 from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.database.tables.bank import bank_files
-from console.errors import not_found
 from console.finance.balances import BalanceRow, balance_rows, obligation_of
 from console.finance.bank import matching
 from console.finance.bank.accounts import BankAccounts
@@ -22,9 +20,7 @@ from console.finance.bank.adjustments import Adjustments
 from console.finance.bank.coverage import BankPosition, latest_position
 from console.finance.bank.matches import EVERYTHING, Matches
 from console.finance.bank.matching import Item
-from console.finance.bank.merging import BankAccount
 from console.finance.bank.scope import Scope
-from console.finance.bank.statement import Statement
 from console.finance.reconciliation_pages import APPROVERS, filter_in_query, number_in_path
 from console.languages import N_
 from console.limits import PAGE_ROWS, SHEET_ROWS_MAX
@@ -34,14 +30,11 @@ from console.web.downloads import Amount, Cell, Sheet, attachment, download
 from console.web.routes import Pages
 from kibubu_shared.admin.access.console_users import FINANCE
 
-# This module compares today's e-money with the money at the banks and partners, and explains the difference.
-#
-# An item's amount is its effect on the surplus. A payment that is in several queues counts once, and money that is only
-# reserved or in suspense explains nothing, because it is on both sides.
-
 QUEUE_PAGES_MAX = 50  # of each queue; beyond that, the answer is marked as incomplete
 # The effect of an ended payment that the partner has since contradicted
 _SIGNS = {pb.STATE_SETTLED: 1, pb.STATE_REVERSED: 1, pb.STATE_FAILED: -1}
+pages = Pages()
+_ROLES = (FINANCE,)
 
 
 class CoverPart(NamedTuple):
@@ -122,7 +115,12 @@ def _part(title: str, path: str, amounts_minor: Sequence[int]) -> CoverPart:
 def cover_of(
     position: BankPosition, rows: Sequence[BalanceRow], matches: Matches, entries: Sequence[Item], queues: Queues
 ) -> Cover:
-    """`rows` are today's balances, and `entries` the unmatched ledger entries."""
+    """Compare today's e-money with the money at the banks and partners, and explain the difference.
+
+    `rows` are today's balances, and `entries` the unmatched ledger entries. An item's amount is its effect on the
+    surplus. A payment that is in several queues counts once, and money that is only reserved or in suspense explains
+    nothing, because it is on both sides.
+    """
     owed, of_partners, (count, lines_minor) = obligation_of(rows), queues.parts(), matches.open_lines_total()
     # Without this, a prepayment would count both at the bank and at the partner, and could hide a shortage.
     leaving = _part(N_("Redeemed or prepaid, and not yet debited by the bank"), "", matches.not_debited(entries))
@@ -136,44 +134,18 @@ def cover_of(
         CoverPart(N_("Owed by the savings bank"), "", min(owed.to_savings_bank_minor, 0)),
         *of_partners,
     ]
-    rest = CoverPart(
-        N_("Unexplained, at the banks"), "", held_minor - owed.total_minor - sum(one.amount_minor for one in parts)
-    )
+    rest_minor = held_minor - owed.total_minor - sum(one.amount_minor for one in parts)
+    rest = CoverPart(N_("Unexplained, at the banks"), "", rest_minor)
+    suspense_minor = sum(one.closing_minor for one in rows if one.handle == "suspense")
     reserved = [one.amount_minor for one in queues.outgoing if one.state not in _SIGNS]
     debits = [one.shortfall_minor for one in queues.incoming if one.incoming.is_trust_deposit and one.shortfall_minor]
     neutral = [
-        CoverPart(
-            N_("Suspense account"), "/suspense", sum(one.closing_minor for one in rows if one.handle == "suspense")
-        ),
+        CoverPart(N_("Suspense account"), "/suspense", suspense_minor),
         _part(N_("Reserved for payments in review"), "/outgoing", reserved),
         _part(N_("Notified bank debits, which count once a statement has them"), "/incoming", debits),
     ]
     parts, neutral = ([one for one in own if one.amount_minor or one.items] for own in (parts, neutral))
     return Cover(held_minor, owed.total_minor, [*parts, rest], neutral, queues.is_complete and not position.gaps)
-
-
-pages = Pages()
-_ROLES = (FINANCE,)
-
-
-class ImportedFile(NamedTuple):
-    new: int  # bank lines
-    matched: int
-
-
-def import_statements(
-    ctx: RequestContext, statements: Sequence[Statement], file_name: str, content: bytes
-) -> ImportedFile:
-    """Store a file and its statements in one transaction, and then match what is certain. Raises TableError.
-
-    A repeat adds no lines, and finishes the matching if the console stopped before it.
-    """
-    scope = Scope.of(ctx)
-    return ImportedFile(BankAccounts(scope).import_file(statements, file_name, content), Matches(scope).auto_match())
-
-
-def bank_accounts(ctx: RequestContext) -> list[BankAccount]:
-    return BankAccounts(Scope.of(ctx)).listed()
 
 
 def _here(ctx: RequestContext) -> str:
@@ -191,9 +163,8 @@ def trust_page(ctx: RequestContext) -> Response:
     if ctx.text("as"):
         return _download(ctx, matches.open_lines(wanted, count=SHEET_ROWS_MAX + 1), entries)
     skipped = paging.position(ctx, "bank_after")
-    lines = paging.by_key(
-        matches.open_lines(wanted, skip=skipped, count=PAGE_ROWS + 1), lambda _: skipped + PAGE_ROWS, "bank_after"
-    )
+    found = matches.open_lines(wanted, skip=skipped, count=PAGE_ROWS + 1)
+    lines = paging.by_key(found, lambda _: skipped + PAGE_ROWS, "bank_after")
     position = latest_position(scope)
     rows, cover = balance_rows(ctx, position.day, position.day), None
     if position.balances:
@@ -201,8 +172,8 @@ def trust_page(ctx: RequestContext) -> Response:
         cover = cover_of(position, of_today, matches, all_entries, Queues(ctx.ask, scope.letters))
     written_off_minor, to_review = matches.totals()
     return ctx.page(
-        "finance/trust.html", currencies=currencies_in_use(ctx), accounts=bank_accounts(ctx), position=position,
-        owed=obligation_of(rows), cover=cover, lines=lines,
+        "finance/trust.html", currencies=currencies_in_use(ctx), accounts=BankAccounts(scope).listed(),
+        position=position, owed=obligation_of(rows), cover=cover, lines=lines,
         lines_count=matches.open_lines_total(wanted)[0], entries=paging.by_offset(ctx, entries, "ledger_after"),
         entries_count=len(entries), suggestions=matching.suggestions(lines.rows, all_entries),
         is_filtered=wanted != EVERYTHING, written_off_minor=written_off_minor, to_review=to_review,
@@ -282,9 +253,6 @@ def _files(ctx: RequestContext) -> Response:
 @pages.get("/trust/files/{number}", APPROVERS)
 def _file(ctx: RequestContext) -> Response:
     """Serve a statement file exactly as it was uploaded. Approvers of float need it as evidence."""
-    with ctx.parts.records.reading() as db:
-        file = db.execute(sa.select(bank_files).filter_by(number=number_in_path(ctx))).one_or_none()
-    if file is None:
-        raise not_found()
+    file = ctx.parts.records.required(bank_files.select().filter_by(number=number_in_path(ctx)))
     ctx.record("downloaded", "/trust/files", file.name)
     return attachment(file.content, "application/octet-stream", file.name)

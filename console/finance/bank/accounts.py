@@ -9,13 +9,14 @@ import hashlib
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from datetime import date, timedelta
 from typing import Any
 
 import sqlalchemy as sa
 
-from console.database.columns import among, insert_new, total, upsert
+from console.database.columns import among, insert_new, insert_numbered, newest_first, total, upsert
+from console.database.engine import AnyRow
 from console.database.tables.bank import bank_accounts, bank_files, bank_lines, bank_statements
 from console.errors import not_found
 from console.finance.bank.matching import Item, distinctive_references
@@ -41,9 +42,8 @@ class BankAccounts:
     def listed(self, *, removed: bool = False) -> list[BankAccount]:
         c = bank_accounts.c
         query = sa.select(c.name, c.first_day, c.last_day, c.opening_minor, c.closing_minor, c.closed_day)
-        with self._scope.records.reading() as db:
-            rows = db.execute(query.where(c.currency == self._letters, c.is_removed == removed).order_by(c.name))
-            return [BankAccount(*row) for row in rows]
+        own = query.filter_by(currency=self._letters, is_removed=removed).order_by(c.name)
+        return [BankAccount(*row) for row in self._scope.records.rows(own)]
 
     def named(self, name: str) -> BankAccount:
         """Return an account that has not been removed. Raises RefusedError."""
@@ -58,17 +58,14 @@ class BankAccounts:
         It is computed back from the closing balance, because most queries are for recent days.
         """
         query = sa.select(total(bank_lines.c.amount_minor)).where(self._entries(account.name), bank_lines.c.day > day)
-        with self._scope.records.reading() as db:
-            return account.closing_minor - db.execute(query).scalar_one()
+        return account.closing_minor - int(self._scope.records.scalar(query))
 
     def turnover(self, account: BankAccount, day: date) -> tuple[int, int, int]:
         """Return the number of a day's lines, the sum of its credits, and the sum of its debits."""
         amount = bank_lines.c.amount_minor
         query = sa.select(sa.func.count(), total(sa.case((amount > 0, amount))), total(sa.case((amount < 0, -amount))))
-        with self._scope.records.reading() as db:
-            count, in_minor, out_minor = db.execute(
-                query.where(self._entries(account.name), bank_lines.c.day == day)
-            ).one()
+        of_day = query.where(self._entries(account.name), bank_lines.c.day == day)
+        ((count, in_minor, out_minor),) = self._scope.records.rows(of_day)
         return count, in_minor, out_minor
 
     def has_whole_day(self, account: BankAccount, day: date) -> bool:
@@ -87,20 +84,16 @@ class BankAccounts:
         is_partial = sa.exists().where(own, c.first_day <= day, c.last_complete_day == day - _DAY, c.time_ns < ended_ns)
         is_continued = sa.exists().where(own, c.first_day == day + _DAY)
         query = sa.select(sa.or_(sa.exists().where(own, covers | earlier_release), is_partial & is_continued))
-        with self._scope.records.reading() as db:
-            return bool(db.execute(query).scalar_one())
+        return bool(self._scope.records.scalar(query))
 
     def _entries(self, name: str) -> sa.ColumnElement[bool]:
         c = bank_lines.c
         return sa.and_(c.currency == self._letters, c.bank_account == name, c.entry.is_(None))
 
-    def files(self, before: int, count: int) -> Sequence[sa.Row[int, str, str, int, str]]:
+    def files(self, before: int, count: int) -> Sequence[AnyRow]:
         c = bank_files.c
         query = sa.select(c.number, c.name, c.sha256, c.time_ns, c.person).where(c.currency == self._letters)
-        with self._scope.records.reading() as db:
-            return db.execute(
-                query.where(c.number < before if before else sa.true()).order_by(c.number.desc()).limit(count)
-            ).all()
+        return self._scope.records.rows(newest_first(query, before, count))
 
     # --- importing ----------------------------------------------------------------------------------------------------
 
@@ -152,10 +145,8 @@ class BankAccounts:
 
     def _import(self, db: sa.Connection, statement: Statement, file: int, is_new_file: bool) -> int:
         name, digest = statement.bank_account, statement.digest()
-        days = {
-            "first_day": statement.first_day,
-            "last_complete_day": min(statement.last_complete_day, self._scope.today - _DAY),
-        }
+        last_complete_day = min(statement.last_complete_day, self._scope.today - _DAY)
+        days = {"first_day": statement.first_day, "last_complete_day": last_complete_day}
         seen = {"digest": digest, "currency": self._letters, "bank_account": name}
         new: list[BankLine] = []
         if insert_new(db, bank_statements, seen | days | self._signature()):
@@ -164,12 +155,10 @@ class BankAccounts:
         elif is_new_file:  # A later download shows that no more lines were booked.
             db.execute(bank_statements.update().filter_by(digest=digest).values(days))
         new = self._compare(db, statement, new) if len(new) < len(statement.lines) else new
-        plain = [self._row(name, line, file) for line in new if not line.parts]
-        if plain:
+        if plain := [self._row(name, line, file) for line in new if not line.parts]:
             db.execute(bank_lines.insert(), plain)
         for line in (one for one in new if one.parts):
-            entry = db.execute(bank_lines.insert().values(self._row(name, line, file)).returning(bank_lines.c.number))
-            self._split(db, name, entry.scalar_one(), line, file)
+            self._split(db, name, insert_numbered(db, bank_lines, self._row(name, line, file)), line, file)
         self._split_stored(db, statement, file)
         return sum(len(line.parts) or 1 for line in new)
 
@@ -179,11 +168,11 @@ class BankAccounts:
         A stored line that could be any of several is replaced, so that a person must match its float again.
         """
         c, grown, new = bank_lines.c, {line[:2] for line in counted}, list[BankLine]()
+        name = statement.bank_account
         groups, stored = defaultdict(list), defaultdict[tuple[date, int], dict[int, BankLine]](dict)
         for line in statement.lines:
             groups[line[:2]].append(line)
-        within = c.day.between(statement.first_day, statement.last_day)
-        for row in db.execute(bank_lines.select().where(self._entries(statement.bank_account), within)):
+        for row in db.execute(bank_lines.select().where(self._entries(name), _within(statement))):
             line = BankLine(row.day, row.amount_minor, row.reference, row.text, bank_reference=row.bank_reference)
             stored[line[:2]][row.number] = line
         for key, lines in groups.items():
@@ -192,11 +181,9 @@ class BankAccounts:
             places = recognised(stored[key], lines)
             others = [lines[at] for at in sorted({*range(len(lines))} - {*places.values()})]
             new += others if key in grown else []
+            of_day = bank_lines.update().filter_by(currency=self._letters, bank_account=name, day=key[0])
             for number in stored[key]:
-                with_parts = bank_lines.update().filter_by(
-                    currency=self._letters, bank_account=statement.bank_account, day=key[0]
-                )
-                with_parts = with_parts.where((c.number == number) | (c.entry == number))
+                with_parts = of_day.where((c.number == number) | (c.entry == number))
                 if key in grown and number not in places:
                     db.execute(with_parts.values(entry=number, is_retired=True))
                 elif terms := _terms([lines[places[number]]] if number in places else others):
@@ -206,7 +193,7 @@ class BankAccounts:
     def _merge(self, db: sa.Connection, statement: Statement) -> list[BankLine]:
         name, accounts = statement.bank_account, {one.name: one for one in self.listed()}
         if name in accounts:
-            (account, new), closed_day = self._joined(db, accounts[name], statement), accounts[name].closed_day
+            (account, new), closed_day = self._joined(accounts[name], statement), accounts[name].closed_day
             if account.closing_minor != accounts[name].closing_minor and account.closing_minor:
                 closed_day = None  # The account has money again, or another amount than was approved.
         else:
@@ -214,10 +201,7 @@ class BankAccounts:
                 raise TableError(f"a currency has at most {BANK_ACCOUNTS_MAX} bank accounts")
             ends = statement.first_day, statement.last_day, statement.opening_minor, statement.closing_minor
             account, new, closed_day = BankAccount(name, *ends), statement.lines, None
-        upsert(db, bank_accounts, {
-            "currency": self._letters, "name": name, "first_day": account.first_day, "last_day": account.last_day,
-            "opening_minor": account.opening_minor, "closing_minor": account.closing_minor, "closed_day": closed_day,
-        })  # fmt: skip
+        upsert(db, bank_accounts, asdict(account) | {"currency": self._letters, "closed_day": closed_day})
         return new
 
     def _row(self, name: str, line: BankLine, file: int) -> dict[str, Any]:
@@ -236,21 +220,15 @@ class BankAccounts:
         """Split the unused batch entries that an earlier file gave without their parts, if they are unambiguous."""
         counts, name = Counter(line[:2] for line in statement.lines), statement.bank_account
         for line in (one for one in statement.lines if one.parts and counts[one[:2]] == 1):
-            query = (
-                bank_lines.select().where(self._entries(name)).filter_by(day=line.day, amount_minor=line.amount_minor)
-            )
-            stored = db.execute(query).all()
+            alike = bank_lines.select().filter_by(day=line.day, amount_minor=line.amount_minor)
+            stored = db.execute(alike.where(self._entries(name))).all()
             if len(stored) == 1 and not (stored[0].is_retired or stored[0].settlement or stored[0].used_for):
                 self._split(db, name, stored[0].number, line, file)
 
-    def _joined(
-        self, db: sa.Connection, account: BankAccount, statement: Statement
-    ) -> tuple[BankAccount, list[BankLine]]:
+    def _joined(self, account: BankAccount, statement: Statement) -> tuple[BankAccount, list[BankLine]]:
         c = bank_lines.c
         query = sa.select(c.day, c.amount_minor, sa.func.count()).group_by(c.day, c.amount_minor)
-        rows = db.execute(
-            query.where(self._entries(account.name), c.day.between(statement.first_day, statement.last_day))
-        )
+        rows = self._scope.records.rows(query.where(self._entries(account.name), _within(statement)))
         known = Counter({(day, amount_minor): count for day, amount_minor, count in rows})
         moved_minor = self.balance_minor(account, statement.first_day) - account.opening_minor
         return joined(account, known, moved_minor, statement)
@@ -264,8 +242,7 @@ class BankAccounts:
         c, others = bank_lines.c, {one.name: one for one in self.listed()}
         is_new_account = others.pop(statement.bank_account, None) is None
         alike = bank_lines.select().where(
-            c.currency == self._letters, c.bank_account.in_(others), c.entry.is_(None),
-            c.day.between(statement.first_day, statement.last_day),
+            c.currency == self._letters, c.bank_account.in_(others), c.entry.is_(None), _within(statement),
             among(db, c.amount_minor, {line.amount_minor for line in statement.lines}),
         )  # fmt: skip
         rows = db.execute(alike).all()
@@ -274,7 +251,7 @@ class BankAccounts:
         unlike = {name for name in others if is_new_account and bool(_NUMBER.search(name)) != is_number}
         for name in sorted({row.bank_account for row in rows} | unlike):
             try:
-                _, new = self._joined(db, others[name], statement)
+                _, new = self._joined(others[name], statement)
             except TableError:
                 continue
             same_count, own = len(statement.lines) - len(new), [row for row in rows if row.bank_account == name]
@@ -296,22 +273,26 @@ class BankAccounts:
         """Mark an account as closed, or as open for None."""
         with self._scope.transaction() as db:
             account = self.named(name)
-            db.execute(
-                bank_accounts.update().filter_by(currency=self._letters, name=name).values(closed_day=closed_day)
-            )
+            db.execute(self._update(name).values(closed_day=closed_day))
             change = f"closed on {closed_day}" if closed_day else "reopened"
             self._scope.record("changed", "/trust", f"{name} {change}, {self._scope.money(account.closing_minor)}")
 
     def retire(self, name: str, adjustment: int) -> None:
         """Take an account out of the reconciliation, and free its name and its statements for another import."""
-        own, kept_as = {"currency": self._letters, "bank_account": name}, removed_name(name, adjustment)
+        own, kept_as = {"currency": self._letters, "bank_account": name}, f"{name} #{adjustment}"
         with self._scope.transaction() as db:
             db.execute(bank_lines.update().filter_by(**own).values(bank_account=kept_as, is_retired=True))
             for digest in db.scalars(sa.select(bank_statements.c.digest).filter_by(**own)).all():
                 moved = {"digest": digest + adjustment.to_bytes(8), "bank_account": kept_as}
                 db.execute(bank_statements.update().filter_by(digest=digest).values(moved))
-            account = bank_accounts.update().filter_by(currency=self._letters, name=name)
-            db.execute(account.values(name=kept_as, is_removed=True))
+            db.execute(self._update(name).values(name=kept_as, is_removed=True))
+
+    def _update(self, name: str) -> sa.Update:
+        return bank_accounts.update().filter_by(currency=self._letters, name=name)
+
+
+def _within(statement: Statement) -> sa.ColumnElement[bool]:
+    return bank_lines.c.day.between(statement.first_day, statement.last_day)
 
 
 def _terms(lines: Sequence[BankLine]) -> dict[str, Any]:
@@ -325,7 +306,3 @@ def _identities(lines: Iterable[BankLine | sa.Row[Any]]) -> set[tuple[date, int,
     """Return each distinctive reference of these lines, with its line's day and amount."""
     items = (Item("", one.day, one.amount_minor, one.reference, one.text) for one in lines)
     return {(one.day, one.amount_minor, key) for one in items for key in distinctive_references(one)}
-
-
-def removed_name(name: str, adjustment: int) -> str:
-    return f"{name} #{adjustment}"

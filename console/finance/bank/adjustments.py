@@ -13,6 +13,7 @@ from typing import Any
 
 import sqlalchemy as sa
 
+from console.database.columns import insert_numbered, newest_first
 from console.database.tables.bank import bank_adjustments
 from console.errors import RefusedError, not_found
 from console.finance.bank.accounts import BankAccounts
@@ -31,18 +32,12 @@ Adjustment = sa.Row[Any]
 
 def pending(records: Records, now_ns: int) -> Sequence[Adjustment]:
     """Return the pending adjustments of all currencies, oldest first."""
-    c = bank_adjustments.c
-    with records.reading() as db:
-        query = bank_adjustments.select().where(c.state == PENDING, c.time_ns > now_ns - _LIFETIME_NS)
-        return db.execute(query.order_by(c.number)).all()
+    query = bank_adjustments.select().filter_by(state=PENDING).order_by(bank_adjustments.c.number)
+    return records.rows(query.where(bank_adjustments.c.time_ns > now_ns - _LIFETIME_NS))
 
 
 def numbered(records: Records, number: int) -> Adjustment:
-    with records.reading() as db:
-        found = db.execute(bank_adjustments.select().filter_by(number=number)).one_or_none()
-    if found is None:
-        raise not_found()
-    return found
+    return records.required(bank_adjustments.select().filter_by(number=number))
 
 
 def state_of(adjustment: Adjustment, now_ns: int) -> str:
@@ -79,15 +74,11 @@ class Adjustments:
             if not difference_minor and len({one.amount_minor > 0 for one in (*lines, *entries)}) == 1:
                 self._matches.write(lines, entries, "manual", self._scope.person, note)
                 return 0
-            if not note and difference_minor:
-                raise RefusedError(
-                    N_("The selected items differ by {amount}. Enter a note that explains the difference."),
-                    field="note", amount=self._scope.money(difference_minor),
-                )  # fmt: skip
             if not note:
-                raise RefusedError(
-                    N_("The selected items offset each other. Enter a note that says why."), field="note"
-                )
+                differ = N_("The selected items differ by {amount}. Enter a note that explains the difference.")
+                offset = N_("The selected items offset each other. Enter a note that says why.")
+                amount = self._scope.money(difference_minor)
+                raise RefusedError(differ if difference_minor else offset, field="note", amount=amount)
             terms = {"lines": [*map(_stored, lines)], "entries": [*map(_stored, entries)]}
             return self._request(request_id, WRITE_OFF, terms, difference_minor, note)
 
@@ -118,8 +109,7 @@ class Adjustments:
             return self._request(request_id, CLOSURE, terms, account.closing_minor, note)
 
     def _repeated(self, request_id: bytes) -> int:
-        with self._scope.records.reading() as db:
-            return db.scalar(sa.select(bank_adjustments.c.number).filter_by(request_id=request_id)) or 0
+        return self._scope.records.scalar(sa.select(bank_adjustments.c.number).filter_by(request_id=request_id)) or 0
 
     def _request(self, request_id: bytes, kind: str, terms: dict[str, Any], amount_minor: int, note: str) -> int:
         scope = self._scope
@@ -128,7 +118,7 @@ class Adjustments:
             "amount_minor": amount_minor, "maker": scope.person, "time_ns": scope.time_ns(), "state": PENDING,
         }  # fmt: skip
         with scope.transaction() as db:
-            number: int = db.execute(bank_adjustments.insert().returning(bank_adjustments.c.number), row).scalar_one()
+            number = insert_numbered(db, bank_adjustments, row)
             self._record("proposed", numbered(scope.records, number), note)
         return number
 
@@ -177,12 +167,8 @@ class Adjustments:
         self._scope.record(action, f"/trust/adjustments/{adjustment.number}", detail)
 
     def newest(self, before: int, count: int) -> Sequence[Adjustment]:
-        c = bank_adjustments.c
-        query = bank_adjustments.select().where(
-            c.currency == self._scope.letters, c.number < before if before else sa.true()
-        )
-        with self._scope.records.reading() as db:
-            return db.execute(query.order_by(c.number.desc()).limit(count)).all()
+        own = bank_adjustments.select().filter_by(currency=self._scope.letters)
+        return self._scope.records.rows(newest_first(own, before, count))
 
 
 def _stored(item: Item) -> list[Any]:

@@ -118,14 +118,14 @@ def _page(element: Element) -> Page:
     if currency not in CURRENCIES:
         raise TableError(f"Ccy: is {quoted(currency)}, and must be {CURRENCY_RULE}")
     lines, last_day = _lines(element, currency), _day(closing, "Dt")
-    is_of_the_one_before = openings is balances.get("PRCD")
-    days = [last_day if is_of_the_one_before else _day(opening, "Dt"), last_day, *(line.day for line in lines)]
+    opens_on_earlier_day = openings is balances.get("PRCD")
+    days = [last_day if opens_on_earlier_day else _day(opening, "Dt"), last_day, *(line.day for line in lines)]
     ends = _signed(opening, currency), _signed(closing, currency)
-    goes_on = openings is interim or _text(opening, "Tp/SubTp/Cd") == "INTM"
+    continues_earlier = openings is interim or _text(opening, "Tp/SubTp/Cd") == "INTM"
     # A file that ends at an interim balance is accepted, because some banks send each page as a file of its own.
     is_partial = closings is interim or _text(closing, "Tp/SubTp/Cd") == "INTM"
     statement = Statement(account, currency, min(days), max(days), *ends, lines, is_partial)
-    return Page(statement, goes_on, is_continued=False)
+    return Page(statement, continues_earlier, is_continued=False)
 
 
 def _lines(statement: Element, currency: str) -> list[BankLine]:

@@ -12,7 +12,6 @@ from datetime import date
 from typing import NamedTuple
 
 import msgspec
-import sqlalchemy as sa
 
 from console.database.tables.bank import bank_reports
 from console.errors import RefusedError
@@ -189,13 +188,10 @@ class Reports:
     def signed(self, day: date) -> list[Signed]:
         """Return the day's signed versions, newest first."""
         query = bank_reports.select().filter_by(currency=self._scope.letters, day=day)
-        with self._scope.records.reading() as db:
-            return [
-                Signed(
-                    msgspec.json.decode(one.content, type=BankReport), one.version, one.person, one.time_ns, one.note
-                )
-                for one in db.execute(query.order_by(bank_reports.c.version.desc()))
-            ]
+        return [
+            Signed(msgspec.json.decode(one.content, type=BankReport), one.version, one.person, one.time_ns, one.note)
+            for one in self._scope.records.rows(query.order_by(bank_reports.c.version.desc()))
+        ]
 
     def has_changed(self, signed: Signed) -> bool:
         """Return whether the bank's figures for the day have changed. Later matching is normal, and does not count."""
@@ -218,7 +214,7 @@ class Reports:
                 raise RefusedError(
                     N_("This day is incomplete, not covered or has unmatched items. Enter a note."), field="note"
                 )
-            db.execute(sa.insert(bank_reports).values(
+            db.execute(bank_reports.insert().values(
                 currency=scope.letters, day=day, version=len(earlier) + 1, content=msgspec.json.encode(report).decode(),
                 note=note, person=scope.person, time_ns=scope.time_ns(),
             ))  # fmt: skip

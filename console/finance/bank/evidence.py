@@ -69,8 +69,7 @@ class BankEvidence:
 
     def _lines(self, *conditions: sa.ColumnElement[bool]) -> list[Line]:
         query = bank_lines.select().where(bank_lines.c.currency == self._scope.letters, ~bank_lines.c.is_retired)
-        with self._scope.records.reading() as db:
-            return list(db.execute(query.where(*conditions).order_by(bank_lines.c.number)))
+        return list(self._scope.records.rows(query.where(*conditions).order_by(bank_lines.c.number)))
 
     def of_float(self, amount_minor: int, reference: str) -> Evidence:
         """Return the lines that have this reference. `amount_minor` is negative for a redemption."""
@@ -78,8 +77,7 @@ class BankEvidence:
             return Evidence(MISSING, [])
         c = bank_lines.c
         is_named = (c.used_for == key) | (c.reference_key == key)
-        same_way = _same_way(amount_minor)
-        lines = self._lines(same_way, is_named | (c.amount_minor == amount_minor))
+        lines = self._lines(_same_way(amount_minor), is_named | (c.amount_minor == amount_minor))
         lines = [one for one in lines if one.used_for == key] or [one for one in lines if self._has(one, key)]
         equal = [one for one in lines if one.amount_minor == amount_minor]
         if free := [one for one in equal if one.settlement is None and one.used_for in ("", key)]:
@@ -91,11 +89,8 @@ class BankEvidence:
         if line.amount_minor < 0:
             return Evidence(FOUND, [line])
         c, keys = bank_lines.c, references_of(line)
-        later = self._lines(
-            c.bank_account == line.bank_account,
-            c.day >= line.day,
-            sa.func.abs(c.amount_minor).in_([line.amount_minor, self._batch_minor(line)]),
-        )
+        is_alike = sa.func.abs(c.amount_minor).in_([line.amount_minor, self._batch_minor(line)])
+        later = self._lines(c.bank_account == line.bank_account, c.day >= line.day, is_alike)
         debits = [one for one in later if one.amount_minor < 0]
         named = [one for one in debits if keys & references_of(one)]
         certain = [one for one in named if _kind(one) == REVERSAL or one.bank_reference == line.bank_reference != ""]
@@ -107,8 +102,7 @@ class BankEvidence:
         return Evidence(FOUND if is_due else NOT_DUE, [line], possible[:ROWS_SHOWN_MAX])
 
     def _batch_minor(self, line: Line) -> int:
-        with self._scope.records.reading() as db:
-            return db.scalar(sa.select(bank_lines.c.amount_minor).filter_by(number=line.entry or 0)) or 0
+        return self._scope.records.scalar(sa.select(bank_lines.c.amount_minor).filter_by(number=line.entry or 0)) or 0
 
     def move(
         self, request: pb.MoveFloatRequest, evidence: Evidence, recent: Iterable[tuple[int, str]],
@@ -176,12 +170,14 @@ class BankEvidence:
         key = normalise(reference)
         if line.used_for:
             return reference if line.used_for == key else str(line.used_for)
-        same_way = _same_way(line.amount_minor)
         has_it = c.reference_key == key if line.reference else c.text.icontains(reference, autoescape=True)
         rivals = (has_it & (c.number < line.number)) | (c.used_for == key)
-        if matching.is_distinctive(key, line.day, line.amount_minor) and not self._lines(same_way, rivals):
-            return reference
-        return self._derived_reference(line)
+        return reference if self._identifies(key, line, rivals) else self._derived_reference(line)
+
+    def _identifies(self, key: str, line: Line, rivals: sa.ColumnElement[bool]) -> bool:
+        """Return whether a reference is distinctive, and no line in the same direction is a rival for it."""
+        is_distinctive = matching.is_distinctive(key, line.day, line.amount_minor)
+        return is_distinctive and not self._lines(_same_way(line.amount_minor), rivals)
 
     def _derived_reference(self, line: Line) -> str:
         """It depends neither on the account's name nor on the order of different lines, which an import may change."""
@@ -194,9 +190,8 @@ class BankEvidence:
         c, key = bank_lines.c, normalise(line.bank_reference)
         if not key or line.used_for:
             return bool(key) and line.used_for == key
-        same_way = _same_way(line.amount_minor)
         is_earlier = (c.bank_reference == line.bank_reference) & (c.number < line.number)
-        return not self._lines(same_way, is_earlier | (c.used_for == key))
+        return not self._lines(_same_way(line.amount_minor), is_earlier | (c.used_for == key))
 
     def reference_for(self, amount_minor: int, typed: str) -> str:
         """Return the bank's own reference of the line that a typed reference names, or else the typed one."""
@@ -225,11 +220,8 @@ class BankEvidence:
 
     def _may_mean(self, line: Line, reference: str) -> bool:
         """Return whether float with a reference that the line mentions may be for this line, and not for another."""
-        if matching.only_resembles(line_of(line), reference):
-            return False
-        key = normalise(reference)
-        is_of_another = self._lines(_same_way(line.amount_minor), bank_lines.c.used_for == key)
-        return matching.is_distinctive(key, line.day, line.amount_minor) and not is_of_another
+        key, is_another = normalise(reference), matching.only_resembles(line_of(line), reference)
+        return not is_another and self._identifies(key, line, bank_lines.c.used_for == key)
 
     def reserve_for_approval(
         self, amount_minor: int, reference: str, approved: Callable[[], Iterable[tuple[int, str]]]

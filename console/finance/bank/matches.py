@@ -7,27 +7,26 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from datetime import date, timedelta
-from itertools import islice
-from typing import Any, TypeVar
+from datetime import date
+from typing import Any
 
 import sqlalchemy as sa
 
-from console.database.columns import among, total
+from console.database.columns import among, insert_numbered, newest_first, total
 from console.database.tables.bank import bank_lines, settled_issues, settled_lines, settlements
 from console.errors import RefusedError, not_found
 from console.finance.bank import matching
 from console.finance.bank.accounts import BankAccounts
-from console.finance.bank.matching import EPOCH, Item
+from console.finance.bank.matching import Item
 from console.finance.bank.scope import Scope
-from console.index.tables import accounts, issues
+from console.index.queries import named_issues
+from console.index.tables import issues
 from console.languages import N_
 from console.limits import MATCH_DAYS_MAX
-from console.records import Records
+from kibubu_client.country_clock import date_of_day, day_of_date
 
-T = TypeVar("T")
 RULES = {  # how a match was made, and its tone
     "reference": (N_("Auto-matched"), "good"),
     "float": (N_("Float from a bank line"), "good"),
@@ -82,7 +81,7 @@ class Matches:
     """The matches and the unmatched items of one currency."""
 
     def __init__(self, scope: Scope) -> None:
-        self._scope, c = scope, bank_lines.c
+        self._scope, self._records, c = scope, scope.records, bank_lines.c
         self._is_open = sa.and_(c.currency == scope.letters, c.settlement.is_(None), ~c.is_retired)
 
     def open_lines(self, wanted: Filter = EVERYTHING, *, skip: int = 0, count: int | None = None) -> list[Item]:
@@ -92,25 +91,21 @@ class Matches:
     def open_lines_total(self, wanted: Filter = EVERYTHING) -> tuple[int, int]:
         """Return the number and the sum of the unmatched bank lines."""
         query = sa.select(sa.func.count(), total(bank_lines.c.amount_minor)).where(self._is_open, wanted.of_lines())
-        with self._scope.records.reading() as db:
-            count, sum_minor = db.execute(query).one()
+        ((count, sum_minor),) = self._records.rows(query)
         return count, sum_minor
 
     def not_debited(self, entries: Sequence[Item]) -> list[int]:
         """Return the amounts of the redemptions among unmatched entries that no equal line or issue accounts for."""
         amounts = Counter(one.amount_minor for one in entries if one.amount_minor < 0)
         amounts -= Counter(-one.amount_minor for one in entries)
-        with self._scope.records.reading() as db:
-            c = bank_lines.c
-            amounts -= Counter(
-                db.scalars(sa.select(c.amount_minor).where(self._is_open, among(db, c.amount_minor, {*amounts})))
-            )
+        with self._records.reading() as db:
+            is_equal = among(db, bank_lines.c.amount_minor, {*amounts})
+            amounts -= Counter(db.scalars(sa.select(bank_lines.c.amount_minor).where(self._is_open, is_equal)))
         return [*amounts.elements()]
 
     def _lines(self, condition: sa.ColumnElement[bool], skip: int = 0, count: int | None = None) -> list[Item]:
         query = bank_lines.select().where(condition).order_by(bank_lines.c.day.desc(), bank_lines.c.number.desc())
-        with self._scope.records.reading() as db:
-            return [line_of(row) for row in db.execute(query.offset(skip).limit(count))]
+        return [line_of(row) for row in self._records.rows(query.offset(skip).limit(count))]
 
     def open_entries(self) -> list[Item]:
         """Return the unmatched ledger entries, newest first, starting a few days before the first statement.
@@ -120,24 +115,17 @@ class Matches:
         first_day = min((one.first_day for one in BankAccounts(self._scope).listed()), default=None)
         if first_day is None:
             return []
-        found = [
-            entry
-            for days in _in_parts(self._unmatched_days((first_day - EPOCH).days - MATCH_DAYS_MAX))
-            for entry in self._entries(issues.c.day.in_(days))
-        ]
+        in_ledger, matched = self._day_totals(day_of_date(first_day) - MATCH_DAYS_MAX)
+        # Only the days whose entries are not all matched have to be read.
+        found = self._entries(issues.c.day, [day for day, _, _ in in_ledger - matched])
         matched_minor = dict[str, int]()
-        with self._scope.records.reading() as db:
+        with self._records.reading() as db:
             for ids in _in_parts([one.id for one in found]):
                 query = self._settled(settled_issues.c.id, total(settled_issues.c.amount_minor))
                 rows = db.execute(query.where(settled_issues.c.id.in_(ids)).group_by(settled_issues.c.id))
                 matched_minor.update((key, minor) for key, minor in rows)
         left = (one._replace(amount_minor=one.amount_minor - matched_minor.get(one.id, 0)) for one in found)
         return sorted((one for one in left if one.amount_minor), key=lambda one: (one.day, one.id), reverse=True)
-
-    def _unmatched_days(self, first_day: int) -> list[int]:
-        """Return the days whose entries are not all matched, so that only those have to be read."""
-        in_ledger, matched = self._day_totals(first_day)
-        return [day for day, _, _ in in_ledger - matched]
 
     def _day_totals(self, first_day: int) -> tuple[set[tuple[Any, ...]], set[tuple[Any, ...]]]:
         """Return each day with the number and the sum of its entries: those in the ledger, and those in matches."""
@@ -146,32 +134,22 @@ class Matches:
             rows = db.execute(query.where(issues.c.ledger == self._scope.currency.number, issues.c.day >= first_day))
             in_ledger = set(map(tuple, rows))
         c = settled_issues.c
-        with self._scope.records.reading() as db:
-            rows = db.execute(
-                self._settled(c.day, sa.func.count(c.id.distinct()), total(c.amount_minor)).group_by(c.day)
-            )
-            return in_ledger, set(map(tuple, rows))
+        matched = self._settled(c.day, sa.func.count(c.id.distinct()), total(c.amount_minor)).group_by(c.day)
+        return in_ledger, set(map(tuple, self._records.rows(matched)))
 
     def _settled(self, *columns: sa.ColumnElement[Any]) -> sa.Select[Any]:
         both = settled_issues.join(settlements, settlements.c.number == settled_issues.c.settlement)
         return sa.select(*columns).select_from(both).where(settlements.c.currency == self._scope.letters, _IS_ACTIVE)
 
-    def _entries(self, condition: sa.ColumnElement[bool]) -> list[Item]:
-        query = sa.select(issues, accounts.c.name, accounts.c.handle).select_from(
-            issues.outerjoin(accounts, accounts.c.number == issues.c.account)
-        )
-        with self._scope.index.reading(_READ_S_MAX) as db:
-            rows = db.execute(query.where(issues.c.ledger == self._scope.currency.number, condition)).all()
-        return [
-            Item(
-                one.id,
-                EPOCH + timedelta(one.day),
-                one.amount_minor,
-                one.text,
-                f"{one.name or ''} {one.handle or ''}".strip(),
-            )
-            for one in rows
-        ]
+    def _entries(self, column: sa.ColumnElement[Any], keys: Sequence[object]) -> list[Item]:
+        """Return the ledger's entries that have one of these keys in a column of `issues`."""
+        found = list[Item]()
+        for part in _in_parts(keys):
+            with self._scope.index.reading(_READ_S_MAX) as db:
+                for one in db.execute(named_issues(self._scope.currency.number).where(column.in_(part))):
+                    other_account = f"{one.name or ''} {one.handle or ''}".strip()
+                    found.append(Item(one.id, date_of_day(one.day), one.amount_minor, one.text, other_account))
+        return found
 
     # --- matching and undoing -----------------------------------------------------------------------------------------
 
@@ -193,7 +171,7 @@ class Matches:
             in_ledger, matched = self._day_totals(0)
             first_day = min(in_ledger)[0] if is_fresh and in_ledger else math.inf  # The index may begin later.
             for day in (day for day, _, _ in matched - in_ledger if (day or 0) >= first_day):
-                present = {one.id for one in self._entries(issues.c.day == day)}
+                present = {one.id for one in self._entries(issues.c.day, [day])}
                 rows = db.execute(self._settled(c.id, c.settlement).where(c.day == day))
                 void |= {number: "the ledger no longer has its entry" for key, number in rows if key not in present}
             for number in filter(None, void):
@@ -241,22 +219,23 @@ class Matches:
             "difference_minor": sum_minor(lines) - sum_minor(entries), "rule": rule, "checker": checker,
         }  # fmt: skip
         with self._scope.transaction() as db:
-            number: int = db.execute(settlements.insert().returning(settlements.c.number), row).scalar_one()
+            number = insert_numbered(db, settlements, row)
             if numbers := [int(one.id) for one in lines]:
                 db.execute(bank_lines.update().where(bank_lines.c.number.in_(numbers)).values(settlement=number))
                 db.execute(settled_lines.insert(), [{"settlement": number, "line": one} for one in numbers])
             if entries:
                 rows = [
-                    {"id": one.id, "amount_minor": one.amount_minor, "day": (one.day - EPOCH).days} for one in entries
+                    {"id": one.id, "amount_minor": one.amount_minor, "day": day_of_date(one.day)} for one in entries
                 ]
                 db.execute(settled_issues.insert().values(settlement=number), rows)
             if person:
-                self._scope.record("settled", f"/trust/matches/{number}", self._described(lines, entries, note))
+                self._record("settled", number, lines, entries, note)
         return number
 
-    def _described(self, lines: Sequence[Item], entries: Sequence[Item], note: str) -> str:
+    def _record(self, action: str, number: int, lines: Sequence[Item], entries: Sequence[Item], note: str) -> None:
         bank, ledger = self._scope.money(sum_minor(lines)), self._scope.money(sum_minor(entries))
-        return f"bank {bank}, ledger {ledger}" + (f": {note}" if note else "")
+        detail = f"bank {bank}, ledger {ledger}" + (f": {note}" if note else "")
+        self._scope.record(action, f"/trust/matches/{number}", detail)
 
     def undo(self, number: int, reason: str = "") -> None:
         """Make a match's items unmatched again. They will not be matched automatically. Raises RefusedError."""
@@ -268,9 +247,7 @@ class Matches:
             db.execute(settlements.update().filter_by(number=number).values(undone))
             own = bank_lines.update().filter_by(currency=self._scope.letters, settlement=number)
             db.execute(own.values(settlement=None, was_reopened=True))
-            self._scope.record(
-                "reopened", f"/trust/matches/{number}", self._described(match.lines, match.entries, reason)
-            )
+            self._record("reopened", number, match.lines, match.entries, reason)
 
     def once_matched_with(self, line: Item) -> set[str]:
         """Return the IDs of the entries in undone matches with this line, or with a copy from an earlier import."""
@@ -280,16 +257,14 @@ class Matches:
             settled_issues.c.settlement == settlements.c.number, settled_lines.c.settlement == settlements.c.number,
             settled_lines.c.line == c.number, c.day == line.day, c.amount_minor == line.amount_minor,
         )  # fmt: skip
-        with self._scope.records.reading() as db:
-            return set(db.scalars(query))
+        return {row.id for row in self._records.rows(query)}
 
     def references_in(self, numbers: Sequence[int]) -> set[str]:
         """Return the references of the ledger entries in these matches."""
-        with self._scope.records.reading() as db:
-            ids = db.scalars(
-                sa.select(settled_issues.c.id).where(among(db, settled_issues.c.settlement, numbers))
-            ).all()
-        return {one.reference for part in _in_parts(ids) for one in self._entries(issues.c.id.in_(part))}
+        with self._records.reading() as db:
+            is_wanted = among(db, settled_issues.c.settlement, numbers)
+            ids = db.scalars(sa.select(settled_issues.c.id).where(is_wanted)).all()
+        return {one.reference for one in self._entries(issues.c.id, ids)}
 
     def undo_all_of(self, bank_account: str) -> None:
         own = sa.select(bank_lines.c.settlement).filter_by(currency=self._scope.letters, bank_account=bank_account)
@@ -300,40 +275,32 @@ class Matches:
     # --- reading matches ----------------------------------------------------------------------------------------------
 
     def numbered(self, number: int) -> BankMatch:
-        found = self._matches(settlements.c.number == number, 1)
-        if not found:
+        if not (found := self._matches([settlements.c.number == number], 0, 1)):
             raise not_found()
         return found[0]
 
     def newest(self, before: int = 0, count: int = 1, wanted: Filter = EVERYTHING, status: str = "") -> list[BankMatch]:
         """Return matches, newest first. `wanted` selects by their bank lines. `status` is a rule, or "undone"."""
-        c, conditions = settlements.c, []
-        if before:
-            conditions.append(c.number < before)
+        c, conditions = settlements.c, list[sa.ColumnElement[bool]]()
         if status:
             rules = TO_REVIEW if status == "review" else (status,)
             conditions.append(~_IS_ACTIVE if status == "undone" else c.rule.in_(rules) & _IS_ACTIVE)
         if wanted != EVERYTHING:
             is_own = sa.and_(settled_lines.c.settlement == c.number, settled_lines.c.line == bank_lines.c.number)
             conditions.append(sa.exists().where(is_own, wanted.of_lines()))
-        return self._matches(sa.and_(sa.true(), *conditions), count)
+        return self._matches(conditions, before, count)
 
-    def _matches(self, condition: sa.ColumnElement[bool], count: int) -> list[BankMatch]:
-        query = settlements.select().where(settlements.c.currency == self._scope.letters, condition)
-        with self._scope.records.reading() as db:
-            rows = db.execute(query.order_by(settlements.c.number.desc()).limit(count))
-            found = {row.number: BankMatch(row, [], []) for row in rows}
+    def _matches(self, conditions: Sequence[sa.ColumnElement[bool]], before: int, count: int) -> list[BankMatch]:
+        query = settlements.select().where(settlements.c.currency == self._scope.letters, *conditions)
+        with self._records.reading() as db:
+            found = {row.number: BankMatch(row, [], []) for row in db.execute(newest_first(query, before, count))}
             lines = sa.select(bank_lines, settled_lines.c.settlement.label("match")).where(
                 settled_lines.c.line == bank_lines.c.number, settled_lines.c.settlement.in_(found)
             )
             for row in db.execute(lines.order_by(bank_lines.c.number)):
                 found[row.match].lines.append(line_of(row))
             settled = db.execute(settled_issues.select().where(settled_issues.c.settlement.in_(found))).all()
-        known = {
-            entry.id: entry
-            for ids in _in_parts([one.id for one in settled])
-            for entry in self._entries(issues.c.id.in_(ids))
-        }
+        known = {entry.id: entry for entry in self._entries(issues.c.id, [one.id for one in settled])}
         for one in settled:  # While the search index is rebuilt, an entry has only its ID.
             made_on = self._scope.currency.clock.date_of(found[one.settlement].row.time_ns)
             entry = known.get(one.id) or Item(one.id, made_on, 0, one.id, "")
@@ -344,8 +311,7 @@ class Matches:
         """Return the sum of the write-offs, and the number of an earlier release's matches that need a review."""
         c = settlements.c
         query = sa.select(total(c.difference_minor), sa.func.count(sa.case((c.rule.in_(TO_REVIEW), 1))))
-        with self._scope.records.reading() as db:
-            written_off_minor, count = db.execute(query.where(c.currency == self._scope.letters, _IS_ACTIVE)).one()
+        ((written_off_minor, count),) = self._records.rows(query.where(c.currency == self._scope.letters, _IS_ACTIVE))
         return written_off_minor, count
 
 
@@ -357,15 +323,5 @@ def sum_minor(items: Sequence[Item]) -> int:
     return sum(one.amount_minor for one in items)
 
 
-def _in_parts(keys: Sequence[T]) -> Iterator[list[T]]:
-    left = iter(keys)
-    while part := list(islice(left, _KEYS_MAX)):
-        yield part
-
-
-def currency_of_match(records: Records, number: int) -> str:
-    with records.reading() as db:
-        letters = db.scalar(sa.select(settlements.c.currency).filter_by(number=number))
-    if letters is None:
-        raise not_found()
-    return str(letters)
+def _in_parts(keys: Sequence[object]) -> list[Sequence[object]]:
+    return [keys[at : at + _KEYS_MAX] for at in range(0, len(keys), _KEYS_MAX)]

@@ -16,7 +16,6 @@ from typing import NamedTuple
 from console.limits import MATCH_DAYS_MAX, SUGGESTION_DAYS_MAX
 from kibubu_client.bank_references import normalise
 
-EPOCH = date(1970, 1, 1)
 FOR_INTEREST = "interest "  # begins the `used_for` of an interest line; no normalised reference has a space
 _CHARACTERS_MIN, _DIGITS_MIN = 6, 3  # of a distinctive reference
 _PARTS_MAX = 8  # how many of a text's parts a reference may span
@@ -99,9 +98,8 @@ def linked(lines: Iterable[Item], entries: Iterable[Item]) -> list[Pair]:
     """Return the pairs in which the float was requested from that very line."""
     by_key = {(line.used_for, line.amount_minor): line for line in lines if line.used_for}
     found = ((by_key.get((normalise(entry.reference), entry.amount_minor)), entry) for entry in entries if by_key)
-    return _without_rivals(
-        [(line, entry) for line, entry in found if line and not only_resembles(line, entry.reference)]
-    )
+    pairs = [(line, entry) for line, entry in found if line and not only_resembles(line, entry.reference)]
+    return _without_rivals(pairs)
 
 
 def matches(lines: Sequence[Item], entries: Sequence[Item]) -> list[Pair]:

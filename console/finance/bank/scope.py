@@ -56,7 +56,9 @@ class Scope:
     def require_index(self, day: date) -> None:
         """Raise RefusedError if the search index may lack ledger entries of this day."""
         if self.is_index_behind(day):
-            raise RefusedError(
-                N_("The search index has only reached {time}. Try again when it covers this period."),
-                time=time_text(self.index.as_of_ns, self.letters),
-            )
+            raise index_is_behind(self.index.as_of_ns, self.currency)
+
+
+def index_is_behind(as_of_ns: int, currency: Currency) -> RefusedError:
+    refusal = N_("The search index has only reached {time}. Try again when it covers this period.")
+    return RefusedError(refusal, time=time_text(as_of_ns, currency.letters))

@@ -143,9 +143,8 @@ class TableReader:
             if holder := self._read_stated(line, below, is_in_table=at >= above):
                 used = holder.number
             elif at < above:
-                if values.is_date(self._text(line, DATE)) and any(
-                    values.is_number(self._text(line, one)) for one in MONEY
-                ):
+                has_amount = any(values.is_number(self._text(line, role)) for role in MONEY)
+                if has_amount and values.is_date(self._text(line, DATE)):
                     self._refuse(line, DATE, "the line looks like a row, but is above the header: move it below")
             elif self._is_dated(line) and (self._has_amount(line) or self._text(line, BALANCE) not in values.NOTHING):
                 if is_ragged and len(line.cells) > len(self._grid.titles) and self._grid.separator == ",":
@@ -213,7 +212,8 @@ class TableReader:
                 self._state(end, line, self._amount_minor(line), is_dated)
                 return line
             text, holder = next(filter(values.is_number, figures), ""), line
-            if not text and below and not is_dated and not _has_date(below):  # a summary with titles above its figures
+            if not text and below and not is_dated and not any(map(values.is_date, below.cells)):
+                # This is a summary with titles above its figures.
                 text, holder = cell(below, at), below
             if values.is_number(text):
                 try:
@@ -341,10 +341,6 @@ class TableReader:
                 f"line {rows[0].number}: nothing shows whether this amount is money in or money out: choose the "
                 "column that says so, or what a positive amount means"
             )
-
-
-def _has_date(line: Line) -> bool:
-    return any(map(values.is_date, line.cells))
 
 
 def _end_named(text: str) -> str:

@@ -1,7 +1,6 @@
 """The shares against a plain model that goes day by day, and their document against the node's reader."""
 
 import random
-from datetime import timedelta
 from fractions import Fraction
 
 import numpy as np
@@ -9,10 +8,10 @@ import pytest
 
 from console.errors import RefusedError
 from console.finance import interest
-from console.finance.bank.matching import EPOCH
 from console.finance.interest import Shares, Terms, shared, shares_of
 from console.index import tables, writer
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
+from kibubu_client.country_clock import date_of_day
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import BATCH_TRANSFERS_MAX
@@ -23,7 +22,7 @@ DAY = 20_700
 
 
 def terms_of(first, last, earned_minor, percent=90, letters="KES"):
-    days = (EPOCH + timedelta(days=DAY + one) for one in (first, last))
+    days = (date_of_day(DAY + one) for one in (first, last))
     return Terms(CURRENCIES[letters], *days, earned_minor, percent)
 
 

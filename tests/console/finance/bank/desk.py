@@ -10,10 +10,10 @@ from console.database.tables import metadata
 from console.finance.bank.accounts import BankAccounts
 from console.finance.bank.adjustments import Adjustments
 from console.finance.bank.matches import Matches
-from console.finance.bank.matching import EPOCH
 from console.finance.bank.scope import Scope
 from console.finance.bank.statement import BankLine, Statement
 from console.index.tables import issues
+from kibubu_client.country_clock import day_of_date
 from kibubu_client.currencies import currency_of
 from kibubu_shared.admin.ids import new_id
 
@@ -61,7 +61,7 @@ class Desk:
         return self.accounts.import_file(statements, "statement.csv", content or repr(statements).encode())
 
     def issue(self, key, number, amount_minor, text="", ledger=404):
-        row = {"id": key, "ledger": ledger, "day": (day(number) - EPOCH).days, "amount_minor": amount_minor}
+        row = {"id": key, "ledger": ledger, "day": day_of_date(day(number)), "amount_minor": amount_minor}
         with self.scope.index.writing() as db:
             upsert(db, issues, row | {"account": 0, "text": text, "place": 0})
 
