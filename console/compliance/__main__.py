@@ -41,7 +41,7 @@ def _stop_with_console() -> None:
 async def _work(config: ConsoleConfig, records: Records) -> None:
     leader = LeaderCaller(config.file.nodes, config.tls)
     try:
-        await until_stopped(Worker(records, leader, CHECKS, currency=config.file.currency).run())
+        await until_stopped(Worker(records, leader, CHECKS).run())
     finally:
         await leader.close()
 

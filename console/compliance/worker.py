@@ -10,14 +10,15 @@ import asyncio
 import logging
 import time
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, suppress
 from typing import Any
 
 import grpc
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from sqlalchemy.exc import SQLAlchemyError
 
 from console.database.columns import insert_new
@@ -29,7 +30,6 @@ from console.records import Records
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
-from kibubu_client.operator import current_operator
 from kibubu_shared.process.tasks import cancel_all, in_thread
 
 LEASE_S, RENEW_EVERY_S, RETRY_S = 10.0, 2.0, 5.0
@@ -38,6 +38,16 @@ FOLLOWER_DEADLINE_S = 5.0
 PAGES_AT_ONCE_MAX = 8
 _log = logging.getLogger("kibubu.compliance")
 Write = Callable[[sa.Connection], None]
+
+
+async def until_first_ends(*works: Coroutine[Any, Any, None]) -> None:
+    """Run concurrently until one returns or fails. Then cancel the others, and raise its error if it had one."""
+    tasks = [*map(asyncio.create_task, works)]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        done.pop().result()
+    finally:
+        await cancel_all(tasks)
 
 
 class Check:
@@ -73,28 +83,19 @@ class Check:
 class Worker:
     def __init__(
         self, records: Records, leader: LeaderCaller, checks: Sequence[Callable[[Worker], Check]], *,
-        currency: str = "", time_ns: Callable[[], int] = time.time_ns,
+        time_ns: Callable[[], int] = time.time_ns,
     ) -> None:  # fmt: skip
         self.records, self.leader, self.time_ns = records, leader, time_ns
-        self.currency = currency or current_operator().currency
         self.began_ns = 0  # when a worker first ran on this database; the feed also delivers all earlier history
         self._checks = checks
         self._lease = Lease(records, cursor, "compliance worker")
         self._marks = LeaderMarks()
         self._follower = 0  # which follower to ask
-        self._trouble = ""  # the last error that was logged
+        self._last_error = ""  # the last error that was logged
 
     def writing(self) -> AbstractContextManager[sa.Connection]:
         """Open a write transaction, which must be short. Raises LeaseLostError if another worker has taken over."""
         return self._lease.writing()
-
-    async def look_up(self, numbers: Sequence[int]) -> Sequence[ledger_pb2.Account]:
-        """Return accounts from the leader, which knows every account that the feed can name."""
-        asked_ns, request = self.time_ns(), ledger_pb2.LookupAccountsRequest(account_numbers=numbers)
-        answer = await self.leader.call(ledger_pb2_grpc.LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S)
-        self._marks.add(answer.as_of_position, asked_ns)
-        accounts: Sequence[ledger_pb2.Account] = answer.accounts
-        return accounts
 
     async def ask_follower(self, stub: type[Any], method: str, request: Any) -> Any:
         """Call a method that any node may answer. Use the leader only if the chosen follower fails."""
@@ -130,15 +131,15 @@ class Worker:
     def _report(self, error: Exception) -> None:
         """Log a failure once. Only a node's message is quoted, because any other might contain data of a case."""
         if isinstance(error, KibubuError | grpc.RpcError):
-            trouble = f"{type(error).__name__}: {error}"
+            message = f"{type(error).__name__}: {error}"
         elif isinstance(error, SQLAlchemyError):
-            trouble = f"the console's database failed with {type(getattr(error, 'orig', error)).__name__}"
+            message = f"the console's database failed with {type(getattr(error, 'orig', error)).__name__}"
         else:
             frame = traceback.extract_tb(error.__traceback__)[-1]
-            trouble = f"{type(error).__name__} in {frame.filename}, line {frame.lineno}"
-        if trouble != self._trouble:
-            _log.warning("the compliance checks are interrupted: %s", trouble)
-        self._trouble = trouble
+            message = f"{type(error).__name__} in {frame.filename}, line {frame.lineno}"
+        if message != self._last_error:
+            _log.warning("the compliance checks are interrupted: %s", message)
+        self._last_error = message
 
     def take_lease(self) -> bool:
         with self.records.transaction() as db:
@@ -149,12 +150,7 @@ class Worker:
     async def _work(self, turn: int) -> None:
         """Run the checks until one of the tasks fails, or the ledger turns out to have been restored."""
         self._marks = LeaderMarks()
-        tasks = [asyncio.create_task(work) for work in (self._follow(turn), self._renew(), self._mark())]
-        try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            done.pop().result()
-        finally:
-            await cancel_all(tasks)
+        await until_first_ends(self._follow(turn), self._renew(), self._mark())
 
     async def _renew(self) -> None:
         while True:
@@ -162,9 +158,12 @@ class Worker:
             await in_thread(self._read_cursor)
 
     async def _mark(self) -> None:
+        """Keep noting the leader's position, which shows how far the checks are behind."""
         while True:
+            asked_ns, request = self.time_ns(), ledger_pb2.LookupAccountsRequest(account_numbers=[1])
             with suppress(KibubuError):  # without a leader, the lag simply grows
-                await self.look_up([1])
+                answer = await self.leader.call(LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S)
+                self._marks.add(answer.as_of_position, asked_ns)
             await asyncio.sleep(RENEW_EVERY_S)
 
     def _read_cursor(self) -> sa.Row[Any]:
@@ -182,10 +181,10 @@ class Worker:
             *start,
             transfers=False,
             notices=True,
-            first_node=turn,
             brief=True,
             all_brief=True,
             spares_leader=True,
+            first_node=turn,
         )
         background = [asyncio.create_task(self._keep_running(check)) for check in checks]
         try:
@@ -224,7 +223,7 @@ class Worker:
                     write(db)
 
         await in_thread(commit)
-        self._trouble = ""
+        self._last_error = ""
         return end
 
     def _go_back(self, checks: Sequence[Check], start: tuple[int, int], position: int) -> None:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 import sqlalchemy as sa
 
-from console.database.columns import upsert
+from console.database.columns import insert_numbered, upsert
 from console.database.engine import take_lock
 from console.database.tables.compliance import case_accounts, case_alerts, cases
 
@@ -54,7 +54,7 @@ def open_case(db: sa.Connection, alert: Alert, now_ns: int) -> int:
         return int(number)
     subject = {"account": alert.account, "kind": alert.kind, "status": OPEN}
     if (number := db.scalar(sa.select(cases.c.number).filter_by(**subject).order_by(cases.c.number))) is None:
-        number = db.scalar(cases.insert().values(**subject, opened_ns=now_ns).returning(cases.c.number))
+        number = insert_numbered(db, cases, subject | {"opened_ns": now_ns})
     row = {"key": alert.key, "case_number": number, "time_ns": now_ns, "evidence": msgspec.to_builtins(alert)}
     db.execute(case_alerts.insert(), row)
     subjects = sorted({alert.account, *alert.accounts})

@@ -9,10 +9,11 @@ import sqlalchemy as sa
 from starlette.responses import Response
 
 from console.compliance.cases import casework, evidence, labels
-from console.compliance.cases.alerts import DISMISSED, REPORTING, StoredAlert, alerts_of
+from console.compliance.cases.alerts import DISMISSED, LOCK, OPEN, REPORTING, StoredAlert, alerts_of
 from console.compliance.cases.casework import ACTIVE, path_of
 from console.compliance.cases.evidence import VIEWS
-from console.database.tables.compliance import case_events, cases
+from console.database.tables.compliance import case_alerts, case_events, cases, goaml_reports
+from console.errors import RefusedError, not_found
 from console.index import queries
 from console.index.writer import PAID
 from console.languages import N_
@@ -78,16 +79,17 @@ def _case(ctx: RequestContext) -> Response:
 def _flow(db: sa.Connection, alerts: Sequence[StoredAlert], subjects: list[int], currency: Currency) -> dict[str, Any]:
     """Return the template's values for the picture, which has all payments of the period and not only the alerts'."""
     span = evidence.span_of(alerts)
-    rows = queries.payments(
-        db, queries.PaymentFilter(span, states=PAID, accounts=subjects), count=FLOW_PAYMENTS_MAX + 1
-    )
-    transfers = [
-        flows.Transfer(row["payer"], row["payee"], evidence.value_minor(row, currency))
-        for row in rows[:FLOW_PAYMENTS_MAX]
-    ]
+    wanted = queries.PaymentFilter(span, states=PAID, accounts=subjects)
+    rows = queries.payments(db, wanted, count=FLOW_PAYMENTS_MAX + 1)
+    shown = rows[:FLOW_PAYMENTS_MAX]
+    transfers = [flows.Transfer(row["payer"], row["payee"], evidence.value_minor(row, currency)) for row in shown]
     picture = flows.picture_of(transfers, subjects)
     accounts = queries.accounts_numbered(db, [box.account for box in picture.boxes])
     return {"picture": picture, "accounts": accounts, "span": span, "is_cut": len(rows) > FLOW_PAYMENTS_MAX}
+
+
+def _decisions_of(case: casework.Case) -> dict[str, evidence.AlertDecision]:
+    return {one.name: one for one in VIEWS[case.kind].decisions} if case.kind in VIEWS else {}
 
 
 def _here(ctx: RequestContext) -> str:
@@ -96,19 +98,35 @@ def _here(ctx: RequestContext) -> str:
 
 @pages.post(f"{CASE}/take", OFFICERS, back=_case)
 def _take(ctx: RequestContext) -> Response:
-    casework.take(ctx, ctx.text("officer"))
+    """Take a case, or take it over from the officer whom the page showed."""
+    with ctx.parts.records.transaction(LOCK) as db:
+        case = casework.case_in_path(ctx, db)
+        if case.officer != ctx.login.name:
+            if case.officer != ctx.text("officer") or case.status not in ACTIVE:
+                casework.own_case(ctx, db, ACTIVE)
+            if casework.add_event(ctx, db, case.number, "took"):
+                casework.update(db, case, officer=ctx.login.name)
+                ctx.record("took_case", _here(ctx))
     return ctx.done(_here(ctx))
 
 
 @pages.post(f"{CASE}/release", OFFICERS, back=_case)
 def _release(ctx: RequestContext) -> Response:
-    casework.release(ctx)
+    with ctx.parts.records.transaction(LOCK) as db:
+        case = casework.own_case(ctx, db, ACTIVE)
+        if case.officer and casework.add_event(ctx, db, case.number, "released"):
+            casework.update(db, case, officer="")
+            ctx.record("released_case", _here(ctx))
     return ctx.done(_here(ctx))
 
 
 @pages.post(f"{CASE}/notes", OFFICERS, back=_case)
 def _add_note(ctx: RequestContext) -> Response:
-    casework.add_note(ctx, ctx.needed("note", CASE_NOTE_BYTES_MAX))
+    """Add a note. Any officer may do so, also after the case is closed."""
+    note = ctx.needed("note", CASE_NOTE_BYTES_MAX)
+    with ctx.parts.records.transaction(LOCK) as db:
+        if casework.add_event(ctx, db, casework.case_in_path(ctx, db).number, "noted", note):
+            ctx.record("noted", _here(ctx))
     return ctx.done(_here(ctx), N_("The entry was saved."))
 
 
@@ -118,19 +136,40 @@ def _decide_alert(ctx: RequestContext) -> Response:
     with ctx.parts.records.reading() as db:
         if casework.is_resent(ctx, db):
             return ctx.done(_here(ctx))
-        case, stored = casework.undecided_alert(ctx, db, number)
-    decisions = {one.name: one for one in VIEWS[case.kind].decisions} if case.kind in VIEWS else {}
+        case = casework.own_case(ctx, db, (OPEN,))
+        if (stored := next((one for one in alerts_of(db, case.number) if one.number == number), None)) is None:
+            raise not_found()
+    if stored.decision:
+        raise RefusedError(casework.DECIDED)
+    decisions = _decisions_of(case)
     decision, reason = decisions[ctx.choice("decision", decisions)], ctx.needed(f"why_{number}", CASE_NOTE_BYTES_MAX)
     if decision.warning:
         facts = [(N_("Account"), f"#{case.account}"), (N_("Reason"), reason)]
         ctx.confirm(decision.label, facts, _here(ctx), remark=decision.warning)
-    casework.decide_alert(ctx, stored, decision, reason)
+    decision.apply(ctx, stored)
+    with ctx.parts.records.transaction(LOCK) as db:  # The decision has been applied, so it is recorded in any case.
+        case = casework.case_in_path(ctx, db)
+        if casework.add_event(ctx, db, case.number, decision.name, reason, number):
+            db.execute(case_alerts.update().filter_by(number=number).values(decision=decision.name))
+            casework.update(db, case, officer=case.officer or ctx.login.name)
+            ctx.record("decided_case", _here(ctx), f"{decision.name} {number}")
     return ctx.done(_here(ctx), N_("The decision was saved."))
 
 
 @pages.post(f"{CASE}/decide", OFFICERS, back=_case)
 def _decide(ctx: RequestContext) -> Response:
+    """Dismiss a case, which discards any draft, or begin its report."""
     status, reason = ctx.choice("decision", (REPORTING, DISMISSED)), ctx.needed("why", CASE_NOTE_BYTES_MAX)
-    kinds_by_alert = [kind for kind, view in VIEWS.items() if view.decisions]
-    casework.decide(ctx, status, reason, ctx.number("alerts_seen"), kinds_by_alert)
+    alerts_seen = ctx.number("alerts_seen")
+    with ctx.parts.records.transaction(LOCK) as db:
+        if not casework.is_resent(ctx, db):
+            case = casework.own_case(ctx, db, ACTIVE if status == DISMISSED else (OPEN,))
+            if len(alerts := alerts_of(db, case.number)) != alerts_seen:
+                raise RefusedError(N_("A new alert has been added to this case. Review it, and then decide again."))
+            if _decisions_of(case) and not all(one.decision for one in alerts):
+                raise RefusedError(N_("Decide each alert of this case first."))
+            db.execute(goaml_reports.delete().filter_by(case_number=case.number))
+            if status == REPORTING:
+                db.execute(goaml_reports.insert(), {"case_number": case.number, "entered": {}, "is_downloaded": False})
+            casework.set_status(ctx, db, case, status, reason)
     return ctx.done(f"{_here(ctx)}/report" if status == REPORTING else QUEUE, N_("The decision was saved."))

@@ -1,6 +1,7 @@
-"""This module carries out what an officer does to a case, and stores the settings that give cases their deadlines.
+"""This module holds the steps that all work on a case shares, and the settings that give cases their deadlines.
 
-An officer takes a case, adds notes and decides. The settings also hold the goAML schema and profile.
+The settings also hold the goAML schema and profile. They are kept in the database, so that all consoles share them and
+a backup includes them.
 
 A case is open, and then either dismissed, or reporting and later reported. Each change is an event in the case's
 history. Only that history holds notes and reasons, because an erasure cannot change the compliance log.
@@ -14,33 +15,20 @@ from typing import Any
 
 import sqlalchemy as sa
 
-from console.compliance.cases.alerts import (
-    DISMISSED,
-    LOCK,
-    MONITORING,
-    OPEN,
-    REPORTED,
-    REPORTING,
-    SANCTIONS,
-    THRESHOLD,
-    StoredAlert,
-    alerts_of,
-)
-from console.compliance.cases.evidence import AlertDecision
+from console.compliance.cases.alerts import MONITORING, OPEN, REPORTED, REPORTING, SANCTIONS, THRESHOLD
 from console.database.columns import insert_new
-from console.database.tables.compliance import case_alerts, case_events, cases, compliance_settings, goaml_reports
+from console.database.tables.compliance import case_events, cases, compliance_settings
 from console.errors import RefusedError, not_found
 from console.index.tables import HOUR_NS
 from console.languages import N_
 from console.web.context import RequestContext
 
-# This module stores what compliance officers configure, and computes the deadlines of cases.
-#
-# The settings are kept in the database, so that all consoles share them and a backup includes them.
-
 DEADLINES, SCHEMA, PROFILE = "deadlines", "schema", "profile"
 SAMPLE_DEADLINE_HOURS = {SANCTIONS: 24, MONITORING: 48, THRESHOLD: 120}  # samples, not legal advice
 DEADLINE_HOURS_MAX = 366 * 24
+Case = sa.Row[Any]  # the columns of `cases`, and `deadline_ns`
+ACTIVE = (OPEN, REPORTING)
+DECIDED = N_("This has already been decided. Nothing was changed.")
 
 
 def newest_setting(db: sa.Connection, name: str) -> sa.Row[Any] | None:
@@ -68,11 +56,6 @@ def deadline_ns(db: sa.Connection) -> sa.ColumnElement[int]:
     return sa.func.coalesce(cases.c.due_ns, current).label("deadline_ns")
 
 
-Case = sa.Row[Any]  # the columns of `cases`, and `deadline_ns`
-ACTIVE = (OPEN, REPORTING)
-_DECIDED = N_("This has already been decided. Nothing was changed.")
-
-
 def path_of(number: int) -> str:
     return f"/compliance/cases/{number}"
 
@@ -85,16 +68,14 @@ def case_in_path(ctx: RequestContext, db: sa.Connection) -> Case:
     text = ctx.in_path("case")
     if not (text.isascii() and text.isdecimal() and len(text) <= 18):
         raise not_found()
-    if (case := db.execute(with_deadline(db).where(cases.c.number == int(text))).first()) is None:
-        raise not_found()
-    return case
+    return ctx.parts.records.required(with_deadline(db).where(cases.c.number == int(text)))
 
 
 def own_case(ctx: RequestContext, db: sa.Connection, statuses: Collection[str]) -> Case:
     """Return the case if it has one of these statuses and no other officer has taken it. Raises RefusedError."""
     case = case_in_path(ctx, db)
     if case.status not in statuses:
-        raise RefusedError(_DECIDED)
+        raise RefusedError(DECIDED)
     if case.officer not in ("", ctx.login.name):
         raise RefusedError(N_("{officer} has taken this case. Take it over first."), officer=case.officer)
     return case
@@ -113,80 +94,12 @@ def add_event(ctx: RequestContext, db: sa.Connection, number: int, action: str, 
     return insert_new(db, case_events, row)
 
 
-def _update(db: sa.Connection, case: Case, **values: object) -> None:
+def update(db: sa.Connection, case: Case, **values: object) -> None:
     db.execute(cases.update().where(cases.c.number == case.number).values(**values))
-
-
-def take(ctx: RequestContext, seen_officer: str) -> None:
-    """Take a case, or take it over from the officer whom the page showed."""
-    with ctx.parts.records.transaction(LOCK) as db:
-        case = case_in_path(ctx, db)
-        if case.officer == ctx.login.name:
-            return
-        if case.officer != seen_officer or case.status not in ACTIVE:
-            own_case(ctx, db, ACTIVE)
-        if add_event(ctx, db, case.number, "took"):
-            _update(db, case, officer=ctx.login.name)
-            ctx.record("took_case", path_of(case.number))
-
-
-def release(ctx: RequestContext) -> None:
-    with ctx.parts.records.transaction(LOCK) as db:
-        case = own_case(ctx, db, ACTIVE)
-        if case.officer and add_event(ctx, db, case.number, "released"):
-            _update(db, case, officer="")
-            ctx.record("released_case", path_of(case.number))
-
-
-def add_note(ctx: RequestContext, text: str) -> None:
-    """Add a note. Any officer may do so, also after the case is closed."""
-    with ctx.parts.records.transaction(LOCK) as db:
-        case = case_in_path(ctx, db)
-        if add_event(ctx, db, case.number, "noted", text):
-            ctx.record("noted", path_of(case.number))
-
-
-def undecided_alert(ctx: RequestContext, db: sa.Connection, number: int) -> tuple[Case, StoredAlert]:
-    case = own_case(ctx, db, (OPEN,))
-    if (stored := next((one for one in alerts_of(db, case.number) if one.number == number), None)) is None:
-        raise not_found()
-    if stored.decision:
-        raise RefusedError(_DECIDED)
-    return case, stored
-
-
-def decide_alert(ctx: RequestContext, stored: StoredAlert, decision: AlertDecision, reason: str) -> None:
-    decision.apply(ctx, stored)
-    with ctx.parts.records.transaction(LOCK) as db:  # The decision has been applied, so it is recorded in any case.
-        case = case_in_path(ctx, db)
-        if add_event(ctx, db, case.number, decision.name, reason, stored.number):
-            db.execute(case_alerts.update().where(case_alerts.c.number == stored.number).values(decision=decision.name))
-            _update(db, case, officer=case.officer or ctx.login.name)
-            ctx.record("decided_case", path_of(case.number), f"{decision.name} {stored.number}")
-
-
-def decide(ctx: RequestContext, status: str, reason: str, alerts_seen: int, kinds_by_alert: Collection[str]) -> None:
-    """Dismiss a case, which discards any draft, or begin its report.
-
-    Cases of `kinds_by_alert` first need a decision on each alert.
-    """
-    with ctx.parts.records.transaction(LOCK) as db:
-        if is_resent(ctx, db):
-            return
-        case = own_case(ctx, db, ACTIVE if status == DISMISSED else (OPEN,))
-        alerts = alerts_of(db, case.number)
-        if len(alerts) != alerts_seen:
-            raise RefusedError(N_("A new alert has been added to this case. Review it, and then decide again."))
-        if case.kind in kinds_by_alert and not all(one.decision for one in alerts):
-            raise RefusedError(N_("Decide each alert of this case first."))
-        db.execute(goaml_reports.delete().where(goaml_reports.c.case_number == case.number))
-        if status == REPORTING:
-            db.execute(goaml_reports.insert(), {"case_number": case.number, "entered": {}, "is_downloaded": False})
-        set_status(ctx, db, case, status, reason)
 
 
 def set_status(ctx: RequestContext, db: sa.Connection, case: Case, status: str, text: str) -> None:
     closing = {} if status in ACTIVE else {"closed_ns": ctx.parts.time_ns(), "due_ns": case.deadline_ns}
     add_event(ctx, db, case.number, status, text)
-    _update(db, case, status=status, officer=ctx.login.name, **closing)
+    update(db, case, status=status, officer=ctx.login.name, **closing)
     ctx.record("filed_report" if status == REPORTED else "decided_case", path_of(case.number), status)

@@ -37,6 +37,10 @@ PAYMENT_KINDS = {
 ID_KINDS = ("national_id", "passport", "alien_id", "refugee_id", "voter_card", "driving_licence")
 _Text = Annotated[str, Meta(pattern=r"\A[^\x00-\x1f]{1,255}\Z", title="one line of 1 to 255 characters")]
 _Table = dict[str, _Text]
+_NOT_IN_XML = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff]")
+_NOT_IN_NAME = re.compile("[^A-Za-z0-9.'-]+")
+_UNKNOWN = "Unknown"
+_Child = Element | tuple[str, object]
 
 
 class Codes(Table, frozen=True, forbid_unknown_fields=True):
@@ -98,12 +102,6 @@ def code_in(table: dict[str, str], key: str) -> str:
     return table.get(key, table[DEFAULT_CODE])
 
 
-_NOT_IN_XML = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff]")
-_NOT_IN_NAME = re.compile("[^A-Za-z0-9.'-]+")
-_UNKNOWN = "Unknown"
-_Child = Element | tuple[str, object]
-
-
 class OwnAccount(NamedTuple):
     kind: str  # a key of the profile's account_types
     status_code: str
@@ -160,9 +158,8 @@ def build(report: Report) -> Element:
     if not body:
         party = _element("report_party", _account(report, "account", report.subject), ("reason", values["narrative"]))
         body = [_element("activity", _element("report_parties", party))]
-    indicators = values["indicators"].replace(",", " ").split() or [
-        code_in(profile.indicators, rule) for rule in report.rules
-    ]
+    of_rules = [code_in(profile.indicators, rule) for rule in report.rules]
+    indicators = values["indicators"].replace(",", " ").split() or of_rules
     return _element(
         "report",
         ("rentity_id", profile.rentity_id),

@@ -25,7 +25,7 @@ from console.compliance.goaml.document import SAMPLE_PROFILE, read_profile
 from console.compliance.goaml.schema import Problem, SchemaError, fit_and_check, load_schema
 from console.database.columns import upsert
 from console.database.tables.compliance import case_accounts, goaml_reports
-from console.errors import RefusedError, not_found
+from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext
 from console.web.downloads import attachment
@@ -35,12 +35,12 @@ from kibubu_shared.process.config import ConfigError
 pages = Pages()
 _CHANGED = N_("The report has changed. Validate it and download it again.")
 _REFERENCE_BYTES_MAX = 100
+_SETTINGS = "/compliance/settings"
+_APPLIED = N_("The change has been applied.")
 
 
-def _report_of(db: sa.Connection, case: Case) -> sa.Row[Any]:
-    if (report := db.execute(goaml_reports.select().filter_by(case_number=case.number)).first()) is None:
-        raise not_found()
-    return report
+def _report_of(ctx: RequestContext, case: Case) -> sa.Row[Any]:
+    return ctx.parts.records.required(goaml_reports.select().filter_by(case_number=case.number))
 
 
 def _update(db: sa.Connection, case: Case, **values: object) -> None:
@@ -59,7 +59,7 @@ def _report(ctx: RequestContext) -> Response:
 def _page(ctx: RequestContext, problems: Sequence[Problem]) -> Response:
     with ctx.parts.records.reading() as db:
         case = casework.case_in_path(ctx, db)
-        report = _report_of(db, case)
+        report = _report_of(ctx, case)
     holder = evidence.holders_of(ctx, [case.account]).get(case.account)
     return ctx.page(
         "compliance/report.html", case=case, here=path_of(case.number), report=report, digest=_digest(report),
@@ -75,7 +75,7 @@ def _save(ctx: RequestContext) -> Response:
     entered = draft.entered_in_form(ctx)
     with ctx.parts.records.transaction(LOCK) as db:
         case = casework.own_case(ctx, db, (REPORTING,))
-        if entered != _report_of(db, case).entered:
+        if entered != _report_of(ctx, case).entered:
             _update(db, case, entered=entered, content=None, is_downloaded=False)
             ctx.record("changed", f"{path_of(case.number)}/report")
     if ctx.text("step") != "validate":
@@ -104,11 +104,11 @@ def _validate(ctx: RequestContext, case: Case, entered: dict[str, str]) -> list[
     parties = {party.account for one in facts.transactions for party in (one.payer, one.payee)} - {0}
     links = [{"account": account, "case_number": case.number, "is_subject": False} for account in sorted(parties)]
     with ctx.parts.records.transaction(LOCK) as db:
-        if _report_of(db, casework.own_case(ctx, db, (REPORTING,))).entered != entered:
+        if _report_of(ctx, casework.own_case(ctx, db, (REPORTING,))).entered != entered:
             raise RefusedError(_CHANGED)
         _update(db, case, content=document.serialised(tree), is_downloaded=False)
         upsert(db, case_accounts, links, keeping=["is_subject"])
-        ctx.record("validated_report", f"{path_of(case.number)}/report", _digest(_report_of(db, case)))
+        ctx.record("validated_report", f"{path_of(case.number)}/report", _digest(_report_of(ctx, case)))
     return []
 
 
@@ -116,7 +116,7 @@ def _validate(ctx: RequestContext, case: Case, entered: dict[str, str]) -> list[
 def _download(ctx: RequestContext) -> Response:
     with ctx.parts.records.transaction(LOCK) as db:
         case = casework.case_in_path(ctx, db)
-        if (report := _report_of(db, case)).content is None:
+        if (report := _report_of(ctx, case)).content is None:
             raise RefusedError(_CHANGED)
         _update(db, case, is_downloaded=True)
         ctx.record("downloaded", f"{path_of(case.number)}/report", _digest(report))
@@ -129,17 +129,13 @@ def _mark_as_filed(ctx: RequestContext) -> Response:
     with ctx.parts.records.transaction(LOCK) as db:
         if not casework.is_resent(ctx, db):
             case = casework.own_case(ctx, db, (REPORTING,))
-            if (report := _report_of(db, case)).content is None or ctx.text("digest") != _digest(report):
+            if (report := _report_of(ctx, case)).content is None or ctx.text("digest") != _digest(report):
                 raise RefusedError(_CHANGED)
             if not report.is_downloaded:
                 raise RefusedError(N_("Download the report and file it with the regulator first."))
             _update(db, case, reference=reference)
             casework.set_status(ctx, db, case, REPORTED, reference)
     return ctx.done(f"{path_of(int(ctx.in_path('case')))}/report", N_("The report is marked as filed."))
-
-
-_SETTINGS = "/compliance/settings"
-_APPLIED = N_("The change has been applied.")
 
 
 @pages.get(_SETTINGS, OFFICERS)

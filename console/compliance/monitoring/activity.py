@@ -23,6 +23,13 @@ Entry = tuple[int, int, int, int]
 # the person who received the deposit, and the places of the payments that have carried the money since.
 Deposit = tuple[int, int, int, int, int, tuple[int, ...]]
 TIME, AMOUNT, OTHER, PLACE = range(4)
+DONE, HELD, RELEASED = feed.PAYMENT_STATE_DONE, feed.PAYMENT_STATE_HELD, feed.PAYMENT_STATE_RELEASED
+_MOVES_OR_RESERVES = frozenset({DONE, HELD, RELEASED, feed.PAYMENT_STATE_CANCELLED, feed.PAYMENT_STATE_EXPIRED})
+# These kinds only move money between a customer's wallet, savings and overdraft.
+OWN_MOVES = frozenset({
+    payments.PAYMENT_KIND_SAVE, payments.PAYMENT_KIND_WITHDRAW_SAVINGS,
+    payments.PAYMENT_KIND_LOCK_SAVINGS, payments.PAYMENT_KIND_OVERDRAFT_REPAYMENT,
+})  # fmt: skip
 
 
 class Activity(msgspec.Struct, array_like=True, gc=False):
@@ -94,15 +101,6 @@ def total_minor(entries: list[Entry] | list[Deposit]) -> int:
     return sum(map(itemgetter(AMOUNT), entries))
 
 
-DONE, HELD, RELEASED = feed.PAYMENT_STATE_DONE, feed.PAYMENT_STATE_HELD, feed.PAYMENT_STATE_RELEASED
-_MOVES_OR_RESERVES = frozenset({DONE, HELD, RELEASED, feed.PAYMENT_STATE_CANCELLED, feed.PAYMENT_STATE_EXPIRED})
-# These kinds only move money between a customer's wallet, savings and overdraft.
-_IGNORED_KINDS = frozenset({
-    payments.PAYMENT_KIND_SAVE, payments.PAYMENT_KIND_WITHDRAW_SAVINGS,
-    payments.PAYMENT_KIND_LOCK_SAVINGS, payments.PAYMENT_KIND_OVERDRAFT_REPAYMENT,
-})  # fmt: skip
-
-
 class Movement(NamedTuple):
     """A payment that was made or held, or the end of a hold."""
 
@@ -126,13 +124,9 @@ def movements_in(events: Iterable[feed.Event]) -> list[Movement]:
         if (state := details.state) not in _MOVES_OR_RESERVES:
             continue
         payment, outcome = details.payment, details.outcome
-        kind, amount_minor, payer, payee = (
-            payment.kind,
-            payment.amount_minor,
-            details.payer_account,
-            details.payee_account,
-        )
-        if outcome.duplicate or kind in _IGNORED_KINDS or not (amount_minor and payer and payee):
+        kind, amount_minor = payment.kind, payment.amount_minor
+        payer, payee = details.payer_account, details.payee_account
+        if outcome.duplicate or kind in OWN_MOVES or not (amount_minor and payer and payee):
             continue
         is_converted = (letters := details.payee_currency) and letters != payment.currency
         found.append(Movement(

@@ -20,19 +20,25 @@ from console.database.tables.compliance import monitoring_state as log
 from console.index.tables import place_of
 from kibubu_shared.process.tasks import in_thread
 
-# This module keeps a map from account numbers to bytes in memory, and makes it durable as a log in the database.
-#
-# Updating a row for each account would rewrite a page for each, and hold SQLite's write lock for most of every second.
-# Instead, a commit appends the changed values as a few rows. Once more than half of the log is outdated, each commit
-# also deletes the oldest rows and appends their current values again.
-
 VALUES_IN_ROW_MAX = 2_000
 SLACK_BYTES = 1 << 20  # the log may exceed twice the size of its current values by this much
 _KEY_BYTES = 8  # about what a value's key and length add to it
 _ROW_DECODER = msgspec.msgpack.Decoder(dict[int, bytes])
+LOOK_UP_EVERY_S = DAY_S  # an account's ID document and KYC tier may change
+LOOK_BACK_S = DAY_S  # payments from before monitoring began fill the rules' periods, but older ones raise no alerts
+_ACCOUNTS_IN_CALL_MAX = 2_000
+_RESTORES = 0  # this key of the state holds the first lost place of each restore, and no account has the number
+_DECODER, _ENCODER = msgspec.msgpack.Decoder(Activity), msgspec.msgpack.Encoder()
 
 
 class StateLog:
+    """A map from account numbers to bytes, which is kept in memory and made durable as a log in the database.
+
+    Updating a row for each account would rewrite a page for each, and hold SQLite's write lock for most of every
+    second. Instead, a commit appends the changed values as a few rows. Once more than half of the log is outdated, each
+    commit also deletes the oldest rows and appends their current values again.
+    """
+
     def __init__(self, database: Database) -> None:
         """Read the log."""
         self._database = database
@@ -80,19 +86,9 @@ class StateLog:
             deleted_to, size = self._rows.popleft()
             budget_bytes, self._stored_bytes = budget_bytes - size, self._stored_bytes - size
         if deleted_to:
-            with self._database.reading() as db:
-                for content in db.scalars(sa.select(log.c.content).where(log.c.number <= deleted_to)).all():
-                    changed.update(
-                        item for item in _ROW_DECODER.decode(content).items() if self.values[item[0]] == item[1]
-                    )
+            for (content,) in self._database.rows(sa.select(log.c.content).where(log.c.number <= deleted_to)):
+                changed.update(item for item in _ROW_DECODER.decode(content).items() if self.values[item[0]] == item[1])
         return deleted_to
-
-
-LOOK_UP_EVERY_S = DAY_S  # an account's ID document and KYC tier may change
-LOOK_BACK_S = DAY_S  # payments from before monitoring began fill the rules' periods, but older ones raise no alerts
-_ACCOUNTS_IN_CALL_MAX = 2_000
-_RESTORES = 0  # this key of the state holds the first lost place of each restore, and no account has the number
-_DECODER, _ENCODER = msgspec.msgpack.Decoder(Activity), msgspec.msgpack.Encoder()
 
 
 class _Touched(dict[int, Activity]):

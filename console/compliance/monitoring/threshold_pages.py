@@ -7,14 +7,8 @@ from starlette.responses import Response
 
 from console.care.search import currencies_in_use
 from console.compliance.cases.labels import RULES
-from console.compliance.monitoring.thresholds import (
-    Thresholds,
-    ThresholdVersion,
-    add_version,
-    in_force,
-    range_of,
-    versions,
-)
+from console.compliance.monitoring.rules import LARGE_CASH, PATTERNS
+from console.compliance.monitoring.thresholds import Thresholds, ThresholdVersion, add_version, in_force, versions
 from console.errors import RefusedError
 from console.languages import N_
 from console.limits import LONG_LIST_MAX
@@ -24,41 +18,10 @@ from kibubu_shared.admin.access.console_users import COMPLIANCE
 
 pages = Pages()
 PATH = "/compliance/thresholds"
-_DAYS, _TOTAL = N_("Period in days"), N_("Lowest total")
+_LABELS = {field.name: field.type.__metadata__[1] for field in msgspec.structs.fields(Thresholds)}
 _FORM = {
-    RULES["structuring"]: {
-        "structuring_days": _DAYS,
-        "structuring_limit_minor": N_("Payment limit of an account whose tier has none"),
-        "structuring_percent": N_("Smallest payment, in percent of the limit"),
-        "structuring_payments": N_("Fewest payments of a person"),
-        "structuring_agent_payments": N_("Fewest payments of an agent"),
-        "structuring_total_minor": _TOTAL,
-    },
-    RULES["pass_through"]: {
-        "pass_through_days": _DAYS,
-        "pass_through_hours": N_("Hours within which the money leaves"),
-        "pass_through_percent": N_("Percent of the received money that leaves"),
-        "pass_through_payments": N_("Fewest incoming payments"),
-        "pass_through_total_minor": _TOTAL,
-    },
-    RULES["many_senders"]: {
-        "many_senders_days": _DAYS,
-        "many_senders_senders": N_("Fewest senders"),
-        "many_senders_total_minor": _TOTAL,
-    },
-    RULES["dormant"]: {
-        "dormant_idle_days": N_("Days without a payment"),
-        "dormant_days": _DAYS,
-        "dormant_total_minor": _TOTAL,
-    },
-    RULES["commission_ring"]: {
-        "commission_ring_days": _DAYS,
-        "commission_ring_hours": N_("Hours within which the money leaves"),
-        "commission_ring_repeats": N_("Fewest withdrawn deposits of one person"),
-        "commission_ring_deposits": N_("Fewest withdrawn deposits in all"),
-        "commission_ring_percent": N_("Percent of the agent's deposits"),
-    },
-    RULES["large_cash"]: {"large_cash_total_minor": N_("Lowest total of one day")},
+    RULES[rule]: {name: label for name, label in _LABELS.items() if name.startswith(rule)}
+    for rule in (*PATTERNS, LARGE_CASH)
 }
 
 
@@ -83,10 +46,8 @@ def _show(ctx: RequestContext) -> Response:
 
 @pages.post(PATH, (COMPLIANCE,), back=_show)
 def _change(ctx: RequestContext) -> Response:
-    currency, thresholds = (
-        ctx.currency,
-        Thresholds(**{name: _value(ctx, name) for name in Thresholds.__struct_fields__}),
-    )
+    currency = ctx.currency
+    thresholds = Thresholds(**{field.name: _value(ctx, field) for field in msgspec.structs.fields(Thresholds)})
     if (effective := ctx.day("effective")) < ctx.today:
         raise RefusedError(N_("Enter today or a later day. Past payments are not checked again."), field="effective")
     ctx.needed("reason")
@@ -98,19 +59,17 @@ def _change(ctx: RequestContext) -> Response:
             if (old := getattr(before, name)) != (new := getattr(thresholds, name))
         ]
         if changes:  # so a form that is sent twice is stored once
-            version = ThresholdVersion(
-                currency.letters, effective, thresholds, ctx.login.name, ctx.reason, ctx.parts.time_ns()
-            )
-            add_version(db, version)
+            signature = ctx.login.name, ctx.reason, ctx.parts.time_ns()
+            add_version(db, ThresholdVersion(currency.letters, effective, thresholds, *signature))
             ctx.record("changed", PATH, f"{currency.letters} from {effective}: {', '.join(changes)}. {ctx.reason}")
     url = f"{PATH}?currency={currency.letters}&on={effective}"
     return ctx.done(url, N_("These thresholds apply from {day}."), day=effective.isoformat())
 
 
-def _value(ctx: RequestContext, name: str) -> int:
-    low, high = range_of(name)
+def _value(ctx: RequestContext, field: msgspec.structs.FieldInfo) -> int:
+    name, bounds = field.name, field.type.__metadata__[0]
     if not name.endswith("_minor"):
-        return ctx.number(name, low=low, high=high)
-    if (amount_minor := ctx.amount_minor(name, ctx.currency)) > high:
-        raise RefusedError(N_("Enter at most {amount}."), field=name, amount=ctx.currency.text(high))
+        return ctx.number(name, low=bounds.ge, high=bounds.le)
+    if (amount_minor := ctx.amount_minor(name, ctx.currency)) > bounds.le:
+        raise RefusedError(N_("Enter at most {amount}."), field=name, amount=ctx.currency.text(bounds.le))
     return amount_minor

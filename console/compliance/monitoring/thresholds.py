@@ -15,46 +15,49 @@ import sqlalchemy as sa
 from msgspec import Meta
 
 from console.database.tables.compliance import monitoring_thresholds
+from console.languages import N_
 from kibubu_client.currencies import Currency
 from kibubu_client.default_amounts import minor_like
 
 ENTRIES_MAX = 100  # the payments of one person or agent that a rule remembers
 _Amount = Annotated[int, Meta(ge=1, le=10**15)]
+_Total = Annotated[_Amount, N_("Lowest total")]
 _Count = Annotated[int, Meta(ge=2, le=ENTRIES_MAX)]
-_Days = Annotated[int, Meta(ge=1, le=31)]
-_Hours = Annotated[int, Meta(ge=1, le=168)]
+_Days = Annotated[int, Meta(ge=1, le=31), N_("Period in days")]
+_Hours = Annotated[int, Meta(ge=1, le=168), N_("Hours within which the money leaves")]
 _Percent = Annotated[int, Meta(ge=1, le=100)]
+_LARGE_CASH_MINOR = {"NGN": 5_000_000_00}
 
 
 class Thresholds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The thresholds for one currency. The defaults are the sample for Kenyan shillings."""
+    """The thresholds for one currency. The defaults are the sample for Kenyan shillings.
+
+    A name begins with its rule, and its annotation has the range and then the label that the form shows.
+    """
 
     structuring_days: _Days = 7
-    structuring_limit_minor: _Amount = 250_000_00  # for accounts whose KYC tier has no limit
-    structuring_percent: _Percent = 40  # a payment counts if it is at least this much of the limit
-    structuring_payments: _Count = 3
-    structuring_agent_payments: _Count = 8
-    structuring_total_minor: _Amount = 50_000_00
+    structuring_limit_minor: Annotated[_Amount, N_("Payment limit of an account whose tier has none")] = 250_000_00
+    structuring_percent: Annotated[_Percent, N_("Smallest payment, in percent of the limit")] = 40
+    structuring_payments: Annotated[_Count, N_("Fewest payments of a person")] = 3
+    structuring_agent_payments: Annotated[_Count, N_("Fewest payments of an agent")] = 8
+    structuring_total_minor: _Total = 50_000_00
     pass_through_days: _Days = 7
     pass_through_hours: _Hours = 8
-    pass_through_percent: _Percent = 75
-    pass_through_payments: _Count = 3
-    pass_through_total_minor: _Amount = 80_000_00
+    pass_through_percent: Annotated[_Percent, N_("Percent of the received money that leaves")] = 75
+    pass_through_payments: Annotated[_Count, N_("Fewest incoming payments")] = 3
+    pass_through_total_minor: _Total = 80_000_00
     many_senders_days: _Days = 7
-    many_senders_senders: _Count = 12
-    many_senders_total_minor: _Amount = 80_000_00
-    dormant_idle_days: Annotated[int, Meta(ge=30, le=3_650)] = 120
+    many_senders_senders: Annotated[_Count, N_("Fewest senders")] = 12
+    many_senders_total_minor: _Total = 80_000_00
+    dormant_idle_days: Annotated[int, Meta(ge=30, le=3_650), N_("Days without a payment")] = 120
     dormant_days: _Days = 7
-    dormant_total_minor: _Amount = 40_000_00
+    dormant_total_minor: _Total = 40_000_00
     commission_ring_days: _Days = 7
     commission_ring_hours: _Hours = 12
-    commission_ring_repeats: _Count = 3
-    commission_ring_deposits: _Count = 15
-    commission_ring_percent: _Percent = 20
-    large_cash_total_minor: _Amount = 1_900_000_00
-
-
-_LARGE_CASH_MINOR = {"NGN": 5_000_000_00}
+    commission_ring_repeats: Annotated[_Count, N_("Fewest withdrawn deposits of one person")] = 3
+    commission_ring_deposits: Annotated[_Count, N_("Fewest withdrawn deposits in all")] = 15
+    commission_ring_percent: Annotated[_Percent, N_("Percent of the agent's deposits")] = 20
+    large_cash_total_minor: Annotated[_Amount, N_("Lowest total of one day")] = 1_900_000_00
 
 
 def sample_for(currency: Currency) -> Thresholds:
@@ -63,13 +66,6 @@ def sample_for(currency: Currency) -> Thresholds:
     if currency.letters in _LARGE_CASH_MINOR:
         amounts["large_cash_total_minor"] = _LARGE_CASH_MINOR[currency.letters]
     return Thresholds(**amounts)
-
-
-def range_of(name: str) -> tuple[int, int]:
-    """Return the lowest and the highest value that a threshold may have."""
-    field = next(one for one in msgspec.structs.fields(Thresholds) if one.name == name)
-    meta = field.type.__metadata__[0]
-    return meta.ge, meta.le
 
 
 class ThresholdVersion(NamedTuple):

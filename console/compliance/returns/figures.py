@@ -12,18 +12,19 @@ from datetime import date, timedelta
 
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2
-from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.review.v1 import review_pb2
 
 from console.care import notes
+from console.compliance.monitoring.activity import OWN_MOVES
 from console.database.columns import among, total
+from console.database.engine import AnyRow
 from console.database.tables.care import account_notes
-from console.finance.balances import day_number
 from console.index import queries, tables
 from console.index.tables import accounts, deductions, openings, payments, uses
 from console.index.writer import HOLDERS, PAID, RETURNS
 from console.languages import N_
 from console.records import Records
+from kibubu_client.country_clock import day_of_date
 from kibubu_client.currencies import Currency
 from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.reports.books import TrialRow
@@ -40,6 +41,9 @@ _OF_HOLDS: dict[int, str] = {
     feed_pb2.PAYMENT_STATE_HELD: N_("Still on hold"),
 }
 Counted = tuple[str, int, int]  # a label, a number of payments and their value in minor units
+_EARNED = (AccountKind.FEE_REVENUE, AccountKind.EXCISE_DUTY)
+_CONVERTED = (PaymentKind.REMITTANCE, PaymentKind.REVERSAL)
+_OF_OVERDRAFTS = (TransferCode.OVERDRAFT_DRAW, TransferCode.DEBT, TransferCode.DEBT_FEE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +62,7 @@ class Month:
 
     @property
     def ledger_and_days(self) -> tuple[int, int, int]:
-        return self.currency.number, day_number(self.first), day_number(self.last)
+        return self.currency.number, day_of_date(self.first), day_of_date(self.last)
 
     @property
     def span_ns(self) -> tuple[int, int]:
@@ -145,15 +149,14 @@ def paid_to_victims(db: sa.Connection, month: Month) -> list[tuple[str, int]]:
     return [(label, sum(one["credits_minor"] for one in rows if one["code"] == code)) for label, code in codes.items()]
 
 
-def complaint_times(records: Records, month: Month) -> list[sa.Row[int, int, int]]:
+def complaint_times(records: Records, month: Month) -> Sequence[AnyRow]:
     """Return the account and both times of each complaint that was open at some time of the month."""
     c, (from_ns, to_ns) = account_notes.c, month.span_ns
     was_open = (c.status == notes.OPEN) | ((c.status == notes.RESOLVED) & (c.resolved_ns >= from_ns))
-    with records.reading() as db:
-        return list(db.execute(sa.select(c.account, c.time_ns, c.resolved_ns).where(was_open, c.time_ns < to_ns)))
+    return records.rows(sa.select(c.account, c.time_ns, c.resolved_ns).where(was_open, c.time_ns < to_ns))
 
 
-def complaints(db: sa.Connection, month: Month, found: list[sa.Row[int, int, int]]) -> list[tuple[str, int]]:
+def complaints(db: sa.Connection, month: Month, found: Sequence[AnyRow]) -> list[tuple[str, int]]:
     """Count the complaints about accounts in the month's currency."""
     from_ns, to_ns = month.span_ns
     wanted = accounts.c.ledger == month.currency.number, among(db, accounts.c.number, {one.account for one in found})
@@ -170,23 +173,14 @@ def complaints(db: sa.Connection, month: Month, found: list[sa.Row[int, int, int
     ]
 
 
-# This module reconciles the value of a month's payments with the debits of the ledger's trial balance.
-#
-# Three sources must agree: the payments in the change feed, the transfers in the change feed, and the totals that the
-# ledger keeps itself. No line is a balancing figure, so a missing or doubled payment or transfer leaves a difference.
-
-# These only move money between a customer's wallet, savings and overdraft, so the return counts no payment for them.
-OWN_MOVES = (
-    p.PAYMENT_KIND_SAVE, p.PAYMENT_KIND_WITHDRAW_SAVINGS, p.PAYMENT_KIND_LOCK_SAVINGS,
-    p.PAYMENT_KIND_OVERDRAFT_REPAYMENT,
-)  # fmt: skip
-_EARNED = (AccountKind.FEE_REVENUE, AccountKind.EXCISE_DUTY)
-_CONVERTED = (PaymentKind.REMITTANCE, PaymentKind.REVERSAL)
-_OF_OVERDRAFTS = (TransferCode.OVERDRAFT_DRAW, TransferCode.DEBT, TransferCode.DEBT_FEE)
-
-
 @dataclass(frozen=True, slots=True)
 class TieOut:
+    """The value of a month's payments, reconciled with the debits of the ledger's trial balance.
+
+    Three sources must agree: the payments in the change feed, the transfers in the change feed, and the totals that the
+    ledger keeps itself. No line is a balancing figure, so a missing or doubled payment or transfer leaves a difference.
+    """
+
     of_payments: list[tuple[str, int]]  # labels, and the amounts that payments have posted
     of_transfers: dict[int, int]  # the transfers that belong to no payment, by code
     trial: Sequence[TrialRow]

@@ -12,9 +12,9 @@ from datetime import datetime
 import sqlalchemy as sa
 from starlette.responses import Response
 
-from console.database.columns import insert_new
+from console.database.columns import insert_new, newest_first
 from console.database.tables.compliance import incidents
-from console.errors import RefusedError, not_found
+from console.errors import RefusedError
 from console.languages import N_
 from console.limits import PAGE_ROWS
 from console.records import Records
@@ -53,11 +53,8 @@ def minutes_within(found: Iterable[sa.RowMapping], from_ns: int, to_ns: int) -> 
 
 @pages.get("/incidents", (OPERATIONS, FINANCE, COMPLIANCE, AUDITOR))
 def _register(ctx: RequestContext) -> Response:
-    query = incidents.select().order_by(_c.number.desc()).limit(PAGE_ROWS + 1)
-    if after := paging.position(ctx):
-        query = query.where(_c.number < after)
-    with ctx.parts.records.reading() as db:
-        page = paging.by_key(db.execute(query).mappings().all(), lambda row: row["number"])
+    rows = ctx.parts.records.rows(newest_first(incidents.select(), paging.position(ctx), PAGE_ROWS + 1))
+    page = paging.by_key(rows, lambda row: row.number)
     return ctx.page(
         "returns/incidents.html", incidents=page, KINDS=KINDS, SERVICES=SERVICES, may_write=ctx.role == OPERATIONS
     )
@@ -97,15 +94,11 @@ def _past_ns(ctx: RequestContext, name: str) -> int:
 @pages.post("/incidents/withdraw", (OPERATIONS,), back=_register)
 def _withdraw(ctx: RequestContext) -> Response:
     own = _c.number == ctx.number("number", high=_NUMBER_MAX)
-    with ctx.parts.records.reading() as db:
-        row = db.execute(incidents.select().where(own)).one_or_none()
-    if row is None:
-        raise not_found()
+    row = ctx.parts.records.required(incidents.select().where(own))
     facts = [(N_("Start"), time_text(row.start_ns, ctx.currency.letters)), (N_("Details"), row.description)]
     ctx.confirm(N_("Withdraw this entry?"), facts, "/incidents", asks_reason=True)
     with ctx.parts.records.transaction() as db:
-        if db.execute(
-            incidents.update().where(own, _c.withdrawn_by == "").values(withdrawn_by=ctx.login.name)
-        ).rowcount:
+        withdrawal = incidents.update().where(own, _c.withdrawn_by == "").values(withdrawn_by=ctx.login.name)
+        if db.execute(withdrawal).rowcount:
             ctx.record("withdrew", "/incidents", f"{row.kind}, {facts[0][1]}: {ctx.reason}".removesuffix(": "))
     return ctx.done("/incidents", N_("The change has been applied."))

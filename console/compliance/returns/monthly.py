@@ -9,12 +9,13 @@ from datetime import timedelta
 import sqlalchemy as sa
 
 from console import labels
+from console.compliance.monitoring.activity import OWN_MOVES
 from console.compliance.returns import figures, incidents
-from console.compliance.returns.figures import OWN_MOVES, Counted, Month, TieOut, tie_out
+from console.compliance.returns.figures import Counted, Month, TieOut, tie_out
 from console.finance.balances import TAX_TITLES, balance_rows, obligation_of, split_rows, tax_rows, tax_wording
 from console.finance.bank.coverage import Reports, position_on
 from console.finance.bank.scope import Scope
-from console.finance.books import type_name
+from console.finance.books import REVENUE_TITLES, type_name
 from console.index import queries
 from console.languages import N_
 from console.limits import RETURN_READ_S_MAX
@@ -98,8 +99,7 @@ class MonthlyReturn:
         )
         self._summarise(N_("Payments"), count)
         self._summarise(N_("Value of payments"), *self._money(amounts_minor[0]))
-        titles = N_("Kind"), N_("Payments"), N_("Amount"), N_("Revenue"), N_("Excise duty"), N_("Commission")
-        return self._sheet(N_("Payments"), map(self._worded, titles), rows)
+        return self._sheet(N_("Payments"), map(self._worded, REVENUE_TITLES), rows)
 
     def _accounts(self, counts: dict[int, list[int]]) -> Sheet:
         customers, agents, *_ = counts.values()
@@ -202,14 +202,12 @@ class MonthlyReturn:
     def _trial_balance(self, tie: TieOut) -> Sheet:
         say, named = self._ctx.say, list[tuple[str, list[int]]]()
         both_sides = [row for row in tie.trial if row.kind in books.COUNTERPARTS]
-        counterparts = [
-            one for one in split_rows(self._ctx, both_sides, self._month.first, self._month.last) if one.account
-        ]
+        counterparts = split_rows(self._ctx, both_sides, self._month.first, self._month.last)
         for row in tie.trial:
             opening_minor = row.balance_minor + row.span_debits_minor - row.span_credits_minor
             rest = [opening_minor, row.span_debits_minor, row.span_credits_minor, row.balance_minor]
             rest += tie.indexed.get(row.kind, (0, 0))
-            for one in (one for one in counterparts if one.kind == row.kind):
+            for one in (one for one in counterparts if one.account and one.kind == row.kind):
                 moved = one.debits_minor, one.credits_minor
                 named.append((one.name, own := [one.opening_minor, *moved, one.closing_minor, *moved]))
                 rest = [whole - part for whole, part in zip(rest, own, strict=True)]

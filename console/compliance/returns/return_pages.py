@@ -16,7 +16,7 @@ from console.compliance.returns.figures import Month
 from console.compliance.returns.monthly import MonthlyReturn
 from console.database.columns import total
 from console.errors import RefusedError
-from console.finance.balances import day_number
+from console.finance.bank.scope import index_is_behind
 from console.index import queries
 from console.index.tables import accounts, balances, openings, uses
 from console.index.writer import HOLDERS
@@ -25,15 +25,18 @@ from console.limits import IDLE_MONTHS_DEFAULT, IDLE_MONTHS_MAX, RETURN_READ_S_M
 from console.web.context import RequestContext
 from console.web.downloads import Amount, Cell, Sheet, download, download_workbook
 from console.web.routes import Pages
-from console.web.templates import time_text
-from kibubu_client.country_clock import date_of_day
+from kibubu_client.country_clock import date_of_day, day_of_date
 from kibubu_shared.admin.access.console_users import COMPLIANCE, FINANCE
 from kibubu_shared.admin.vocabulary import AccountKind
 
-# This module finds unclaimed balances: money whose owner has not used the account for a given time.
-#
-# Only the owner's own actions are activity (see the index's table `uses`). Savings belong to their wallet, so they are
-# unclaimed when the wallet is.
+pages = Pages()
+_ROLES = (COMPLIANCE, FINANCE)
+_MONTH = re.compile(r"(2[01][0-9]{2})-(0[1-9]|1[0-2])")
+_ACCOUNT_MAX = (1 << 32) - 1
+_UNCLAIMED_TITLES = (
+    N_("Account"), N_("Kind"), N_("Name"), N_("Number"), N_("Opened"), N_("Last activity"), N_("Currency"),
+    N_("Balance"), N_("Savings"), N_("Total"), N_("Used again on"),
+)  # fmt: skip
 
 
 def months_before(day: date, months: int) -> date:
@@ -47,19 +50,16 @@ def idle_accounts(db: sa.Connection, ledger: int, day: date, months: int, number
 
     A row has the account's details, `wallet_minor`, `savings_minor`, `opened_day`, and the days of the last activity up
     to `day` (`used_day`) and of the first activity after it (`later_day`). Either may be None.
+
+    Only the owner's own actions are activity (see the index's table `uses`). Savings belong to their wallet, so they
+    are unclaimed when the wallet is.
     """
-    last, idle_since = day_number(day), day_number(months_before(day, months))
+    last, idle_since = day_of_date(day), day_of_date(months_before(day, months))
     held = _money_by_owner(last, numbers)
-    used = (
-        sa.select(
-            uses.c.account,
-            sa.func.max(uses.c.day).filter(uses.c.day <= last).label("used_day"),
-            sa.func.min(uses.c.day).filter(uses.c.day > last).label("later_day"),
-        )
-        .where(uses.c.account.between(numbers.start, numbers.stop - 1))
-        .group_by(uses.c.account)
-        .subquery()
-    )
+    used_day = sa.func.max(uses.c.day).filter(uses.c.day <= last).label("used_day")
+    later_day = sa.func.min(uses.c.day).filter(uses.c.day > last).label("later_day")
+    is_wanted = uses.c.account.between(numbers.start, numbers.stop - 1)
+    used = sa.select(uses.c.account, used_day, later_day).where(is_wanted).group_by(uses.c.account).subquery()
     query = (
         sa.select(
             accounts, held.c.wallet_minor, held.c.savings_minor, openings.c.day.label("opened_day"), used.c.used_day,
@@ -78,12 +78,9 @@ def idle_accounts(db: sa.Connection, ledger: int, day: date, months: int, number
 
 def _money_by_owner(last: int, owners: range) -> sa.Subquery:
     """Return the query for each owner's wallet and savings at the end of a day."""
-    latest = (
-        sa.select(balances.c.account, sa.func.max(balances.c.day).label("day"))
-        .where(balances.c.day <= last, balances.c.account >= owners.start)  # savings are opened after their wallet
-        .group_by(balances.c.account)
-        .subquery()
-    )
+    wanted = balances.c.day <= last, balances.c.account >= owners.start  # savings are opened after their wallet
+    last_day = sa.func.max(balances.c.day).label("day")
+    latest = sa.select(balances.c.account, last_day).where(*wanted).group_by(balances.c.account).subquery()
     is_wallet = openings.c.number == openings.c.owner
 
     def summed(condition: sa.ColumnElement[bool], name: str) -> sa.Label[Any]:
@@ -98,16 +95,6 @@ def _money_by_owner(last: int, owners: range) -> sa.Subquery:
         .group_by(openings.c.owner)
         .subquery()
     )
-
-
-pages = Pages()
-_ROLES = (COMPLIANCE, FINANCE)
-_MONTH = re.compile(r"(2[01][0-9]{2})-(0[1-9]|1[0-2])")
-_ACCOUNT_MAX = (1 << 32) - 1
-_UNCLAIMED_TITLES = (
-    N_("Account"), N_("Kind"), N_("Name"), N_("Number"), N_("Opened"), N_("Last activity"), N_("Currency"),
-    N_("Balance"), N_("Savings"), N_("Total"), N_("Used again on"),
-)  # fmt: skip
 
 
 @pages.get("/returns", _ROLES)
@@ -125,10 +112,7 @@ def _require_whole(ctx: RequestContext, last: date, field: str) -> None:
     with ctx.parts.index.reading():
         as_of_ns = ctx.parts.index.as_of_ns
     if as_of_ns < ctx.currency.clock.end_ns(last) - 1:
-        raise RefusedError(
-            N_("The search index has only reached {time}. Try again when it covers this period."),
-            time=time_text(as_of_ns, ctx.currency.letters),
-        )
+        raise index_is_behind(as_of_ns, ctx.currency)
 
 
 @pages.get("/returns/monthly", _ROLES, back=_forms)

@@ -36,6 +36,10 @@ _EMPTY, _SDN_COLUMNS, _ALT_COLUMNS = "-0-", 12, 5
 _END_OF_FILE = "\x1a"
 _WEAK_ALIAS = re.compile(r"[afn]\.k\.a\. ['\"](.+)['\"]")  # The remarks have the aliases that alt.csv leaves out.
 _NUMBER = re.compile(r"(?:\b[A-Z]{1,3} )?[A-Z/.-]*[0-9][0-9A-Z /.-]*")
+UN = "UN"
+_UN_NAMES = ("FIRST_NAME", "SECOND_NAME", "THIRD_NAME", "FOURTH_NAME")
+FILE_BYTES_MAX = 96 << 20
+_HEAD_BYTES, _ZIPPED_FILES_MAX = 4_096, 2
 
 
 def is_ofac(lines: Sequence[Line]) -> bool:
@@ -87,10 +91,6 @@ def _csv_entry(cells: list[str], aliases: list[str]) -> Entry:
         born=(one for part in remarks if part.startswith("DOB ") for one in read_born(part[4:])),
         id_numbers=(found[0] for found in papers if found), phones=PHONE.findall(cells[-1]),
     )  # fmt: skip
-
-
-UN = "UN"
-_UN_NAMES = ("FIRST_NAME", "SECOND_NAME", "THIRD_NAME", "FOURTH_NAME")
 
 
 def read_xml(content: bytes) -> SanctionsList:
@@ -160,25 +160,19 @@ def _ofac_entry(record: Element) -> Entry:
     aliases, weak_aliases = list[str](), list[str]()
     for alias in record.iterfind("akaList/aka"):
         (weak_aliases if _text(alias, "category").lower() == "weak" else aliases).append(_ofac_name(alias))
-    details = [f"{_text(one, 'idType')} {_text(one, 'idNumber')}" for one in record.iterfind("idList/id")]
+    papers = [(_text(one, "idType"), _text(one, "idNumber")) for one in record.iterfind("idList/id")]
     return make_entry(
         _text(record, "uid"), _ofac_name(record), is_person=_text(record, "sdnType").lower() == "individual",
         aliases=aliases, weak_aliases=weak_aliases,
         born=(one for birth in record.iterfind("dateOfBirthList/*") for one in read_born(_text(birth, "dateOfBirth"))),
-        id_numbers=(
-            _text(one, "idNumber") for one in record.iterfind("idList/id") if ID_WORDS.search(_text(one, "idType"))
-        ),
-        phones=PHONE.findall("; ".join([*details, _text(record, "remarks")])),
+        id_numbers=(number for kind, number in papers if ID_WORDS.search(kind)),
+        phones=PHONE.findall("; ".join([*map(" ".join, papers), _text(record, "remarks")])),
     )  # fmt: skip
 
 
 def _ofac_name(element: Element) -> str:
     """Return the name as sdn.csv has it, so that changing the format reopens no cleared match."""
     return ", ".join(filter(None, (_text(element, "lastName"), _text(element, "firstName"))))
-
-
-FILE_BYTES_MAX = 96 << 20
-_HEAD_BYTES, _ZIPPED_FILES_MAX = 4_096, 2
 
 
 def read_list(paths: Sequence[Path], options: ReadOptions = AS_FOUND) -> tuple[SanctionsList, list[str]]:
@@ -236,6 +230,5 @@ def _unzipped(path: Path, folder: Path) -> list[Path]:
 
 
 def _file_name(member: str) -> str:
-    return (
-        "".join(one for one in member.rpartition("/")[2][-80:] if one.isalnum() or one in "._-").lstrip(".") or "file"
-    )
+    name = "".join(one for one in member.rpartition("/")[2][-80:] if one.isalnum() or one in "._-")
+    return name.lstrip(".") or "file"

@@ -26,6 +26,9 @@ from kibubu_shared.tables.problems import TableError, quoted
 REMOVED_PERCENT_MAX = 2  # of a list's entries or names; a file that removes more is probably incomplete
 _LIST_NAME = re.compile(r"[A-Z0-9][A-Z0-9_-]{0,23}")
 _decode = msgspec.json.Decoder(Entry).decode
+FREEZES_LOCK = "sanctions freezes"
+OUTSIDE = 0  # the account of a row that blocks an outside party
+_OF_MATCH = ("alert", "case_number", "list_name", "reference")
 
 
 class Imported(NamedTuple):
@@ -57,9 +60,8 @@ def import_list(
         if before is not None and not allows_removals:
             _check_complete(before, result)
         if retired := [{"old": old[one]} for one in (*removed, *(fresh.keys() & old.keys()))]:
-            db.execute(
-                entries.update().where(own, entries.c.digest == sa.bindparam("old")).values(is_current=False), retired
-            )
+            outdated = entries.update().where(own, entries.c.digest == sa.bindparam("old"))
+            db.execute(outdated.values(is_current=False), retired)
         upsert(db, entries, [
             {"list_name": name, "digest": digest, "reference": reference, "is_current": True,
              "entry": msgspec.json.encode(entry).decode()}
@@ -110,11 +112,6 @@ def status(db: sa.Connection) -> dict[str, Any]:
     progress = db.execute(sanctions_progress.select().filter_by(import_number=last_change(db))).first()
     figures = {"screened_accounts": "after_account", "accounts_total": "accounts_total", "finished_ns": "finished_ns"}
     return {"lists": lists} | {name: getattr(progress, column, 0) for name, column in figures.items()}
-
-
-FREEZES_LOCK = "sanctions freezes"
-OUTSIDE = 0  # the account of a row that blocks an outside party
-_OF_MATCH = ("alert", "case_number", "list_name", "reference")
 
 
 def identity_of(holder: AccountHolder) -> tuple[str, ...]:

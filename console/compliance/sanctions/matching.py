@@ -13,18 +13,10 @@ from itertools import pairwise
 from operator import and_, or_
 from typing import NamedTuple
 
+from console.compliance.sanctions import scoring
 from console.compliance.sanctions.entries import PHONE_DIGITS_MIN, Entry, id_form
 from console.compliance.sanctions.names import UNVOWELLED, consonants, exact_forms, joined, readings_of, written_forms
-from console.compliance.sanctions.scoring import (
-    COMMON_NAMES_MIN,
-    SCORE_MIN,
-    TYPO_LETTERS_MIN,
-    ListedName,
-    Scorer,
-    Word,
-    birth_of,
-    similarity,
-)
+from console.compliance.sanctions.scoring import SCORE_MIN, ListedName, Scorer, Word, birth_of, similarity
 
 _CACHED_WORDS_MAX = 1 << 15
 _NUMBER_ALONE = 90
@@ -52,7 +44,6 @@ class Match(NamedTuple):
     listed: Listed
     score: int
     listed_name: str  # the name or alias that is most alike; empty if only a number matches
-    has_same_id: bool = False
     has_same_phone: bool = False
 
 
@@ -76,14 +67,14 @@ class Matcher:
         for word in self._by_word:
             for key in _keys(word):
                 self._by_key[key].append(word)
-        self._common = {word: _bits(names) for word, names in self._by_word.items() if len(names) >= COMMON_NAMES_MIN}
+        counts = {word: len(names) for word, names in self._by_word.items()}
+        self._common = {word: _bits(self._by_word[word]) for word in counts if counts[word] >= scoring.COMMON_NAMES_MIN}
         self._ones, self._twos = (
             _bits(at for at, name in enumerate(self._names) if len(name.words) == count) for count in (1, 2)
         )
         self._repeating = _bits(at for at, name in enumerate(self._names) if len({*name.words}) < len(name.words))
         self._alike = lru_cache(_CACHED_WORDS_MAX)(self._find_alike)
         self._born = cache(self._find_born)
-        counts = {word: len(names) for word, names in self._by_word.items()}
         self._scorer = Scorer(counts, self._written_counts, len(self._names))
 
     def _add(self, number: int, entry: Entry) -> None:
@@ -125,8 +116,7 @@ class Matcher:
         for number in {*by_id, *by_phone}:
             best[number] = (100, best[number][1]) if number in best else (_NUMBER_ALONE, "")
         found = (
-            Match(self._listed[one], min(int(score), 100), text, one in by_id, one in by_phone)
-            for one, (score, text) in best.items()
+            Match(self._listed[one], min(int(score), 100), text, one in by_phone) for one, (score, text) in best.items()
         )
         return sorted(found, key=lambda one: (-one.score, one.listed.list_name, one.listed.entry.reference))
 
@@ -228,6 +218,6 @@ def _keys(word: str) -> set[str]:
     keys = {UNVOWELLED + consonants(word)}
     if word[0] != UNVOWELLED:
         keys.add(word)
-        if len(word) >= TYPO_LETTERS_MIN:
+        if len(word) >= scoring.TYPO_LETTERS_MIN:
             keys.update(word[:at] + word[at + 1 :] for at in range(len(word)))
     return keys

@@ -18,7 +18,7 @@ from console.compliance.cases.evidence import AlertDecision, AlertView
 from console.compliance.sanctions import lists, subjects
 from console.compliance.sanctions.files import read_list
 from console.database.tables.compliance import sanctions_freezes
-from console.errors import RefusedError, not_found
+from console.errors import RefusedError
 from console.languages import N_
 from console.web.context import RequestContext, saved_as, upload_as_file
 from console.web.routes import Pages
@@ -65,8 +65,7 @@ def _lift(ctx: RequestContext) -> Response:
     own = {"alert": alert, "lifted_ns": 0}
     with ctx.parts.records.transaction(lists.FREEZES_LOCK) as db:
         requested_first = sanctions_freezes.select().filter_by(**own).order_by(sanctions_freezes.c.lift_asked_by.desc())
-        if (row := db.execute(requested_first).first()) is None:
-            raise not_found()
+        row = ctx.parts.records.required(requested_first)
         changes: dict[str, str | int] = {"lift_asked_by": "", "lift_reason": ""}
         if step == "request":
             changes = {"lift_asked_by": ctx.login.name, "lift_reason": ctx.needed("why")}
@@ -99,11 +98,8 @@ def _accounts(ctx: RequestContext, stored: StoredAlert) -> list[pb.AccountHolder
         return []
     if identity := lists.identity_of(found[0]):
         others = _holders(ctx, id_number=found[0].id_number)
-        found += (
-            one
-            for one in others
-            if lists.identity_of(one) == identity and one.account_number != found[0].account_number
-        )
+        own = found[0].account_number
+        found += (one for one in others if lists.identity_of(one) == identity and one.account_number != own)
     return found
 
 

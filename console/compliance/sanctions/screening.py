@@ -22,9 +22,9 @@ from kibubu.feed.v1 import feed_pb2
 from console.compliance.cases.alerts import alerts_of, open_case
 from console.compliance.sanctions import lists, subjects
 from console.compliance.sanctions.matching import Match, Matcher
-from console.compliance.worker import Check, Worker
+from console.compliance.worker import Check, Worker, until_first_ends
 from console.database.columns import insert_new
-from console.database.engine import take_lock
+from console.database.engine import in_transaction, take_lock
 from console.database.tables.compliance import sanctions_progress as progress
 from console.feed_reading import reading_ahead
 from console.limits import LEDGER_DEADLINE_S
@@ -53,23 +53,13 @@ class Screening(Check):
         while not await self._load_lists():
             await asyncio.sleep(LOOK_EVERY_S)
         first = await self._holders(page_size=1)
-        await in_thread(self._begin, first.as_of_position + 1)
-        tasks = [asyncio.create_task(work) for work in (self._follow(), self._keep_rescreening(), self._keep_frozen())]
-        try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            done.pop().result()
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-
-    def _begin(self, position: int) -> None:
-        with self.worker.writing() as db:
-            insert_new(db, progress, dict.fromkeys(progress.c.keys(), 0) | {"number": 1, "position": position})
+        start = dict.fromkeys(progress.c.keys(), 0) | {"number": 1, "position": first.as_of_position + 1}
+        await in_transaction(self.worker.writing(), insert_new, progress, start)
+        await until_first_ends(self._follow(), self._keep_rescreening(), self._keep_frozen())
 
     def _progress(self) -> sa.Row[Any]:
-        with self.worker.records.reading() as db:
-            return db.execute(progress.select()).one()
+        (row,) = self.worker.records.rows(progress.select())
+        return row
 
     async def _load_lists(self) -> int:
         """Index the lists if they have changed, and return the number of the last import that changed them."""
@@ -129,14 +119,14 @@ class Screening(Check):
             try:
                 async with reading_ahead(feed, _PAGES_AT_ONCE_MAX) as ahead:
                     while True:
-                        position = await self._take(await ahead.take(), position)
+                        position = await self._screen_pages(await ahead.take(), position)
             except AheadOfLogError as error:
                 # A restore may have brought back old names, so all accounts are screened again.
                 position = error.next_position or (await self._holders(page_size=1)).as_of_position + 1
                 await in_thread(self._screen, (), (), {"position": position, "import_number": 0})
                 self._needs_enforcing = True
 
-    async def _take(self, pages: Sequence[feed_pb2.FollowResponse], position: int) -> int:
+    async def _screen_pages(self, pages: Sequence[feed_pb2.FollowResponse], position: int) -> int:
         if not all(page.HasField("screening") for page in pages):
             raise KibubuError("a node runs a release without sanctions screening; upgrade it")
         if pages[-1].next_position == position:
@@ -160,11 +150,7 @@ class Screening(Check):
             after = reached.after_account if reached.import_number == number else 0
             if seen_number != number or not after:  # Changes after this position reach the new lists through the feed.
                 position_min, seen_number, failed = (await self._holders(page_size=1)).as_of_position, number, set()
-            selection: dict[str, Any] = {
-                "after_account": after,
-                "page_size": PAGE_ACCOUNTS,
-                "position_min": position_min,
-            }
+            selection = {"after_account": after, "page_size": PAGE_ACCOUNTS, "position_min": position_min}
             page = await self._from_node(next(turns), failed, selection) or await self._holders(**selection)
             is_same_run = progress.c.import_number == reached.import_number  # A restore resets it meanwhile.
             await in_thread(self._screen, page.holders, (), {
@@ -194,7 +180,7 @@ class Screening(Check):
         enforced: list[sa.Row[Any]] = []
         due_s = 0.0
         while True:
-            rows = await in_thread(self._freezes)
+            rows = await in_transaction(self.worker.records.reading(), lists.all_freezes)
             if rows != enforced or self._needs_enforcing or time.monotonic() >= due_s:
                 self._needs_enforcing, enforced, due_s = False, rows, time.monotonic() + ENFORCE_EVERY_S
                 await self._enforce([row for row in rows if row.account != lists.OUTSIDE])
@@ -202,10 +188,6 @@ class Screening(Check):
                     for row in (row for row in rows if row.account == lists.OUTSIDE):
                         await self._enforce_block(row)
             await asyncio.sleep(LOOK_EVERY_S)
-
-    def _freezes(self) -> list[sa.Row[Any]]:
-        with self.worker.records.reading() as db:
-            return lists.all_freezes(db)
 
     async def _enforce(self, rows: Sequence[sa.Row[Any]]) -> None:
         """Freeze and unfreeze accounts as the rows say, and add the further accounts of each frozen person."""
@@ -232,21 +214,14 @@ class Screening(Check):
         if row.party_marks:
             await call(ComplianceServiceStub, "SetPartyBlock", lists.block_request(row), LEDGER_DEADLINE_S)
         if not row.lifted_ns:
-            request = await in_thread(self._party_request, row)
+            alerts = await in_transaction(self.worker.records.reading(), alerts_of, row.case_number)
+            (request,) = (subjects.party_request(one.alert) for one in alerts if one.number == row.alert)
             party = await call(ComplianceServiceStub, "GetOutsidePayment", request, LEDGER_DEADLINE_S)
             if not row.party_marks:
-                await in_thread(self._add_block, row, party.number_marks or party.name_marks)
+                marks = party.number_marks or party.name_marks
+                await in_transaction(self.worker.writing(), lists.add_block, row._mapping, marks, row.frozen_ns)
             if party.wallets:
                 await in_thread(self._add_freezes, row, party.wallets)
-
-    def _party_request(self, row: sa.Row[Any]) -> pb.GetOutsidePaymentRequest:
-        with self.worker.records.reading() as db:
-            (alert,) = (one.alert for one in alerts_of(db, row.case_number) if one.number == row.alert)
-        return subjects.party_request(alert)
-
-    def _add_block(self, row: sa.Row[Any], marks: Sequence[str]) -> None:
-        with self.worker.writing() as db:
-            lists.add_block(db, row._mapping, marks, row.frozen_ns)
 
     def _add_freezes(self, row: sa.Row[Any], holders: Sequence[pb.AccountHolder]) -> None:
         with self.worker.writing() as db:

@@ -50,10 +50,8 @@ def fingerprint(secret: bytes, holder: AccountHolder) -> str:
 
 
 def holder_alert(secret: bytes, holder: AccountHolder, match: Match) -> Alert:
-    details, currency = (
-        fingerprint(secret, holder),
-        BY_NUMBER.get(holder.ledger) or CURRENCIES[current_operator().currency],
-    )
+    details = fingerprint(secret, holder)
+    currency = BY_NUMBER.get(holder.ledger) or CURRENCIES[current_operator().currency]
     return Alert(
         key=_key(holder.account_number, f"{holder.create_time_ns}:{details}", match), kind=SANCTIONS,
         rule=CUSTOMER_RULE, account=holder.account_number, currency=currency.letters,
