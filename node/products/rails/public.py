@@ -5,7 +5,7 @@ from node.products.rails.records.destinations import registered_bank_account as 
 from node.products.rails.records.outgoing import FOLLOW_UP, is_refunded
 from node.products.rails.rules.booking import refund_claim, tokens_of_payment
 from node.products.rails.rules.waiting import cancel_in, waiting_payments
-from node.products.rails.terms import Plan, plan_now
+from node.products.rails.terms import Plan, plan_now, routes_of
 
 __all__ = [
     "FOLLOW_UP",
@@ -16,6 +16,7 @@ __all__ = [
     "plan_now",
     "refund_claim",
     "registered",
+    "routes_of",
     "tokens_of_payment",
     "waiting_payments",
 ]
