@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -34,12 +33,8 @@ def build_app(config: EdgeConfig, registry: CollectorRegistry) -> UssdApp:
         name: replace(one, steps_per_second_max=-(-one.steps_per_second_max // config.workers))
         for name, one in config.settings.gateways.items()
     }
-    return UssdApp(
-        lambda: _client(config),
-        lambda: _store(config),
-        replace(config.settings, gateways=gateways),
-        registry,
-    )
+    settings = replace(config.settings, gateways=gateways)
+    return UssdApp(lambda: _client(config), lambda: _store(config), settings, registry)
 
 
 def _store(config: EdgeConfig) -> SessionStore:
@@ -53,26 +48,21 @@ def _client(config: EdgeConfig) -> Client:
 
 
 def report_settings(config: EdgeConfig, registry: CollectorRegistry) -> None:
-    Gauge("kibubu_ussd_pins_in_clear_info", "1 if PINs may cross a network without TLS", registry=registry).set(
-        config.takes_pins_in_clear
-    )
-    for warning in _warnings(config):
-        _log.warning(warning)
-
-
-def _warnings(config: EdgeConfig) -> Iterator[str]:
-    """Yield what an operator must fix, although the edge can start."""
+    """Log what an operator must fix, although the edge can start."""
+    in_clear = Gauge("kibubu_ussd_pins_in_clear_info", "1 if PINs may cross a network without TLS", registry=registry)
+    in_clear.set(config.takes_pins_in_clear)
     if not config.settings.customer_care:
-        yield (
+        _log.warning(
             "customer_care is not set, so screens send customers to an agent instead of naming a number to "
             'call: set it, for example customer_care = "234"'
         )
     if config.takes_pins_in_clear:
-        yield (
+        _log.warning(
             "PINs MAY REACH THIS EDGE IN THE CLEAR from its gateways: put a TLS proxy or a VPN between "
             "them and set behind_tls = true, or set https.cert and https.key"
         )
-    yield from config.unmet_guards
+    for warning in config.unmet_guards:
+        _log.warning(warning)
 
 
 def _load(path: Path) -> EdgeConfig:

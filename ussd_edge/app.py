@@ -30,31 +30,13 @@ from kibubu_client.currencies import currency_of
 from kibubu_shared.process.addresses import Network, caller_address
 from kibubu_shared.process.rates import RateLimit
 from kibubu_shared.process.readiness import NO_LEADER, Readiness
-from ussd_edge import browser
-from ussd_edge.browser import BrowserPhone
-from ussd_edge.catalogues import LedgerLanguages, load_words
-from ussd_edge.gateways import GATEWAYS
-from ussd_edge.gateways.interface import (
-    BadRequestError,
-    Gateway,
-    HttpCall,
-    NoSuchPathError,
-    OutgoingScreen,
-    Phase,
-    Step,
-)
+from ussd_edge import browser, limits
+from ussd_edge.catalogues import Languages, load_words
+from ussd_edge.gateways import GATEWAYS, interface
+from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Step
 from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
 from ussd_edge.http_server import Request, Response
 from ussd_edge.ledger.caches import InstitutionCache
-from ussd_edge.limits import (
-    ACTIVITY_DEADLINE_S,
-    ANSWER_MS_MAX,
-    BODY_BYTES_MAX,
-    GATEWAY_STEPS_PER_SECOND_MAX,
-    HANDSET_STEPS_PER_MINUTE_MAX,
-    HANDSETS_MAX,
-    SESSION_S_MAX,
-)
 from ussd_edge.menu import texts
 from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.paging import Screen
@@ -62,30 +44,35 @@ from ussd_edge.sessions import Sealer, store_key
 from ussd_edge.steps import Steps
 from ussd_edge.store import SessionStore, StoreDownError, records_in
 
+_BUCKETS_S = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, float("inf"))
+_NOBODYS_PAYMENT = hashlib.sha256(b"kibubu edge: is there a leader").digest()[:16]
+STORE_PROBE_S = 5
+PREFIX = "/ussd/"
+_SIGNALS = (Phase.STATUS, Phase.END)
+_NOT_FOUND = Response(404, b"no such path")
+_log = logging.getLogger("kibubu.ussd")
 
-async def note_activity(store: SessionStore, gateway: Gateway, step: Step, *, ends: bool) -> None:
+
+async def _note_activity(store: SessionStore, gateway: Gateway, step: Step, *, ends: bool) -> None:
     key = _activity_key(gateway, step)
     with contextlib.suppress(StoreDownError, TimeoutError):
-        async with asyncio.timeout(ACTIVITY_DEADLINE_S):
-            await (store.drop(key) if ends else store.put(key, "1", SESSION_S_MAX))
+        async with asyncio.timeout(limits.ACTIVITY_DEADLINE_S):
+            await (store.drop(key) if ends else store.put(key, "1", limits.SESSION_S_MAX))
 
 
-async def is_session_active(store: SessionStore, gateway: Gateway, step: Step) -> bool:
+async def _is_session_active(store: SessionStore, gateway: Gateway, step: Step) -> bool:
     """Return whether the session is active.
 
     If the store does not answer, return True, or the gateway would end a session that survives the store's failover.
     """
     with contextlib.suppress(StoreDownError, TimeoutError):
-        async with asyncio.timeout(ACTIVITY_DEADLINE_S):
+        async with asyncio.timeout(limits.ACTIVITY_DEADLINE_S):
             return await store.get(_activity_key(gateway, step)) is not None
     return True
 
 
 def _activity_key(gateway: Gateway, step: Step) -> str:
     return store_key("active", gateway.name, step.session_id)
-
-
-_BUCKETS_S = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, float("inf"))
 
 
 class StepMetrics:
@@ -118,10 +105,6 @@ class StepMetrics:
         yield seconds
 
 
-_NOBODYS_PAYMENT = hashlib.sha256(b"kibubu edge: is there a leader").digest()[:16]
-STORE_PROBE_S = 5
-
-
 async def probe_ledger(client: Client) -> str:
     """Return why the edge is not ready, or "". It makes a linearizable read of a payment that does not exist, which
     only a leader with a majority can answer.
@@ -152,17 +135,11 @@ async def watch_store(store: SessionStore, registry: CollectorRegistry) -> None:
         await store.close()
 
 
-PREFIX = "/ussd/"
-_SIGNALS = (Phase.STATUS, Phase.END)
-_NOT_FOUND = Response(404, b"no such path")
-_log = logging.getLogger("kibubu.ussd")
-
-
 @dataclass(frozen=True, slots=True)
 class GatewaySettings:
     access: Access = field(default_factory=Access)
-    steps_per_second_max: int = GATEWAY_STEPS_PER_SECOND_MAX
-    answer_ms_max: int = ANSWER_MS_MAX  # the gateway's timeout, minus the network delay
+    steps_per_second_max: int = limits.GATEWAY_STEPS_PER_SECOND_MAX
+    answer_ms_max: int = limits.ANSWER_MS_MAX  # the gateway's timeout, minus the network delay
     screen_septets_max: int | None = None  # None means the provider's default
     repeats_requests: bool = True
 
@@ -175,7 +152,7 @@ class EdgeSettings:
     service_code: str
     gateways: Mapping[str, GatewaySettings]
     session_key: bytes
-    handset_steps_per_minute_max: int = HANDSET_STEPS_PER_MINUTE_MAX
+    handset_steps_per_minute_max: int = limits.HANDSET_STEPS_PER_MINUTE_MAX
     default_language: str = "en"
     browser_phone: bool = False
     sms_file: Path | None = None  # the SMS outbox's file, which the browser phone shows
@@ -205,7 +182,7 @@ def _route_of(name: str, settings: GatewaySettings) -> _Route:
         ),
         None if settings.access == Access() else settings.access,
         RateLimit(settings.steps_per_second_max, 1.0, keys_max=1),
-        settings.answer_ms_max / 1_000 - (ACTIVITY_DEADLINE_S if gateway.asks_status else 0),
+        settings.answer_ms_max / 1_000 - (limits.ACTIVITY_DEADLINE_S if gateway.asks_status else 0),
     )
 
 
@@ -225,13 +202,13 @@ class UssdApp:
         self._settings = settings
         self._words_of = load_words(currency_of(settings.currency), settings.customer_care, settings.layout)
         self._words = self._words_of[settings.default_language]
-        phone = BrowserPhone(
+        phone = browser.BrowserPhone(
             settings.service_code, settings.gateways, settings.layout, settings.demo_phones, settings.sms_file
         )
         self._phone = phone if settings.browser_phone else None
         self._routes = {PREFIX + name: _route_of(name, one) for name, one in settings.gateways.items()}
         self._warned: set[tuple[str, Refusal]] = set()
-        self._handset_rate = RateLimit(settings.handset_steps_per_minute_max, 60.0, keys_max=HANDSETS_MAX)
+        self._handset_rate = RateLimit(settings.handset_steps_per_minute_max, 60.0, keys_max=limits.HANDSETS_MAX)
         self._metrics = StepMetrics(settings.gateways)
         registry.register(self._metrics)
 
@@ -240,12 +217,9 @@ class UssdApp:
         settings = self._settings
         self._client, self._store = client, store = self._make_client(), self._make_store()
         records = records_in(store, Sealer(settings.session_key, settings.layout.fingerprint), self._clock_ms)
-        languages = LedgerLanguages(client, records, settings.currency, settings.default_language, self._words_of)
+        languages = Languages(client, records, settings.currency, settings.default_language, self._words_of)
         self.institutions = InstitutionCache(client, settings.currency)
-        self._steps = Steps(
-            client, records, self._words_of, languages, institutions=self.institutions,
-            refuses_dialled_pin=settings.refuse_dialled_pin,
-        )  # fmt: skip
+        self._steps = Steps(client, records, self._words_of, languages, self.institutions, settings.refuse_dialled_pin)
         self._readiness = Readiness(partial(probe_ledger, client))
         client.screen_reads.start()
         self.institutions.start()
@@ -269,7 +243,7 @@ class UssdApp:
         screen, token = await (
             self._signal(gateway, step) if step.phase in _SIGNALS else self._screen(route, step, started_s)
         )
-        reply = gateway.render(step, OutgoingScreen(screen.fitted, screen.ends, token))
+        reply = gateway.render(step, interface.OutgoingScreen(screen.fitted, screen.ends, token))
         self._metrics.answered(gateway.name, screen.outcome, time.monotonic() - started_s)
         return Response(200, reply.body, reply.headers, reply.content_type)
 
@@ -292,7 +266,7 @@ class UssdApp:
             return Response(405, f"only {allowed}".encode(), ((b"allow", allowed.encode()),))
         if request.body is None:
             self._metrics.steps[gateway.name, "bad_request"] += 1
-            return Response(413, f"body: at most {BODY_BYTES_MAX} bytes".encode())
+            return Response(413, f"body: at most {limits.BODY_BYTES_MAX} bytes".encode())
         address = request.address
         if settings.trusted_proxies:
             seen = {"client": (address,), "headers": request.headers.items()}
@@ -327,10 +301,10 @@ class UssdApp:
     async def _signal(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
         """Answer a gateway that asks whether a session is active, or reports its end."""
         if step.phase is Phase.STATUS:
-            return Screen("", ends=not await is_session_active(self._store, gateway, step), outcome="status"), ""
+            return Screen("", ends=not await _is_session_active(self._store, gateway, step), outcome="status"), ""
         self._metrics.endings[gateway.name, step.ending] += 1
         if gateway.asks_status:
-            await note_activity(self._store, gateway, step, ends=True)
+            await _note_activity(self._store, gateway, step, ends=True)
         return Screen("", ends=True, outcome="ended"), ""
 
     async def _screen(self, route: _Route, step: Step, now_s: float) -> tuple[Screen, str]:
@@ -347,5 +321,5 @@ class UssdApp:
                 _log.error("a step failed: %s", type(error).__name__)
                 screen = Screen(self._words(texts.BROKEN), ends=True, outcome="error")
         if gateway.asks_status:
-            await note_activity(self._store, gateway, step, ends=screen.ends)
+            await _note_activity(self._store, gateway, step, ends=screen.ends)
         return screen, token

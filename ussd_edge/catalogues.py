@@ -10,9 +10,9 @@ import asyncio
 import contextlib
 import gettext
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
-from typing import Protocol
 
 from kibubu.payments.v1 import payments_pb2
 
@@ -61,60 +61,46 @@ def load_catalogue(domain: str, language: str) -> Sentences:
     )
 
 
-class Languages(Protocol):
-    @property
-    def default(self) -> str:
-        """The language of a phone whose choice is not known."""
-
-    async def language_of(self, holder: PhoneReader) -> str: ...
-
-    async def choose(self, msisdn: str, language: str) -> None: ...
-
-
-class LedgerLanguages:
+@dataclass(frozen=True, slots=True)
+class Languages:
     """Reads and stores each phone's language.
 
     If the store or the ledger is down, the choice may be lost, but the step succeeds.
     """
 
-    def __init__(self, client: Client, records: Records, currency: str, default: str, offered: Collection[str]) -> None:
-        self._offered = offered
-        self._client = client
-        self._records = records
-        self._currency = currency
-        self._default = default
-
-    @property
-    def default(self) -> str:
-        return self._default
+    client: Client
+    records: Records
+    currency: str
+    default: str  # the language of a phone whose choice is not known
+    offered: Collection[str]
 
     async def language_of(self, holder: PhoneReader) -> str:
         try:
-            stored = await self._records.get(("language", holder.msisdn), str, LANGUAGE_S_MAX)
+            stored = await self.records.get(("language", holder.msisdn), str, LANGUAGE_S_MAX)
         except StoreDownError:
             stored = None
-        if stored and stored in self._offered:
+        if stored and stored in self.offered:
             return stored
         try:
             chosen, seconds_max = await holder.language(), LANGUAGE_REMEMBERED_S_MAX
         except KibubuError:
             chosen, seconds_max = "", LANGUAGE_UNKNOWN_S_MAX
-        language = chosen if chosen in self._offered else self._default
+        language = chosen if chosen in self.offered else self.default
         await self._remember(holder.msisdn, language, seconds_max)
         return language
 
     async def choose(self, msisdn: str, language: str) -> None:
         request = payments_pb2.SetLanguageRequest(
-            request_id=id_bytes(new_id()), msisdn=msisdn, currency=self._currency, language=language
+            request_id=id_bytes(new_id()), msisdn=msisdn, currency=self.currency, language=language
         )
         seconds_max = LANGUAGE_S_MAX
         with contextlib.suppress(KibubuError, TimeoutError):
             async with asyncio.timeout(LANGUAGE_DEADLINE_S):
-                answer = await self._client.set_language(request)
+                answer = await self.client.set_language(request)
             if answer.status_name == "ok":
                 seconds_max = LANGUAGE_REMEMBERED_S_MAX
         await self._remember(msisdn, language, seconds_max)
 
     async def _remember(self, msisdn: str, language: str, seconds_max: int) -> None:
         with contextlib.suppress(StoreDownError):
-            await self._records.put(("language", msisdn), language, seconds_max)
+            await self.records.put(("language", msisdn), language, seconds_max)

@@ -35,25 +35,17 @@ from kibubu_shared.process.settings import (
     host_and_port,
     secret_in,
 )
+from ussd_edge import limits
 from ussd_edge.app import EdgeSettings, GatewaySettings
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access, ClientIdentity
-from ussd_edge.limits import (
-    ANSWER_MS_LEAST,
-    ANSWER_MS_MAX,
-    ANSWER_MS_MOST,
-    GATEWAY_STEPS_PER_SECOND_MAX,
-    HANDSET_STEPS_PER_MINUTE_MAX,
-    SCREEN_SEPTETS_MIN,
-    WORKERS_MAX,
-)
 from ussd_edge.menu_config import MenuSettings
 from ussd_edge.redis_store import Replication
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 from ussd_edge.sessions import SessionKeyError, load_key
 
 Rate = Annotated[int, between(1, 1_000_000)]
-_ScreenSize = Annotated[int, between(SCREEN_SEPTETS_MIN, SCREEN_SEPTETS_MAX)]
+_ScreenSize = Annotated[int, between(limits.SCREEN_SEPTETS_MIN, SCREEN_SEPTETS_MAX)]
 
 
 class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
@@ -75,14 +67,14 @@ class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
         "Accept requests without authentication. A gateway needs either this or at least one check above.",
     ] = False
     steps_per_second_max: Annotated[Rate, "The rate limit for all of this gateway's requests."] = (
-        GATEWAY_STEPS_PER_SECOND_MAX
+        limits.GATEWAY_STEPS_PER_SECOND_MAX
     )
     answer_ms_max: Annotated[
-        int, between(ANSWER_MS_LEAST, ANSWER_MS_MOST), "How long this gateway waits for a response."
-    ] = ANSWER_MS_MAX
+        int, between(limits.ANSWER_MS_LEAST, limits.ANSWER_MS_MOST), "How long this gateway waits for a response."
+    ] = limits.ANSWER_MS_MAX
     screen_septets_max: Annotated[
         _ScreenSize | None,
-        Meta(title=f"{SCREEN_SEPTETS_MIN} to {SCREEN_SEPTETS_MAX}"),
+        Meta(title=f"{limits.SCREEN_SEPTETS_MIN} to {SCREEN_SEPTETS_MAX}"),
         "The number of characters on a screen. The default is [the provider's own](../operate/ussd.md#gateways).",
     ] = None
     repeats_requests: Annotated[
@@ -203,7 +195,7 @@ class EdgeFile(MenuSettings, frozen=True):
         bool, "Declares that a TLS proxy or a VPN protects the gateways' requests, which contain PINs."
     ] = False
     handset_steps_per_minute_max: Annotated[Rate, "The rate limit for one phone's requests."] = (
-        HANDSET_STEPS_PER_MINUTE_MAX
+        limits.HANDSET_STEPS_PER_MINUTE_MAX
     )
     refuse_dialled_pin: Annotated[
         bool,
@@ -212,7 +204,7 @@ class EdgeFile(MenuSettings, frozen=True):
     ] = False
     workers: Annotated[
         int,
-        Meta(ge=1, le=WORKERS_MAX, title=f"1 to {WORKERS_MAX}"),
+        Meta(ge=1, le=limits.WORKERS_MAX, title=f"1 to {limits.WORKERS_MAX}"),
         "The number of processes on this port. More than one needs Redis.",
     ] = 1
     https: Annotated[Https, "If set, `listen.http` serves HTTPS."] = Https()

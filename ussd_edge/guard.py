@@ -19,6 +19,8 @@ from kibubu_shared.process.addresses import Network, is_within
 from kibubu_shared.process.certificates import Issuers
 from ussd_edge.gateways.interface import Gateway, HttpCall
 
+SIGNATURE_HEADER = b"x-kibubu-signature"
+
 
 @dataclass(frozen=True, slots=True)
 class ClientIdentity:
@@ -31,16 +33,12 @@ class ClientIdentity:
     name: str
 
 
-def is_proved(client: ClientIdentity, certificate_der: bytes) -> bool:
+@functools.lru_cache
+def _is_issued_to(issuers: tuple[x509.Certificate, ...], name: str, certificate_der: bytes) -> bool:
     """Return whether the certificate has this gateway's name and issuer.
 
     The TLS handshake has checked its dates, purpose and key, but against the issuers of all gateways.
     """
-    return _is_proved(client.issuers.certificates, client.name, certificate_der)
-
-
-@functools.lru_cache
-def _is_proved(issuers: tuple[x509.Certificate, ...], name: str, certificate_der: bytes) -> bool:
     try:
         certificate = x509.load_der_x509_certificate(certificate_der)
         names = _names(certificate)
@@ -55,9 +53,6 @@ def _names(certificate: x509.Certificate) -> set[str]:
         if isinstance(extension.value, x509.SubjectAlternativeName):
             names += extension.value.get_values_for_type(x509.DNSName)
     return {name.lower() for name in names}
-
-
-SIGNATURE_HEADER = b"x-kibubu-signature"
 
 
 class Refusal(Enum):
@@ -96,7 +91,7 @@ def admitted(access: Access, gateway: Gateway, call: HttpCall) -> HttpCall:
     """Check the guards, and return the call with the secret removed from its path. Raises ForbiddenError."""
     if access.networks is not None and not is_within(access.networks, call.address):
         raise ForbiddenError(Refusal.PROXY if b"x-forwarded-for" in call.headers else Refusal.ADDRESS)
-    if access.client is not None and not is_proved(access.client, call.certificate):
+    if (client := access.client) and not _is_issued_to(client.issuers.certificates, client.name, call.certificate):
         raise ForbiddenError(Refusal.CERTIFICATE)
     if access.hmac_key and not hmac.compare_digest(
         signature(access.hmac_key, gateway.name, call), call.headers.get(SIGNATURE_HEADER, b"").lower()
@@ -109,7 +104,7 @@ def _without_secret(secret: bytes, gateway: Gateway, call: HttpCall) -> HttpCall
     path, prefix = call.path.encode(), b"/%s/" % secret
     if hmac.compare_digest((path + b"/")[: len(prefix)], prefix):
         return replace(call, path=path[len(prefix) - 1 :].decode())
-    if not hmac.compare_digest(secret, gateway.presented(call)):
+    if not hmac.compare_digest(secret, gateway.secret_of(call)):
         raise ForbiddenError(Refusal.SECRET)
     return call
 

@@ -15,7 +15,7 @@ import logging
 import time
 from collections import deque
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any
 from urllib.parse import urlsplit
 
 from redis import exceptions
@@ -25,23 +25,39 @@ from redis.asyncio.connection import parse_url
 from redis.asyncio.retry import Retry
 from redis.asyncio.sentinel import MasterNotFoundError
 from redis.backoff import NoBackoff
-from redis.exceptions import RedisError
 
-from ussd_edge.limits import (
-    SENTINEL_ANSWER_S_MAX,
-    STORE_CALL_S_MAX,
-    STORE_CONNECTIONS_MAX,
-    STORE_PAUSE_S,
-    STORE_TIMEOUT_S,
-)
+from ussd_edge import limits
+from ussd_edge.limits import SENTINEL_ANSWER_S_MAX, STORE_CALL_S_MAX
 from ussd_edge.store import EmbeddedStore, Found, StoreDownError
 
 _OPTIONS: dict[str, Any] = {
-    "socket_timeout": STORE_TIMEOUT_S,
-    "socket_connect_timeout": STORE_TIMEOUT_S,
+    "socket_timeout": limits.STORE_TIMEOUT_S,
+    "socket_connect_timeout": limits.STORE_TIMEOUT_S,
     "decode_responses": True,
     "retry": Retry(NoBackoff(), 0),  # the store decides which calls to retry
 }
+
+
+# These are scripts so that the replication ID and the session come from the same server.
+_PRIMARY = """
+local info = redis.call('INFO', 'replication')
+if string.find(info, 'role:slave', 1, true) then return redis.error_reply('READONLY This is a replica.') end
+local id = string.match(info, 'master_replid:(%x+)') or ''
+"""
+_GET = f"""{_PRIMARY}
+local was_promoted = string.find(info, 'master_replid2:0*[1-9a-f]') and 1 or 0
+return {{redis.call('GET', KEYS[1]) or '', redis.call('GET', KEYS[2]) or '', id, was_promoted}}
+"""
+_PUT = f"""{_PRIMARY}
+local time = redis.call('TIME')
+local at_us = string.format('%s%06d', time[1], time[2])
+redis.call('SET', KEYS[1], ARGV[1], 'EX', ARGV[2])
+redis.call('SET', KEYS[2], at_us .. ' ' .. id, 'EX', ARGV[2])
+return at_us
+"""
+_FAILURES = (exceptions.RedisError, exceptions.RedisClusterException, OSError)
+_NOT_ALLOWED = ("unknown command", "unknown redis command", "no permissions", "can't run this command", "not allowed")
+_log = logging.getLogger("kibubu.ussd")
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,23 +68,15 @@ class Replication:
     cluster_nodes: tuple[tuple[str, int], ...] = ()
 
 
-class Servers(Protocol):
-    fails_over: bool  # whether a replica replaces a failed primary
+def _servers_at(url: str, replication: Replication) -> _OneAddress | _Sentinels | _Cluster:
+    """Return the way to the primary.
 
-    async def primary(self) -> Redis | RedisCluster: ...
-
-    async def forget(self) -> None:
-        """Discard the known primary after a failed call, because it may have moved."""
-
-    async def close(self) -> None: ...
-
-
-def servers_at(url: str, replication: Replication | None) -> Servers:
-    if replication is not None and replication.sentinel_urls:
+    Each kind says whether a replica replaces a failed primary (`fails_over`). Its `forget` discards the known primary
+    after a failed call, because it may have moved.
+    """
+    if replication.sentinel_urls:
         return _Sentinels(url, replication.sentinel_urls)
-    if replication is not None and replication.cluster_nodes:
-        return _Cluster(url, replication.cluster_nodes)
-    return _OneAddress(url)
+    return _Cluster(url, replication.cluster_nodes) if replication.cluster_nodes else _OneAddress(url)
 
 
 def _client(url: str, **instead: Any) -> Redis:
@@ -128,7 +136,7 @@ class _Sentinels:
         One that does not moves to the end of the list.
         """
         for sentinel in tuple(self._sentinels):
-            with contextlib.suppress(RedisError, OSError):
+            with contextlib.suppress(exceptions.RedisError, OSError):
                 found = await sentinel.execute_command("SENTINEL GET-MASTER-ADDR-BY-NAME", self._name)
                 if found:
                     return found[0], int(found[1])
@@ -166,28 +174,6 @@ class _Cluster:
         await self._redis.nodes_manager.aclose()  # the call above skips this after a failure
 
 
-# These are scripts so that the replication ID and the session come from the same server.
-_PRIMARY = """
-local info = redis.call('INFO', 'replication')
-if string.find(info, 'role:slave', 1, true) then return redis.error_reply('READONLY This is a replica.') end
-local id = string.match(info, 'master_replid:(%x+)') or ''
-"""
-_GET = f"""{_PRIMARY}
-local was_promoted = string.find(info, 'master_replid2:0*[1-9a-f]') and 1 or 0
-return {{redis.call('GET', KEYS[1]) or '', redis.call('GET', KEYS[2]) or '', id, was_promoted}}
-"""
-_PUT = f"""{_PRIMARY}
-local time = redis.call('TIME')
-local at_us = string.format('%s%06d', time[1], time[2])
-redis.call('SET', KEYS[1], ARGV[1], 'EX', ARGV[2])
-redis.call('SET', KEYS[2], at_us .. ' ' .. id, 'EX', ARGV[2])
-return at_us
-"""
-_FAILURES = (exceptions.RedisError, exceptions.RedisClusterException, OSError)
-_NOT_ALLOWED = ("unknown command", "unknown redis command", "no permissions", "can't run this command", "not allowed")
-_log = logging.getLogger("kibubu.ussd")
-
-
 class RedisStore:
     """A session store in Redis.
 
@@ -198,8 +184,8 @@ class RedisStore:
     is_remote = True
 
     def __init__(self, url: str, replication: Replication | None = None) -> None:
-        self._servers = servers_at(url, replication)
-        self._connections = asyncio.Semaphore(STORE_CONNECTIONS_MAX)
+        self._servers = _servers_at(url, replication or Replication())
+        self._connections = asyncio.Semaphore(limits.STORE_CONNECTIONS_MAX)
         self._written = EmbeddedStore()  # local copies replace writes that a failover lost
         self._has_stamps = True
 
@@ -271,7 +257,7 @@ class RedisStore:
                     continue  # the failover may be long over, and only this connection stale
                 if not (is_patient and self._may_pass(error)):
                     raise StoreDownError(type(error).__name__) from error
-            await asyncio.sleep(STORE_PAUSE_S)
+            await asyncio.sleep(limits.STORE_PAUSE_S)
 
     def _may_pass(self, error: Exception) -> bool:
         if isinstance(error, exceptions.AuthenticationError) or _is_not_allowed(error):

@@ -9,7 +9,6 @@ new one.
 
 from __future__ import annotations
 
-import base64
 import contextlib
 from dataclasses import dataclass
 
@@ -22,6 +21,10 @@ from ussd_edge.menu.paging import Screen
 from ussd_edge.sessions import EVER_MS, DroppedSession, Origin, StoredSession
 from ussd_edge.step_ids import what_of
 from ussd_edge.store import Context, Records, StoreDownError
+
+# After these outcomes the stored session stays, so that the next dial can report the real result. That includes a
+# customer who reads "we still do not know" and leaves by Exit.
+_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,10 +46,6 @@ class ShownQuote:
     number: str = ""  # the recipient of an outgoing payment
     institution_name: str = ""
     taxes: Taxes = ()
-
-    @property
-    def sealed_quote(self) -> bytes:
-        return base64.b64decode(self.quote)
 
 
 class ShownScreens:
@@ -126,30 +125,22 @@ class ShownScreens:
         return ask.keep
 
 
-# This part stores each phone's last session for its next dial.
-#
-# An edge cannot know whether a screen arrived, so every session counts as dropped. An unfinished session is stored to
-# be resumed, and one that ended with a payment is stored to repeat its result.
-
-# After these outcomes the stored session stays, so that the next dial can report the real result. That includes a
-# customer who reads "we still do not know" and leaves by Exit.
-_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
-
-
 class DroppedSessions:
-    """Stores and finds dropped sessions. If the store is down, a phone starts a new session."""
+    """Stores and finds dropped sessions. If the store is down, a phone starts a new session.
+
+    An edge cannot know whether a screen arrived, so every session counts as dropped. An unfinished session is stored to
+    be resumed, and one that ended with a payment is stored to repeat its result.
+    """
 
     def __init__(self, records: Records) -> None:
         self._records, self._clock_ms = records, records.clock_ms
 
     async def remember(self, msisdn: str, origin: Origin, screen: Screen) -> None:
-        try:
+        with contextlib.suppress(StoreDownError):
             if (kept := self._kept(origin, screen)) is not None:
                 await self._records.put(("dropped", msisdn), kept, RESUME_S_MAX)
             elif screen.outcome not in _OPEN_ENDS:
                 await self._records.drop(("dropped", msisdn))
-        except StoreDownError:
-            pass
 
     async def before(self, msisdn: str, origin: Origin) -> DroppedSession | None:
         """Return the phone's session before the one with this origin, or None."""

@@ -1,6 +1,14 @@
 """This module tracks a session's position, and tells a gateway's repeated request from the customer's next input.
 
 It also applies the customer's choice after a dropped session.
+
+A gateway that sends only the newest input, without a token, sends the same bytes for both. An input that equals the
+one before it is therefore always read as a repeated request. A customer who means it puts a 0 in front, and the
+screen shows that: after the key `1`, the next screen lists its own first line under `01`. An earlier value or wrong
+PIN is treated in the same way, because a copy may arrive after a later input.
+
+A customer who types from memory misses the 0 and is then a screen ahead. The session pauses before such inputs can
+become another payment.
 """
 
 from __future__ import annotations
@@ -19,6 +27,12 @@ from ussd_edge.menu.words import Words
 from ussd_edge.septets import length
 from ussd_edge.sessions import Doubt, DroppedSession, LastInput, Origin, Sealer
 from ussd_edge.store import Context
+
+_KEY = re.compile("[0-9]{1,3}")
+_AFTER_KEY = re.compile(r"(?m)^([0-9]+:?) ")
+_BACK_AGAIN = "000"  # 00 is Home
+# The screen after a stoppable payment takes only keys, so no hash of its correct PIN has to be stored.
+_ANY_PIN, _PIN_CHARACTERS_MIN = "*", 3
 
 
 class SessionPosition(Struct, frozen=True, gc=False):
@@ -55,23 +69,6 @@ def after_resume_choice(place: SessionPosition) -> SessionPosition:
             # All inputs keep their positions, so that a payment has the same ID even if the offer is lost.
             return SessionPosition(place.origin, place.inputs)
     return place
-
-
-# This part tells a gateway's repeated request from the customer's next input.
-#
-# A gateway that sends only the newest input, without a token, sends the same bytes for both. An input that equals the
-# one before it is therefore always read as a repeated request. A customer who means it puts a 0 in front, and the
-# screen shows that: after the key `1`, the next screen lists its own first line under `01`. An earlier value or wrong
-# PIN is treated in the same way, because a copy may arrive after a later input.
-#
-# A customer who types from memory misses the 0 and is then a screen ahead. The session pauses before such inputs can
-# become another payment.
-
-_KEY = re.compile("[0-9]{1,3}")
-_AFTER_KEY = re.compile(r"(?m)^([0-9]+:?) ")
-_BACK_AGAIN = "000"  # 00 is Home
-# The screen after a stoppable payment takes only keys, so no hash of its correct PIN has to be stored.
-_ANY_PIN, _PIN_CHARACTERS_MIN = "*", 3
 
 
 def meant_input(typed: str, last: LastInput, sealer: Sealer, context: Context) -> str | None:

@@ -8,7 +8,6 @@ contains a PIN.
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import hmac
 import os
@@ -28,7 +27,7 @@ from ussd_edge.menu.marks import Challenged, Input, InputResult, Mark, StaleQuot
 
 KEY_BYTES = 32
 _NONCE_BYTES = 12
-EVER_MS = 1
+EVER_MS = 1  # the `begun_ms` of a session whose ID is never reused, so that no start time is needed
 # In a sealed path, a mark is a control character that no phone can type, followed by a number. Edges of different
 # releases share a store, so these forms are fixed.
 _WRONG_PIN, _STOPPABLE, _CHALLENGED, _STALE_QUOTE = "\x18", "\x19", "\x1a", "\x18q"
@@ -161,7 +160,7 @@ class Sealer:
             raw = base64.b64decode(sealed.encode("ascii"), altchars=b"-_", validate=True)
             plain = msgspec.json.decode(self._cipher.decrypt(raw[:_NONCE_BYTES], raw[_NONCE_BYTES:], _bound(context)))
             return plain if now_ms - int(plain["t"]) <= age_ms_max else None
-        except (InvalidTag, UnicodeEncodeError, binascii.Error, ValueError, KeyError, TypeError):
+        except (InvalidTag, ValueError, KeyError, TypeError):
             return None
 
 

@@ -21,24 +21,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client import Client, KibubuError
-from ussd_edge import session_position
+from ussd_edge import limits, session_position
 from ussd_edge.catalogues import Languages
 from ussd_edge.gateways.interface import Gateway, Phase, Step
 from ussd_edge.ledger import Deadlines, LedgerAnswers
 from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
-from ussd_edge.limits import (
-    ANSWER_MS_MAX,
-    DAY_S,
-    KEEPING_S_MAX,
-    LIVE_SESSION_MS_MAX,
-    LIVE_SESSIONS_MAX,
-    REPLAY_CHARACTERS_MIN,
-    REPLAY_MS_MAX,
-    RETRY_MS_MAX,
-    SESSION_S_MAX,
-    SHOWN_SCREEN_S_MAX,
-    STORE_LOSS_DEADLINE_S,
-)
+from ussd_edge.limits import LIVE_SESSION_MS_MAX, REPLAY_MS_MAX, RETRY_MS_MAX, SESSION_S_MAX, SHOWN_SCREEN_S_MAX
 from ussd_edge.menu import fields, resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
 from ussd_edge.menu.marks import Input, Mark, WrongPin, stoppable_s, text_of
@@ -67,6 +55,8 @@ class _Live(Struct, gc=False):
 class _Call(Struct, gc=False):
     """The state of one step, which determines the screen to show if the store is down or time runs out."""
 
+    gateway: Gateway
+    step: Step
     context: Context
     until_s: float  # the deadline of ledger calls, by the event loop's clock
     words: Words
@@ -78,10 +68,10 @@ class _Call(Struct, gc=False):
     doubt: int = Doubt.NONE
     screen: Screen | None = None  # a final screen is shown in any case, because what it reports has happened
 
-    def fallback(self, step: Step) -> Screen:
+    def fallback(self) -> Screen:
         typed, currency = [text_of(one) for one in self.inputs or ()], self.words.currency
         may_have_paid = (
-            (self.inputs is None and step.phase is not Phase.BEGIN)
+            (self.inputs is None and self.step.phase is not Phase.BEGIN)
             or has_pin(typed, currency, self.words.layout)
             or any(not one or fields.SECRET.accepts(one, currency) for one in typed)
         )
@@ -91,8 +81,8 @@ class _Call(Struct, gc=False):
 
 class Steps:
     def __init__(
-        self, client: Client, records: Records, words_of: Mapping[str, Words], languages: Languages, *,
-        institutions: InstitutionCache, refuses_dialled_pin: bool = False,
+        self, client: Client, records: Records, words_of: Mapping[str, Words], languages: Languages,
+        institutions: InstitutionCache, refuses_dialled_pin: bool,
     ) -> None:  # fmt: skip
         self._client = client
         self._institutions = institutions
@@ -109,20 +99,21 @@ class Steps:
         self._deadlines = Deadlines()
         self._loop = self._deadlines.loop
 
-    async def take(self, gateway: Gateway, step: Step, within_s: float = ANSWER_MS_MAX / 1_000) -> tuple[Screen, str]:
+    async def take(self, gateway: Gateway, step: Step, within_s: float) -> tuple[Screen, str]:
         """Return the screen, and the token for a gateway that carries one. It returns within `within_s`, even if the
         store or the ledger hangs."""
         context = ("session", gateway.name, step.session_id, step.msisdn)
-        call = _Call(context, self._loop.time() + within_s - KEEPING_S_MAX, self._words)
+        call = _Call(gateway, step, context, self._loop.time() + within_s - limits.KEEPING_S_MAX, self._words)
         try:
             if not self._records.store.is_remote:
-                return await self._taken(gateway, step, call)
+                return await self._taken(call)
             async with asyncio.timeout(within_s):
-                return await self._taken(gateway, step, call)
+                return await self._taken(call)
         except (StoreDownError, TimeoutError):
-            return call.fallback(step), ""
+            return call.fallback(), ""
 
-    async def _taken(self, gateway: Gateway, step: Step, call: _Call) -> tuple[Screen, str]:
+    async def _taken(self, call: _Call) -> tuple[Screen, str]:
+        gateway, step = call.gateway, call.step
         live = self._live.pop(call.context, None)  # so two concurrent steps of a session never share it
         is_whole = step.phase is _PATH
         is_dial = not step.inputs if is_whole else step.tail is not None
@@ -130,13 +121,13 @@ class Steps:
             live = await self._read_phone(gateway, step)
         live.holder.begin_step()
         words = call.words = self._words_of[live.phone.language]
-        place = await (self._whole if is_whole else self._stepwise)(gateway, step, call, live)
+        place = await (self._whole if is_whole else self._stepwise)(call, live)
         if place is None or (place.pin_dialled and is_whole and await _may_have_paid(live.holder)):
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
         if place.pin_dialled:
             return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
         if not place.inputs:
-            place = await self._offering(step, place, live, call)
+            place = await self._offering(place, live, call)
         if place.offered is not None:
             place = after_resume_choice(place)
         call.inputs = place.inputs
@@ -152,14 +143,14 @@ class Steps:
             await self._languages.choose(step.msisdn, screen.language)
         else:
             self._live[call.context] = live
-            if len(self._live) > LIVE_SESSIONS_MAX:
+            if len(self._live) > limits.LIVE_SESSIONS_MAX:
                 self._live.popitem(last=False)
         if place.offered is None and (step.inputs or step.tail):  # a first screen does not replace the dropped session
             await self._dropped.remember(step.msisdn, place.origin, screen)
         if not is_whole:
-            return screen, await self._kept_for_next(gateway, step, place, screen, call)
+            return screen, await self._kept_for_next(place, screen, call)
         if place.is_unknown or screen.ends or (screen.path and type(screen.path[-1]) is not str):
-            await self._keep_whole(step, place, screen, call, live)
+            await self._keep_whole(place, screen, call, live)
         return screen, ""
 
     async def _read_phone(self, gateway: Gateway, step: Step) -> _Live:
@@ -175,11 +166,11 @@ class Steps:
 
     # --- finding the session ----------------------------------------------------------------------------------------
 
-    async def _stepwise(self, gateway: Gateway, step: Step, call: _Call, live: _Live) -> SessionPosition | None:
+    async def _stepwise(self, call: _Call, live: _Live) -> SessionPosition | None:
         """Return the session for a gateway that sends only the last input, or None if it is lost."""
-        context = call.context
+        gateway, step, context = call.gateway, call.step, call.context
         if step.phase is Phase.BEGIN:
-            return await self._begun(gateway, step, context)
+            return await self._begun(call)
         if gateway.carries_token:
             sealer, age_ms_max = self._records.sealer, SESSION_S_MAX * 1_000
             kept = sealer.open(step.token, *context, now_ms=self._clock_ms(), age_ms_max=age_ms_max)
@@ -187,21 +178,18 @@ class Steps:
         else:
             kept, may_be_stale = await self._records.get_session(context, SESSION_S_MAX)
         if step.tail is not None and (kept is None or kept.ended or not (kept.inputs or kept.offered)):
-            return await self._begun(gateway, step, context)  # a gateway that does not say which request is the first
+            return await self._begun(call)  # a gateway that does not say which request is the first
         call.doubt = kept.last.doubt if kept and kept.last and not kept.ended else Doubt.NONE
         # An ended session has no later step to lose, unless the next session may have the same number.
         is_final = kept is not None and kept.ended and step.session_id and not gateway.numbers_come_again
-        if may_be_stale and not is_final:
-            if kept is None or kept.ended:  # the fail-over may have lost this session's first screen
-                return await self._begun(gateway, step, context)
-            # The phone may be answering a later screen than the one kept, so the input is not used.
-            return SessionPosition(kept.origin, kept.inputs, kept.offered, is_repeated=True)
+        is_stale = may_be_stale and not is_final
+        if is_stale and (kept is None or kept.ended):  # the fail-over may have lost this session's first screen
+            return await self._begun(call)
         if kept is None:
             return None
-        if kept.is_repeated and not kept.ended and self._clock_ms() - kept.at_ms < REPLAY_MS_MAX:
-            return SessionPosition(
-                kept.origin, kept.inputs, kept.offered, is_repeated=True
-            )  # the gateway's retry of that input
+        # The phone may be answering a later screen than the stored one, so neither the input nor its retry is used.
+        if is_stale or (kept.is_repeated and not kept.ended and self._clock_ms() - kept.at_ms < REPLAY_MS_MAX):
+            return SessionPosition(kept.origin, kept.inputs, kept.offered, is_repeated=True)
         if not await self._is_late_copy(step.inputs[0].strip(), kept, call, live):
             typed = await self._new_input(step.inputs[0], kept, call, live)
         elif kept.ended:
@@ -240,8 +228,9 @@ class Steps:
             call.doubt = Doubt.NONE
         return None if Doubt.PAUSED in (doubt, call.doubt) else typed
 
-    async def _whole(self, gateway: Gateway, step: Step, call: _Call, live: _Live) -> SessionPosition | None:
+    async def _whole(self, call: _Call, live: _Live) -> SessionPosition | None:
         """Return the session for a gateway that sends all inputs. This also works without the store."""
+        gateway, step = call.gateway, call.step
         try:
             kept = await self._records.get(call.context, StoredSession, SHOWN_SCREEN_S_MAX)
             if kept is not None and not self._is_earlier_session(kept, step):
@@ -280,9 +269,10 @@ class Steps:
 
         It keeps its payment IDs, so it cannot pay twice, and it shows no result that the ledger already had.
         """
-        return replace(origin, doubted_ms=self._clock_ms() + DAY_S * 1_000)
+        return replace(origin, doubted_ms=self._clock_ms() + limits.DAY_S * 1_000)
 
-    async def _begun(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition:
+    async def _begun(self, call: _Call) -> SessionPosition:
+        gateway, step, context = call.gateway, call.step, call.context
         tail = dialled_inputs(step.tail or (), self._currency, self._layout)
         if tail is None:
             return SessionPosition(Origin(gateway.name, step.session_id), (), pin_dialled=True)
@@ -306,23 +296,25 @@ class Steps:
 
         Within a second, nobody types the same number again, or reads that a PIN was wrong and types another.
         """
-        if not kept.inputs or len(typed) < REPLAY_CHARACTERS_MIN or self._clock_ms() - kept.at_ms >= REPLAY_MS_MAX:
+        if (
+            not kept.inputs
+            or len(typed) < limits.REPLAY_CHARACTERS_MIN
+            or self._clock_ms() - kept.at_ms >= REPLAY_MS_MAX
+        ):
             return False
         return kept.inputs[-1] == typed or isinstance(kept.inputs[-1], Mark)
 
     # --- the screen -------------------------------------------------------------------------------------------------
 
-    async def _offering(self, step: Step, place: SessionPosition, live: _Live, call: _Call) -> SessionPosition:
+    async def _offering(self, place: SessionPosition, live: _Live, call: _Call) -> SessionPosition:
         """Find the first screen's recap of the last session, and store it if the gateway sends whole paths."""
-        offered = place.offered
-        dropped = (
-            await self._looked_up(offered, live, call)
-            if offered
-            else await self._sent_before_store_loss(place, live, call)
-        )
+        if place.offered is not None:
+            dropped: DroppedSession | None = await self._looked_up(place.offered, live, call)
+        else:
+            dropped = await self._sent_before_store_loss(place, live, call)
         if dropped is None or await _is_overtaken(dropped, place, live.holder):
             return replace(place, offered=None)
-        if step.phase is Phase.PATH:
+        if call.step.phase is _PATH:
             place = self._begun_now(place)
             try:
                 await self._records.put(
@@ -351,7 +343,7 @@ class Steps:
         if not lost_ms:
             return None
         answers = self._answers(live, place.origin)
-        until_s = min(call.until_s, self._loop.time() + STORE_LOSS_DEADLINE_S)
+        until_s = min(call.until_s, self._loop.time() + limits.STORE_LOSS_DEADLINE_S)
         recap = await answers.run(resuming.recap_after_store_loss(lost_ms, call.words), until_s)
         return DroppedSession(place.origin, (), looks=True, recap=recap) if recap else None
 
@@ -374,7 +366,7 @@ class Steps:
 
     # --- storing the session ----------------------------------------------------------------------------------------
 
-    async def _keep_whole(self, step: Step, place: SessionPosition, screen: Screen, call: _Call, live: _Live) -> None:
+    async def _keep_whole(self, place: SessionPosition, screen: Screen, call: _Call, live: _Live) -> None:
         """Store a session's start, or that it reached a PIN or ended, for a gateway that sends all inputs."""
         before = call.kept
         if place.is_unknown:
@@ -382,30 +374,25 @@ class Steps:
         elif before is not None and before.origin.begun_ms != EVER_MS:
             kept = replace(
                 before, at_ms=self._clock_ms(), ended=screen.ends,
-                decided_inputs=max(before.decided_inputs, len(step.inputs)),
+                decided_inputs=max(before.decided_inputs, len(call.step.inputs)),
                 decided_ns=max(before.decided_ns, live.holder.decided_ns),
             )  # fmt: skip
         else:
             return
-        try:
+        with contextlib.suppress(StoreDownError):
             await self._records.put(call.context, kept, SHOWN_SCREEN_S_MAX)
-        except StoreDownError:
-            return
 
-    async def _kept_for_next(
-        self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, call: _Call
-    ) -> str:
+    async def _kept_for_next(self, place: SessionPosition, screen: Screen, call: _Call) -> str:
         """Store the session for the next step, and return the token for a gateway that carries one.
 
         An ended session is stored without its last input, so that a retry of that input is the same step.
         """
-        context = call.context
+        gateway, step, context = call.gateway, call.step, call.context
         if screen.ends and gateway.carries_token:
             return ""
-        path = (
-            screen.path[:-1] if screen.ends and step.phase is Phase.INPUT and not call.is_input_ignored else screen.path
-        )
-        last = self._last_input(gateway, step, place, screen, call) if gateway.repeats_look_new else None
+        drops_input = screen.ends and step.phase is Phase.INPUT and not call.is_input_ignored
+        path = screen.path[:-1] if drops_input else screen.path
+        last = self._last_input(place, screen, call) if gateway.repeats_look_new else None
         kept = StoredSession(
             place.origin,
             path,
@@ -424,20 +411,18 @@ class Steps:
             await self._records.put_session(context, kept, SESSION_S_MAX)
         return ""
 
-    def _last_input(
-        self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, call: _Call
-    ) -> LastInput | None:
+    def _last_input(self, place: SessionPosition, screen: Screen, call: _Call) -> LastInput | None:
         """Return the record of this step's input, and show on the screen how it is entered again."""
-        if screen.ends or not step.inputs:
+        if screen.ends or not call.step.inputs:
             return call.kept.last if call.kept else None
-        typed, words, doubt = step.inputs[0].strip(), self._words_of.get(screen.language, call.words), call.doubt
+        typed, words, doubt = call.step.inputs[0].strip(), self._words_of.get(screen.language, call.words), call.doubt
         wrong_pins = call.kept.last.wrong_pins if call.kept and call.kept.last else ()
         if doubt == Doubt.PAUSED:
             return session_position.pause_for_reading(screen, words, wrong_pins)
         if call.is_repeat_slow and place.offered is None:
             doubt = max(doubt, session_position.doubt_after_skip(typed, screen, words))
         takes_zero = session_position.offer_again(
-            screen, typed, words, gateway.screen_septets_max, explains=place.is_repeated or call.is_repeat_slow
+            screen, typed, words, call.gateway.screen_septets_max, explains=place.is_repeated or call.is_repeat_slow
         )
         digest = session_position.digest_of(typed, screen, self._records.sealer, call.context)
         if screen.path and type(screen.path[-1]) is WrongPin and not (call.is_input_ignored or place.is_repeated):

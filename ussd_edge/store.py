@@ -8,7 +8,6 @@ Several edges share a Redis instead. If values are lost, a customer must dial ag
 from __future__ import annotations
 
 import time
-from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol, TypeVar, cast
@@ -19,6 +18,11 @@ from kibubu_shared.process.rates import RateLimit
 from ussd_edge.limits import RESUME_S_MAX, SESSIONS_MAX, STORE_LOSS_RECAPS_PER_S_MAX
 from ussd_edge.menu.answers import Offer
 from ussd_edge.sessions import Sealer, StoredSession, store_key
+
+Value = TypeVar("Value")
+Context = tuple[str, ...]  # a record's key, which is also the associated data of its encryption
+_SINCE, _SINCE_S_MAX = "kibubu:ussd:since", 400 * 24 * 3_600
+_FOLLOWER_LAG_MS = 2_000  # after this time, every follower that answers has the payments from before the loss
 
 
 class StoreDownError(Exception):
@@ -41,7 +45,6 @@ class SessionStore(Protocol):
 
     async def add(self, key: str, value: str, seconds_max: int) -> bool:
         """Store the value unless the key has one, and return whether it was stored."""
-        ...
 
     async def drop(self, key: str) -> None: ...
 
@@ -50,7 +53,6 @@ class SessionStore(Protocol):
 
         This and `put_session` wait out a failover until they are cancelled.
         """
-        ...
 
     async def put_session(self, key: str, value: str, seconds_max: int) -> None: ...
 
@@ -97,17 +99,10 @@ class EmbeddedStore:
         self.objects.clear()
 
 
-# This part stores the edge's typed records in the session store.
-#
-# An embedded store holds the objects themselves. A remote store gets hashed keys and encrypted values, in formats that
-# are shared with edges of earlier releases (sessions.py).
+class Records:
+    """Typed access to a remote session store, which gets hashed keys and encrypted values.
 
-Value = TypeVar("Value")
-Context = tuple[str, ...]  # a record's key, which is also the associated data of its encryption
-
-
-class Records(ABC):
-    """Typed access to the session store.
+    Their formats are shared with edges of earlier releases (sessions.py).
 
     Every method may raise StoreDownError. A record expires after the `seconds` that it was stored for, and a reader may
     set a lower maximum age. `clock_ms` returns the wall-clock time.
@@ -116,25 +111,45 @@ class Records(ABC):
     def __init__(self, store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> None:
         self.store, self.sealer, self.clock_ms = store, sealer, clock_ms
 
-    @abstractmethod
-    async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None: ...
+    async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None:
+        value: Value | None = self._decoded(await self.store.get(store_key(*context)), context, kind, age_s_max)
+        return value
 
-    @abstractmethod
-    async def put(self, context: Context, value: object, seconds: int) -> None: ...
+    async def put(self, context: Context, value: object, seconds: int) -> None:
+        await self.store.put(store_key(*context), self._encoded(context, value), seconds)
 
-    @abstractmethod
     async def add(self, context: Context, value: object, seconds: int) -> bool:
         """Store the value unless the context has one, and return whether it was stored."""
+        return await self.store.add(store_key(*context), self._encoded(context, value), seconds)
 
-    @abstractmethod
-    async def drop(self, context: Context) -> None: ...
+    async def drop(self, context: Context) -> None:
+        await self.store.drop(store_key(*context))
 
     async def get_session(self, context: Context, age_s_max: int) -> tuple[StoredSession | None, bool]:
         """Return the session, and whether a fail-over of the store may have lost a later version."""
-        return await self.get(context, StoredSession, age_s_max), False
+        found = await self.store.get_session(store_key(*context))
+        return self._decoded(found.value, context, StoredSession, age_s_max), found.may_be_stale
 
     async def put_session(self, context: Context, kept: StoredSession, seconds: int) -> None:
-        await self.put(context, kept, seconds)
+        await self.store.put_session(store_key(*context), self._encoded(context, kept), seconds)
+
+    def _encoded(self, context: Context, value: object) -> str:
+        if isinstance(value, str):  # a language or a time, which needs no encryption
+            return value
+        if isinstance(value, StoredSession):
+            return self.sealer.seal(value, *context)
+        return self.sealer.seal_plain({"p": msgspec.to_builtins(value), "t": self.clock_ms()}, *context)
+
+    def _decoded(self, stored: str | None, context: Context, kind: type[Any], age_s_max: int) -> Any:
+        if not stored or kind is str:
+            return stored or None
+        now_ms, age_ms_max = self.clock_ms(), age_s_max * 1_000
+        if kind is StoredSession:
+            return self.sealer.open(stored, *context, now_ms=now_ms, age_ms_max=age_ms_max)
+        if kind is Offer and stored.isdecimal():  # release 0.2.0 stored only the fee of a plain payment
+            return Offer(fee_minor=int(stored))
+        plain = self.sealer.open_plain(stored, *context, now_ms=now_ms, age_ms_max=age_ms_max)
+        return None if plain is None else msgspec.convert(plain["p"], kind)
 
     async def is_foreign(self, context: Context) -> bool:
         """Return whether the context has a record that this edge cannot decrypt."""
@@ -143,10 +158,12 @@ class Records(ABC):
 
 
 def records_in(store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> Records:
-    return (_RemoteRecords if store.is_remote else _EmbeddedRecords)(store, sealer, clock_ms)
+    return (Records if store.is_remote else _EmbeddedRecords)(store, sealer, clock_ms)
 
 
 class _EmbeddedRecords(Records):
+    """The records of an embedded store, which holds the objects themselves."""
+
     def __init__(self, store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> None:
         super().__init__(store, sealer, clock_ms)
         embedded = cast("EmbeddedStore", store)
@@ -175,57 +192,20 @@ class _EmbeddedRecords(Records):
     async def drop(self, context: Context) -> None:
         self._kept.pop(context, None)
 
-
-class _RemoteRecords(Records):
-    async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None:
-        value: Value | None = self._decoded(await self.store.get(store_key(*context)), context, kind, age_s_max)
-        return value
-
-    async def put(self, context: Context, value: object, seconds: int) -> None:
-        await self.store.put(store_key(*context), self._encoded(context, value), seconds)
-
-    async def add(self, context: Context, value: object, seconds: int) -> bool:
-        return await self.store.add(store_key(*context), self._encoded(context, value), seconds)
-
-    async def drop(self, context: Context) -> None:
-        await self.store.drop(store_key(*context))
-
     async def get_session(self, context: Context, age_s_max: int) -> tuple[StoredSession | None, bool]:
-        found = await self.store.get_session(store_key(*context))
-        return self._decoded(found.value, context, StoredSession, age_s_max), found.may_be_stale
+        return await self.get(context, StoredSession, age_s_max), False
 
     async def put_session(self, context: Context, kept: StoredSession, seconds: int) -> None:
-        await self.store.put_session(store_key(*context), self._encoded(context, kept), seconds)
-
-    def _encoded(self, context: Context, value: object) -> str:
-        if isinstance(value, str):  # a language or a time, which needs no encryption
-            return value
-        if isinstance(value, StoredSession):
-            return self.sealer.seal(value, *context)
-        return self.sealer.seal_plain({"p": msgspec.to_builtins(value), "t": self.clock_ms()}, *context)
-
-    def _decoded(self, stored: str | None, context: Context, kind: type[Any], age_s_max: int) -> Any:
-        if not stored or kind is str:
-            return stored or None
-        now_ms, age_ms_max = self.clock_ms(), age_s_max * 1_000
-        if kind is StoredSession:
-            return self.sealer.open(stored, *context, now_ms=now_ms, age_ms_max=age_ms_max)
-        if kind is Offer and stored.isdecimal():  # release 0.2.0 stored only the fee of a plain payment
-            return Offer(fee_minor=int(stored))
-        plain = self.sealer.open_plain(stored, *context, now_ms=now_ms, age_ms_max=age_ms_max)
-        return None if plain is None else msgspec.convert(plain["p"], kind)
-
-
-# This part detects that the session store has recently lost its data.
-#
-# Such a store has also lost the payments with an unknown outcome. For RESUME_S_MAX after the loss, the menu therefore
-# shows each phone what it sent shortly before.
-
-_SINCE, _SINCE_S_MAX = "kibubu:ussd:since", 400 * 24 * 3_600
-_FOLLOWER_LAG_MS = 2_000  # after this time, every follower that answers has the payments from before the loss
+        await self.put(context, kept, seconds)
 
 
 class StoreLossDetector:
+    """Detects that the session store has recently lost its data.
+
+    Such a store has also lost the payments with an unknown outcome. For RESUME_S_MAX after the loss, the menu therefore
+    shows each phone what it sent shortly before.
+    """
+
     def __init__(self, store: SessionStore, clock_ms: Callable[[], int]) -> None:
         self._store, self._clock_ms = store, clock_ms
         self._rate = RateLimit(STORE_LOSS_RECAPS_PER_S_MAX, 1.0, keys_max=1)  # protects the ledger after a crash

@@ -6,6 +6,7 @@ import itertools
 import re
 
 import pytest
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import ReportFraudResponse
 
 from kibubu_client import NotAppliedError, UnknownOutcomeError
 from node.service.payments.fraud_reports import reports_since
@@ -17,7 +18,7 @@ from tests.ussd_edge.test_rails import typed
 from tests.ussd_edge.wires import WIRES, AfricasTalking
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer, Rails, ReportResult
+from ussd_edge.menu.answers import Answer, Rails
 from ussd_edge.menu.session import run_menu
 from ussd_edge.menu.state import Phone
 
@@ -184,7 +185,10 @@ async def test_gateways_retry_after_a_failure_reports_once(streets, edge, error,
 @pytest.mark.parametrize("language", texts.LANGUAGES)
 def test_every_screen_is_one_page(language):
     phone = Phone(WANJIKU, load_words(KES, customer_care="0800720234"), language)
-    rails, result = Rails(products=frozenset({"fraud_reports"})), ReportResult(123_456, True, *[250_000_00] * 3)
+    rails, most = Rails(products=frozenset({"fraud_reports"})), 250_000_00
+    result = ReportFraudResponse(
+        number=123_456, is_blocked=True, disputed_minor=most, cancelled_minor=most, held_minor=most
+    )
     statuses = "ok", "pin_wrong", "pin_locked", "id_number_wrong", "nothing_to_report", "too_many_reports"
     for status, kind, count in itertools.product(statuses, (SCAM, TAKEOVER), range(1, 6)):
         asking = run_menu((*kind, OTIENO, "1", PIN)[:count], phone)

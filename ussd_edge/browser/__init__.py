@@ -39,12 +39,7 @@ class BrowserPhone:
     """
 
     def __init__(
-        self,
-        service_code: str,
-        gateways: Iterable[str],
-        layout: Layout,
-        phones: Iterable[str],
-        sms_file: Path | None = None,
+        self, service_code: str, gateways: Iterable[str], layout: Layout, phones: Iterable[str], sms_file: Path | None
     ) -> None:
         self._sms_file = sms_file
         keys = {name: "*".join(layout.keys_to(one)) for name, one in ITEMS.items() if isinstance(one, Journey)}
@@ -53,7 +48,7 @@ class BrowserPhone:
         self._answers = {path: ((_FOLDER / name).read_bytes(), kind) for path, (name, kind) in _FILES.items()}
         self._answers[f"{PATH}/settings.json"] = (settings, b"application/json")
 
-    def answer(self, path: str, query: bytes = b"") -> tuple[bytes, bytes] | None:
+    def answer(self, path: str, query: bytes) -> tuple[bytes, bytes] | None:
         if path == f"{PATH}/sms.json" and self._sms_file is not None:
             msisdn = parse_qs(query.decode("ascii", "replace")).get("msisdn", [""])[0]
             return json.dumps(newest_for(self._sms_file, msisdn)).encode(), b"application/json"

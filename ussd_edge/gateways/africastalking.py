@@ -13,7 +13,6 @@ from ussd_edge.gateways.fields import choice_of, form_fields, msisdn_of, needed,
 from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Reply, Step
 from ussd_edge.limits import LIVE_SESSIONS_MAX
 
-NAME = "africastalking"
 _UNIQUE = re.compile(r"ATUid_[0-9a-f]{32}", re.ASCII)
 _PLAIN_TEXT = re.compile(rb"&text=((?:[0-9]|%2A)*+)(?![^&])")  # only digits and stars
 _CACHED_BYTES_MAX = 512
@@ -59,10 +58,10 @@ def render(step: Step, showing: OutgoingScreen) -> Reply:
 
 
 GATEWAY = Gateway(
-    NAME,
-    frozenset({"POST"}),
+    "africastalking",
     parse,
     render,
+    has_paths=True,
     repeats_look_new=False,
     is_unique=lambda session_id: _UNIQUE.fullmatch(session_id) is not None,
     screen_septets_max=160,  # the limit on Safaricom, the smallest of the networks that it serves

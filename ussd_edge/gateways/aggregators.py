@@ -1,48 +1,23 @@
-"""This module implements the gateways of the aggregators Hubtel, Arkesel, Nalo, Korba, TxtGhana and Infobip.
-
-An Arkesel request is JSON with one input, and `newSession` marks the first.
-"""
+"""This module implements the gateways of the aggregators Hubtel, Arkesel, Nalo, Korba, TxtGhana and Infobip."""
 
 from __future__ import annotations
 
 import re
 
 from kibubu_client.operator import current_operator
-from ussd_edge.gateways.fields import (
-    choice_of,
-    input_of,
-    json_fields,
-    json_reply,
-    msisdn_of,
-    operation_of,
-    session_of,
-    tail_of,
-    tail_of_either,
-    truth_of,
-)  # fmt: skip
-from ussd_edge.gateways.interface import (
-    BadRequestError,
-    Gateway,
-    HttpCall,
-    NoSuchPathError,
-    OutgoingScreen,
-    Phase,
-    Reply,
-    Step,
-)
+from ussd_edge.gateways import fields, interface
+from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, session_of, tail_of
+from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Reply, Step
 from ussd_edge.limits import TOKEN_CHARACTERS_MAX
-
-ARKESEL_NAME = "arkesel"
 
 
 def parse_arkesel(call: HttpCall, service_code: str) -> Step:
-    if call.path:
-        raise NoSuchPathError
-    fields = json_fields(call.body)
-    session_id, msisdn = session_of(fields, "sessionID"), msisdn_of(fields, "msisdn", call.currency)
-    typed = input_of(fields, "userData")
-    echo = {"sessionID": session_id, "userID": fields.get("userID", ""), "msisdn": fields["msisdn"]}
-    if truth_of(fields, "newSession"):
+    """Parse a request of Arkesel: JSON with one input, in which `newSession` marks the first."""
+    body = json_fields(call.body)
+    session_id, msisdn = session_of(body, "sessionID"), msisdn_of(body, "msisdn", call.currency)
+    typed = input_of(body, "userData")
+    echo = {"sessionID": session_id, "userID": body.get("userID", ""), "msisdn": body["msisdn"]}
+    if fields.truth_of(body, "newSession"):
         return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of(typed[0], service_code), echo=echo)
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
@@ -51,15 +26,9 @@ def render_arkesel(step: Step, showing: OutgoingScreen) -> Reply:
     return json_reply({**step.echo, "message": showing.text, "continueSession": not showing.ends})
 
 
-ARKESEL = Gateway(ARKESEL_NAME, frozenset({"POST"}), parse_arkesel, render_arkesel)
+ARKESEL = Gateway("arkesel", parse_arkesel, render_arkesel)
 
 
-# This part implements the Hubtel gateway.
-#
-# A request is JSON with one input. Hubtel returns ClientState with the next request, so the edge stores no path. The
-# case of its field names differs between its documentation and its requests.
-
-HUBTEL_NAME = "hubtel"
 _HUBTEL_SHORTCUTS = ("query", "favorite")  # they open the service like a dial, but their message need not be a code
 _HUBTEL_TYPES = {
     "initiation": Phase.BEGIN, "response": Phase.INPUT, "release": Phase.END, "timeout": Phase.END,
@@ -68,20 +37,23 @@ _HUBTEL_TYPES = {
 
 
 def parse_hubtel(call: HttpCall, service_code: str) -> Step:
-    if call.path:
-        raise NoSuchPathError
-    fields = json_fields(call.body, fold=True)
-    phase: Phase = choice_of(fields, "type", _HUBTEL_TYPES)
-    session_id, msisdn = session_of(fields, "sessionid"), msisdn_of(fields, "mobile", call.currency)
-    kind, echo = fields["type"].strip().lower(), {"SessionId": session_id}
+    """Parse a request of Hubtel.
+
+    A request is JSON with one input. Hubtel returns ClientState with the next request, so the edge stores no path. The
+    case of its field names differs between its documentation and its requests.
+    """
+    body = json_fields(call.body, fold=True)
+    phase: Phase = fields.choice_of(body, "type", _HUBTEL_TYPES)
+    session_id, msisdn = session_of(body, "sessionid"), msisdn_of(body, "mobile", call.currency)
+    kind, echo = body["type"].strip().lower(), {"SessionId": session_id}
     if phase is Phase.END:
         return Step(phase, session_id, msisdn, ending=kind, echo=echo)
     if kind in _HUBTEL_SHORTCUTS:
-        return Step(phase, session_id, msisdn, tail=tail_of(fields.get("message", ""), service_code) or (), echo=echo)
-    typed = input_of(fields, "message")
+        return Step(phase, session_id, msisdn, tail=tail_of(body.get("message", ""), service_code) or (), echo=echo)
+    typed = input_of(body, "message")
     if phase is Phase.BEGIN:
         return Step(phase, session_id, msisdn, tail=tail_of(typed[0], service_code), echo=echo)
-    token = fields.get("clientstate", "")
+    token = body.get("clientstate", "")
     if len(token) > TOKEN_CHARACTERS_MAX:
         raise BadRequestError(f"clientstate: at most {TOKEN_CHARACTERS_MAX} characters")
     return Step(phase, session_id, msisdn, typed, token=token, echo=echo)
@@ -96,30 +68,23 @@ def render_hubtel(step: Step, showing: OutgoingScreen) -> Reply:
     return json_reply(content)
 
 
-HUBTEL = Gateway(
-    HUBTEL_NAME, frozenset({"POST"}), parse_hubtel, render_hubtel, carries_token=True, repeats_look_new=False
-)
-
-
-# This part implements the Nalo gateway.
-#
-# A request is JSON with one input, and `#` is removed from the dialled code. MSGTYPE is true for the first request. If
-# SESSIONID is missing, the phone number identifies the session.
-
-NALO_NAME = "nalo"
+HUBTEL = Gateway("hubtel", parse_hubtel, render_hubtel, carries_token=True, repeats_look_new=False)
 
 
 def parse_nalo(call: HttpCall, service_code: str) -> Step:
-    if call.path:
-        raise NoSuchPathError
-    fields = json_fields(call.body, fold=True)
-    msisdn = msisdn_of(fields, "msisdn", call.currency)
-    session_id = session_of(fields, "sessionid") if fields.get("sessionid", "").strip() else ""
-    typed = input_of(fields, "userdata")
-    echo = {"USERID": fields.get("userid", ""), "MSISDN": fields["msisdn"]}
+    """Parse a request of Nalo.
+
+    A request is JSON with one input, and `#` is removed from the dialled code. MSGTYPE is true for the first request.
+    If SESSIONID is missing, the phone number identifies the session.
+    """
+    body = json_fields(call.body, fold=True)
+    msisdn = msisdn_of(body, "msisdn", call.currency)
+    session_id = session_of(body, "sessionid") if body.get("sessionid", "").strip() else ""
+    typed = input_of(body, "userdata")
+    echo = {"USERID": body.get("userid", ""), "MSISDN": body["msisdn"]}
     if session_id:
         echo["SESSIONID"] = session_id
-    if truth_of(fields, "msgtype"):
+    if fields.truth_of(body, "msgtype"):
         return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of(typed[0], service_code), echo=echo)
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
@@ -129,27 +94,24 @@ def render_nalo(step: Step, showing: OutgoingScreen) -> Reply:
     return json_reply({**step.echo, "USERDATA": "", "MSGTYPE": not showing.ends, "MSG": showing.text})
 
 
-NALO = Gateway(NALO_NAME, frozenset({"POST"}), parse_nalo, render_nalo, screen_septets_max=120)
+NALO = Gateway("nalo", parse_nalo, render_nalo, screen_septets_max=120)
 
 
-# This part implements the Korba and TxtGhana gateways.
-#
-# A request is JSON with one input. `ussdServiceOp` 1 begins a session, 18 continues it, and 29 and above end it.
-
-KORBA_NAME = "korba"
 _KORBA_BEGIN, _KORBA_GO_ON, _KORBA_ASK, _KORBA_END = 1, 18, 2, 17
 _KORBA_ABORTS_FROM = 29
 
 
 def parse_korba(call: HttpCall, service_code: str) -> Step:
-    if call.path:
-        raise NoSuchPathError
-    fields = json_fields(call.body)
-    operation = operation_of(fields, "ussdServiceOp")
-    session_id, msisdn = session_of(fields, "sessionID"), msisdn_of(fields, "msisdn", call.currency)
+    """Parse a request of Korba or TxtGhana.
+
+    A request is JSON with one input. `ussdServiceOp` 1 begins a session, 18 continues it, and 29 and above end it.
+    """
+    body = json_fields(call.body)
+    operation = fields.operation_of(body, "ussdServiceOp")
+    session_id, msisdn = session_of(body, "sessionID"), msisdn_of(body, "msisdn", call.currency)
     if operation >= _KORBA_ABORTS_FROM:
         return Step(Phase.END, session_id, msisdn, ending="abort")
-    typed = input_of(fields, "ussdString")
+    typed = input_of(body, "ussdString")
     if operation == _KORBA_BEGIN:
         return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of(typed[0], service_code))
     if operation == _KORBA_GO_ON:
@@ -161,45 +123,43 @@ def render_korba(step: Step, showing: OutgoingScreen) -> Reply:
     return json_reply({"message": showing.text, "ussdServiceOp": _KORBA_END if showing.ends else _KORBA_ASK})
 
 
-KORBA = Gateway(KORBA_NAME, frozenset({"POST"}), parse_korba, render_korba, screen_septets_max=160)
+KORBA = Gateway("korba", parse_korba, render_korba, screen_septets_max=160)
 
 
-# This part implements the classic Infobip gateway.
-#
-# A request is JSON with one input, sent by POST or PUT to /session/{id}/start, response or end. A GET of
-# /session/{id}/status asks whether the session is active.
-
-INFOBIP_NAME = "infobip"
 _INFOBIP_PATH = re.compile(r"/session/([^/]+)/(start|response|end|status)", re.ASCII)
 
 
 def parse_infobip(call: HttpCall, service_code: str) -> Step:
+    """Parse a request of the classic Infobip gateway.
+
+    A request is JSON with one input, sent by POST or PUT to /session/{id}/start, response or end. A GET of
+    /session/{id}/status asks whether the session is active.
+    """
     found = _INFOBIP_PATH.fullmatch(call.path)
     if found is None:
-        raise NoSuchPathError
+        raise interface.NoSuchPathError
     session_id = session_of({"session id": found[1]}, "session id")
     if call.method == "GET" and found[2] != "status":
-        raise NoSuchPathError
-    fields = {} if call.method == "GET" else json_fields(call.body)
+        raise interface.NoSuchPathError
+    body = {} if call.method == "GET" else json_fields(call.body)
     if found[2] == "status":
         return Step(Phase.STATUS, session_id)
     if found[2] == "end":
         return Step(Phase.END, session_id, ending="end")
-    msisdn = msisdn_of(fields, "msisdn", call.currency)
+    msisdn = msisdn_of(body, "msisdn", call.currency)
     if found[2] == "response":
-        return Step(Phase.INPUT, session_id, msisdn, input_of(fields, "text"))
-    tail = tail_of_either(fields.get("text", ""), fields.get("shortCode", ""), service_code)
+        return Step(Phase.INPUT, session_id, msisdn, input_of(body, "text"))
+    tail = fields.tail_of_either(body.get("text", ""), body.get("shortCode", ""), service_code)
     return Step(Phase.BEGIN, session_id, msisdn, tail=tail)
 
 
 def render_infobip(step: Step, showing: OutgoingScreen) -> Reply:
+    status = {"responseExitCode": 200, "responseMessage": ""}
     if step.phase is Phase.STATUS:
-        return json_reply({"sessionActive": not showing.ends, "responseExitCode": 200, "responseMessage": ""})
+        return json_reply({"sessionActive": not showing.ends, **status})
     if step.phase is Phase.END:
-        return json_reply({"responseExitCode": 200, "responseMessage": ""})
-    return json_reply(
-        {"shouldClose": showing.ends, "ussdMenu": showing.text, "responseExitCode": 200, "responseMessage": ""}
-    )
+        return json_reply(status)
+    return json_reply({"shouldClose": showing.ends, "ussdMenu": showing.text, **status})
 
 
-INFOBIP = Gateway(INFOBIP_NAME, frozenset({"GET", "POST", "PUT"}), parse_infobip, render_infobip, asks_status=True)
+INFOBIP = Gateway("infobip", parse_infobip, render_infobip, ("GET", "POST", "PUT"), has_paths=True, asks_status=True)

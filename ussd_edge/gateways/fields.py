@@ -68,7 +68,7 @@ def json_fields(raw: bytes, *, fold: bool = False) -> Fields:
         raise BadRequestError("body: must be a JSON object in UTF-8")
     if len(pairs) > FIELDS_MAX:
         raise BadRequestError(f"body: at most {FIELDS_MAX} fields")
-    fields = _once([(name, _as_text(value)) for name, value in pairs if _is_plain(value)], "body", fold=fold)
+    fields = _once([(name, _as_text(one)) for name, one in pairs if isinstance(one, (str, int))], "body", fold=fold)
     if any("\ud800" <= character <= "\udfff" for value in fields.values() for character in value):
         raise BadRequestError("body: must be text in UTF-8")  # JSON can encode a lone surrogate
     return fields
@@ -80,10 +80,6 @@ class _Pairs(list[tuple[str, Any]]):
 
 def _no_constant(name: str) -> None:
     raise ValueError(name)
-
-
-def _is_plain(value: Any) -> bool:
-    return isinstance(value, (str, int))
 
 
 def _as_text(value: Any) -> str:
@@ -131,16 +127,14 @@ def msisdn_of(fields: Fields, name: str, currency: str) -> str:
 
 
 def truth_of(fields: Fields, name: str) -> bool:
-    needed(fields, name)
-    value = fields[name].strip().lower()
+    value = _value(fields, name).lower()
     if value not in _TRUE | _FALSE:
         raise BadRequestError(f"{name}: must be true or false")
     return value in _TRUE
 
 
 def choice_of(fields: Fields, name: str, choices: Mapping[str, Any]) -> Any:
-    needed(fields, name)
-    value = fields[name].strip().lower()
+    value = _value(fields, name).lower()
     if value not in choices:
         raise BadRequestError(f"{name}: must be one of {', '.join(choices)}")
     return choices[value]
@@ -188,11 +182,10 @@ def tail_of_either(text: str, code: str, service_code: str) -> tuple[str, ...] |
 
 def operation_of(fields: Fields, name: str) -> int:
     """Return SMPP's ussd_service_op, which some gateways forward over HTTP."""
-    needed(fields, name)
-    if not _OPERATION.fullmatch(fields[name].strip()):
+    if not _OPERATION.fullmatch(_value(fields, name)):
         raise BadRequestError(f"{name}: must be a number of 1 to 3 digits")
     return int(fields[name])
 
 
-def json_reply(content: Mapping[str, object], *headers: tuple[bytes, bytes]) -> Reply:
-    return Reply(json.dumps(content, ensure_ascii=False).encode(), b"application/json; charset=utf-8", headers)
+def json_reply(content: Mapping[str, object]) -> Reply:
+    return Reply(json.dumps(content, ensure_ascii=False).encode(), b"application/json; charset=utf-8")

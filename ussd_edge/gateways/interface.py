@@ -80,16 +80,17 @@ def _in_header(call: HttpCall) -> bytes:
 class Gateway:
     """A gateway's wire format and capabilities.
 
-    `parse` takes the call and the service code, and raises BadRequestError or NoSuchPathError. `presented` returns the
-    secret that a call carries, for gateways that have their own field for it. `is_unique` says whether a session ID is
-    never reused. `numbers_come_again` is true if the same phone may soon get the same session ID again.
+    `read` takes the call and the service code. `secret_of` returns the secret that a call carries, for gateways that
+    have their own field for it. `is_unique` says whether a session ID is never reused. `numbers_come_again` is true if
+    the same phone may soon get the same session ID again.
     """
 
     name: str
-    methods: frozenset[str]
-    parse: Callable[[HttpCall, str], Step]
+    read: Callable[[HttpCall, str], Step]
     render: Callable[[Step, OutgoingScreen], Reply]
-    presented: Callable[[HttpCall], bytes] = _in_header
+    methods: tuple[str, ...] = ("POST",)
+    has_paths: bool = False  # it also calls paths below /ussd/NAME, which `read` checks
+    secret_of: Callable[[HttpCall], bytes] = _in_header
     carries_token: bool = False
     repeats_look_new: bool = True  # a repeated request cannot be told from the same input typed again
     is_unique: Callable[[str], bool] = lambda session_id: False
@@ -98,3 +99,9 @@ class Gateway:
     asks_status: bool = False
     # a mobile network's own gateway can be given a certificate; an aggregator accepts only a URL
     shows_certificate: bool = False
+
+    def parse(self, call: HttpCall, service_code: str) -> Step:
+        """Return the call's step. Raises BadRequestError or NoSuchPathError."""
+        if call.path and not self.has_paths:
+            raise NoSuchPathError
+        return self.read(call, service_code)

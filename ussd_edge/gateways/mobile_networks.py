@@ -6,38 +6,16 @@ code, what was dialled after it, and then every input.
 
 from __future__ import annotations
 
-from ussd_edge.gateways.fields import (
-    choice_of,
-    input_of,
-    json_fields,
-    json_reply,
-    msisdn_of,
-    needed,
-    query_fields,
-    session_of,
-    split_path,
-    tail_of,
-    tail_of_either,
-)
-from ussd_edge.gateways.interface import (
-    BadRequestError,
-    Gateway,
-    HttpCall,
-    NoSuchPathError,
-    OutgoingScreen,
-    Phase,
-    Reply,
-    Step,
-)
+from ussd_edge.gateways import africastalking, fields, interface
+from ussd_edge.gateways.fields import input_of, json_reply, msisdn_of, query_fields, session_of, split_path
+from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Reply, Step
 
 SAFARICOM_NAME = "safaricom"
 
 
 def parse_safaricom(call: HttpCall, service_code: str) -> Step:
-    if call.path:
-        raise NoSuchPathError
     query = query_fields(call.query)
-    needed(query, "ORIG", "DEST", "SESSION_ID", "USSD_PARAMS")
+    fields.needed(query, "ORIG", "DEST", "SESSION_ID", "USSD_PARAMS")
     inputs = _safaricom_inputs(query["DEST"].strip(), query["USSD_PARAMS"], service_code)
     session_id, msisdn = session_of(query, "SESSION_ID"), msisdn_of(query, "ORIG", call.currency)
     return Step(Phase.PATH, session_id, msisdn, inputs or (), () if inputs is not None else None)
@@ -51,41 +29,34 @@ def _safaricom_inputs(dest: str, params: str, service_code: str) -> tuple[str, .
     return split_path(typed[len(own) + 1 :]) if typed.startswith(f"{own}*") else None
 
 
-def render_safaricom(step: Step, showing: OutgoingScreen) -> Reply:
-    return Reply(f"{'END' if showing.ends else 'CON'} {showing.text}".encode())
-
-
 SAFARICOM = Gateway(
     SAFARICOM_NAME,
-    frozenset({"GET"}),
     parse_safaricom,
-    render_safaricom,
+    africastalking.render,  # both take CON or END before the text
+    methods=("GET",),
     repeats_look_new=False,
     screen_septets_max=160,
     shows_certificate=True,
 )
 
 
-# This part implements the Airtel gateway (Comviva Flares 1.5).
-#
-# A request is a GET with one input. The first input is the service code without `*` and `#`, and only the session store
-# distinguishes it from a later input. The response's headers say whether the session continues.
-
-AIRTEL_NAME = "airtel"
-
-
 def parse_airtel(call: HttpCall, service_code: str) -> Step:
-    if call.path:
-        raise NoSuchPathError
+    """Parse a request of Airtel (Comviva Flares 1.5).
+
+    A request is a GET with one input. The first input is the service code without `*` and `#`, and only the session
+    store distinguishes it from a later input. The response's headers say whether the session continues.
+    """
     query = query_fields(call.query, fold=True)  # one of Airtel's documents says SessionID, but it sends sessionid
     session_id, msisdn = session_of(query, "sessionid"), msisdn_of(query, "msisdn", call.currency)
     if "clean" in query:
         return Step(Phase.END, session_id, msisdn, ending="clean")
     typed = input_of(query, "input")
-    return Step(Phase.INPUT, session_id, msisdn, typed, tail_of(typed[0], service_code) if typed[0].strip() else None)
+    return Step(
+        Phase.INPUT, session_id, msisdn, typed, fields.tail_of(typed[0], service_code) if typed[0].strip() else None
+    )
 
 
-def presented_by_airtel(call: HttpCall) -> bytes:
+def _airtel_secret(call: HttpCall) -> bytes:
     """Return the query's credentials as `userid:password`."""
     try:
         query = query_fields(call.query, fold=True)
@@ -99,17 +70,9 @@ def render_airtel(step: Step, showing: OutgoingScreen) -> Reply:
     return Reply(showing.text.encode(), headers=headers)
 
 
-AIRTEL = Gateway(
-    AIRTEL_NAME, frozenset({"GET"}), parse_airtel, render_airtel, presented_by_airtel, shows_certificate=True
-)
+AIRTEL = Gateway("airtel", parse_airtel, render_airtel, ("GET",), secret_of=_airtel_secret, shows_certificate=True)
 
 
-# This part implements the MTN MADAPI gateway.
-#
-# A request is JSON with one input, posted to /messages/ussd/inbound. `messageType` gives the phase, and an API key, if
-# any, is in the header x-api-key.
-
-MTN_NAME = "mtn"
 MTN_PATH = "/messages/ussd/inbound"
 _MTN_TYPES = {
     "0": (Phase.BEGIN, ""), "1": (Phase.INPUT, ""), "2": (Phase.END, "end"), "3": (Phase.END, "notify"),
@@ -118,17 +81,22 @@ _MTN_TYPES = {
 
 
 def parse_mtn(call: HttpCall, service_code: str) -> Step:
+    """Parse a request of MTN's MADAPI.
+
+    A request is JSON with one input, posted to /messages/ussd/inbound. `messageType` gives the phase, and an API key,
+    if any, is in the header x-api-key.
+    """
     if call.path not in ("", MTN_PATH):
-        raise NoSuchPathError
-    fields = json_fields(call.body)
-    phase, ending = choice_of(fields, "messageType", _MTN_TYPES)
-    session_id, msisdn = session_of(fields, "sessionId"), msisdn_of(fields, "msisdn", call.currency)
-    echo = {"serviceCode": fields.get("serviceCode", ""), "msisdn": fields["msisdn"]}
+        raise interface.NoSuchPathError
+    body = fields.json_fields(call.body)
+    phase, ending = fields.choice_of(body, "messageType", _MTN_TYPES)
+    session_id, msisdn = session_of(body, "sessionId"), msisdn_of(body, "msisdn", call.currency)
+    echo = {"serviceCode": body.get("serviceCode", ""), "msisdn": body["msisdn"]}
     if phase is Phase.END:
         return Step(phase, session_id, msisdn, ending=ending, echo=echo)
-    typed = input_of(fields, "ussdString")
+    typed = input_of(body, "ussdString")
     if phase is Phase.BEGIN:
-        tail = tail_of_either(typed[0], fields.get("serviceCode", ""), service_code)
+        tail = fields.tail_of_either(typed[0], body.get("serviceCode", ""), service_code)
         return Step(phase, session_id, msisdn, tail=tail, echo=echo)
     return Step(phase, session_id, msisdn, typed, echo=echo)
 
@@ -151,10 +119,10 @@ def render_mtn(step: Step, showing: OutgoingScreen) -> Reply:
 
 
 MTN = Gateway(
-    MTN_NAME,
-    frozenset({"POST"}),
+    "mtn",
     parse_mtn,
     render_mtn,
-    presented=lambda call: call.headers.get(b"x-api-key", b""),
+    has_paths=True,
+    secret_of=lambda call: call.headers.get(b"x-api-key", b""),
     shows_certificate=True,
 )

@@ -6,52 +6,33 @@ A request is JSON with one input. `op` is SMPP 3.4's ussd_service_op (5.3.2.44).
 
 from __future__ import annotations
 
-from ussd_edge.gateways.fields import (
-    input_of,
-    json_fields,
-    json_reply,
-    msisdn_of,
-    needed,
-    operation_of,
-    session_of,
-    tail_of_either,
-)
-from ussd_edge.gateways.interface import (
-    BadRequestError,
-    Gateway,
-    HttpCall,
-    NoSuchPathError,
-    OutgoingScreen,
-    Phase,
-    Reply,
-    Step,
-)
+from ussd_edge.gateways import fields
+from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Reply, Step
 
-NAME = "smpp"
 PSSR_INDICATION, USSR_CONFIRM, USSN_CONFIRM = 1, 18, 19
 _VENDORS_FROM = 32  # the standard has no abort or time-out, so vendors number their own from here
 
 
 def parse(call: HttpCall, service_code: str) -> Step:
-    if call.path:
-        raise NoSuchPathError
-    fields = json_fields(call.body)
-    needed(fields, "op", "text", "code")
-    session_id = session_of(fields, "session") if fields.get("session", "") else ""
-    msisdn, op = msisdn_of(fields, "msisdn", call.currency), operation_of(fields, "op")
+    body = fields.json_fields(call.body)
+    fields.needed(body, "op", "text", "code")
+    session_id = fields.session_of(body, "session") if body.get("session", "") else ""
+    msisdn, op = fields.msisdn_of(body, "msisdn", call.currency), fields.operation_of(body, "op")
     if op == USSN_CONFIRM or op >= _VENDORS_FROM:
         return Step(Phase.END, session_id, msisdn, ending="notified" if op == USSN_CONFIRM else "abort")
     if op == PSSR_INDICATION:
-        return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of_either(fields["text"], fields["code"], service_code))
+        return Step(
+            Phase.BEGIN, session_id, msisdn, tail=fields.tail_of_either(body["text"], body["code"], service_code)
+        )
     if op == USSR_CONFIRM:
-        return Step(Phase.INPUT, session_id, msisdn, input_of(fields, "text"))
+        return Step(Phase.INPUT, session_id, msisdn, fields.input_of(body, "text"))
     raise BadRequestError(
         f"op: must be {PSSR_INDICATION}, {USSR_CONFIRM}, {USSN_CONFIRM}, or {_VENDORS_FROM} and above"
     )
 
 
 def render(step: Step, showing: OutgoingScreen) -> Reply:
-    return json_reply({"text": showing.text, "ends": showing.ends, "silent": step.phase is Phase.END})
+    return fields.json_reply({"text": showing.text, "ends": showing.ends, "silent": step.phase is Phase.END})
 
 
-GATEWAY = Gateway(NAME, frozenset({"POST"}), parse, render, numbers_come_again=True)
+GATEWAY = Gateway("smpp", parse, render, numbers_come_again=True)

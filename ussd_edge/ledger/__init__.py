@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
+from dataclasses import dataclass, field
 from typing import Any, TypeVar, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
@@ -14,52 +15,32 @@ from ussd_edge.ledger import account, products
 from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.limits import HINT_DEADLINE_S
+from ussd_edge.menu import asks
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer
-from ussd_edge.menu.asks import (
-    AskApproveConsent,
-    AskBalance,
-    AskCheckCustomer,
-    AskFirstQuote,
-    AskForPayment,
-    Asking,
-    AskManageSavings,
-    AskOfAccount,
-    AskOfConsent,
-    AskOfCustomer,
-    AskOffer,
-    AskOfHint,
-    AskOfList,
-    AskOfMemory,
-    AskOfPayment,
-    AskOfSavings,
-    AskOfStandingOrder,
-    AskOverdraft,
-    AskOverdraftTerms,
-    AskOwnLimit,
-    AskPastPayees,
-    AskProfile,
-    AskQuote,
-    AskQuoteStandingOrder,
-    AskRails,
-    AskSavingsTerms,
-    AskStandingOrders,
-    Result,
-)
+from ussd_edge.menu.asks import Asking, AskOffer, AskProfile, AskRails, Result
 from ussd_edge.menu.orders import Kind
 from ussd_edge.session_memory import DroppedSessions, ShownScreens
 from ussd_edge.sessions import Origin
 from ussd_edge.step_ids import StepIds
 from ussd_edge.store import Records
 
-# This part cancels ledger calls at their deadlines, with one timer for all of them.
-#
-# asyncio.timeout() sets and cancels a timer for each call, which costs more than building a screen.
-
 CallResult = TypeVar("CallResult")
 CHECK_EVERY_S = 0.02  # so a call may end this much later than its deadline
 
 
+_HABITS_OF_SEND = asks.AskPastPayees(Kind.SEND_MONEY)
+# Sets of classes, because isinstance() with a union tries each member in turn.
+_OF_MEMORY, _OF_PAYMENT = frozenset(get_args(asks.AskOfMemory)), frozenset(get_args(asks.AskOfPayment))
+_HINTS = frozenset(get_args(asks.AskOfHint))
+_READS = frozenset(get_args(asks.AskOfRead))  # a read that gets no answer has certainly changed nothing
+
+
 class Deadlines:
+    """Cancels ledger calls at their deadlines, with one timer for all of them.
+
+    asyncio.timeout() sets and cancels a timer for each call, which costs more than building a screen.
+    """
+
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
         self._due_s: dict[asyncio.Task[Any] | None, float] = {}
@@ -93,43 +74,23 @@ class Deadlines:
             self.loop.call_later(CHECK_EVERY_S, self._cancel_overdue)
 
 
-_HABITS_OF_SEND = AskPastPayees(Kind.SEND_MONEY)
-# Sets of classes, because isinstance() with a union tries each member in turn.
-_OF_MEMORY, _OF_PAYMENT, _HINTS = (frozenset(get_args(one)) for one in (AskOfMemory, AskOfPayment, AskOfHint))
-# a read that gets no answer has certainly changed nothing
-_READS = frozenset(
-    {
-        AskQuote,
-        AskQuoteStandingOrder,
-        AskStandingOrders,
-        AskSavingsTerms,
-        AskOverdraftTerms,
-        *_HINTS,
-        *get_args(AskOfList),
-    }
-)
-
-
+@dataclass(slots=True, eq=False)
 class LedgerAnswers:
     """Answers the menu's requests in one session."""
 
-    __slots__ = ("_deadlines", "_holder", "_institutions", "_records", "_shown", "origin")
+    holder: PhoneReader
+    records: Records
+    origin: Origin
+    deadlines: Deadlines
+    institutions: InstitutionCache
+    _shown: ShownScreens = field(init=False)
 
-    def __init__(
-        self,
-        holder: PhoneReader,
-        records: Records,
-        origin: Origin,
-        deadlines: Deadlines,
-        institutions: InstitutionCache,
-    ) -> None:
-        self._institutions = institutions
-        self._holder, self._records, self.origin, self._deadlines = holder, records, origin, deadlines
-        self._shown = ShownScreens(records, origin, holder.msisdn)
+    def __post_init__(self) -> None:
+        self._shown = ShownScreens(self.records, self.origin, self.holder.msisdn)
 
     async def run(self, asking: Asking[Result], until_s: float) -> Result:
         """Drive the menu to its result. Ledger calls are given up at `until_s`, a time of the event loop's clock."""
-        holder = self._holder
+        holder = self.holder
         try:
             ask = next(asking)
             while True:
@@ -137,8 +98,8 @@ class LedgerAnswers:
                     answer = await self._shown.offer(ask)
                 elif type(ask) is AskProfile and holder.profile is not None:
                     answer = Answer("ok", profile=holder.profile)
-                elif type(ask) is AskRails and self._institutions.was_asked.is_set():
-                    answer = self._institutions.answer
+                elif type(ask) is AskRails and self.institutions.was_asked.is_set():
+                    answer = self.institutions.answer
                 elif holder.payees is not None and ask == _HABITS_OF_SEND:
                     answer = account.recent_payees(holder.payees)
                 else:
@@ -152,60 +113,34 @@ class LedgerAnswers:
         kind = type(ask)
         if kind in _OF_MEMORY:
             return await self._shown.answer(ask)
-        if kind is AskFirstQuote and await DroppedSessions(self._records).has_other_layout(self._holder.msisdn):
+        if kind is asks.AskFirstQuote and await DroppedSessions(self.records).has_other_layout(self.holder.msisdn):
             return Answer(SESSION_LOST)  # the same keys may have led to the confirmation of another payment
         if kind in _HINTS:
-            until_s = min(until_s, self._deadlines.loop.time() + HINT_DEADLINE_S)
+            until_s = min(until_s, self.deadlines.loop.time() + HINT_DEADLINE_S)
         elif kind not in _READS:
-            self._holder.use_leader()
-        call = self._payments().answer(ask) if kind in _OF_PAYMENT else self._dispatch(ask)
+            self.holder.use_leader()
+        ids = StepIds(self.origin, self.holder.msisdn, self.records.clock_ms())
+        is_payment = kind in _OF_PAYMENT
+        call = PaymentAnswers(self.holder, ids, self._shown).answer(ask) if is_payment else self._dispatch(ask, ids)
         try:
-            return await self._deadlines.wait(call, until_s)
+            return await self.deadlines.wait(call, until_s)
         except (UnknownOutcomeError, TimeoutError):
             return Answer(NOT_APPLIED if kind in _READS else UNKNOWN)
         except (NotAppliedError, InvalidRequestError):
             return Answer(NOT_APPLIED)
 
-    def _ids(self) -> StepIds:
-        return StepIds(self.origin, self._holder.msisdn, self._records.clock_ms())
-
-    def _payments(self) -> PaymentAnswers:
-        return PaymentAnswers(self._holder, self._ids(), self._shown)
-
-    async def _dispatch(
-        self,
-        ask: AskProfile
-        | AskRails
-        | AskOverdraft
-        | AskOverdraftTerms
-        | AskOfAccount
-        | AskOfCustomer
-        | AskOfConsent
-        | AskOfStandingOrder
-        | AskOfSavings,
-    ) -> Answer:
+    async def _dispatch(self, ask: asks.AskOfLedger, ids: StepIds) -> Answer:
         if isinstance(ask, AskRails):
-            await self._institutions.was_asked.wait()
-            return self._institutions.answer
-        holder, ids = self._holder, self._ids()
+            await self.institutions.was_asked.wait()
+            return self.institutions.answer
         if isinstance(ask, AskProfile):
-            return Answer("ok", profile=await holder.read_profile())
-        if isinstance(
-            ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent | AskManageSavings | AskOverdraft
-            | AskOwnLimit | AskCheckCustomer
-        ):  # fmt: skip
+            return Answer("ok", profile=await self.holder.read_profile())
+        if isinstance(ask, asks.AskWithRequestId):
             ids.is_number_reused = await self._shown.is_number_reused()
-        if isinstance(ask, AskOfSavings):
-            return await products.answer_savings(holder, ids, ask)
-        if isinstance(ask, AskOfAccount):
-            return await account.answer_account(holder, ids, ask)
-        if isinstance(ask, AskOfStandingOrder):
-            ids.is_number_reused = await self._shown.is_number_reused()
-            return await products.answer_standing_order(holder, ids, ask)
-        if isinstance(ask, AskOverdraftTerms):
-            return await products.overdraft_terms(holder)
-        if isinstance(ask, AskOverdraft):
-            return await products.answer_overdraft(holder, ids, ask)
-        if isinstance(ask, AskOfConsent):
-            return await products.answer_consent(holder, ids, ask)
-        return await account.answer_customer(holder, ids, ask)
+        if isinstance(ask, asks.AskOfAccount):
+            return await account.answer_account(self.holder, ids, ask)
+        if isinstance(ask, asks.AskOfStandingOrder):
+            return await products.answer_standing_order(self.holder, ids, ask)
+        if isinstance(ask, asks.AskOfProduct):
+            return await products.answer_product(self.holder, ids, ask)
+        return await account.answer_customer(self.holder, ids, ask)

@@ -10,99 +10,55 @@ from collections.abc import Sequence
 from kibubu.customers.v1 import customers_pb2
 from kibubu.fraud_reports.v1 import fraud_reports_pb2
 from kibubu.payments.v1 import payments_pb2
-from kibubu.rails.v1 import rails_pb2
 
 from kibubu_client import InvalidRequestError
 from ussd_edge.ledger.caches import PhoneReader
-from ussd_edge.menu.answers import (
-    Answer,
-    ListItem,
-    PastPayees,
-    PastPayment,
-    PrepaidTokens,
-    ReportResult,
-    StatementLine,
-    Voucher,
-)
-from ussd_edge.menu.asks import (
-    AskBalance,
-    AskBlock,
-    AskCancel,
-    AskChangePin,
-    AskCheckCustomer,
-    AskCheckId,
-    AskCheckPin,
-    AskDeclineRequest,
-    AskDispute,
-    AskForgetBiller,
-    AskForPayment,
-    AskIdentity,
-    AskOfAccount,
-    AskOfCustomer,
-    AskOwnLimit,
-    AskPastPayees,
-    AskPaymentRequests,
-    AskRegister,
-    AskReportFraud,
-    AskReturnable,
-    AskSetPin,
-    AskTokens,
-)
+from ussd_edge.menu import asks
+from ussd_edge.menu.answers import Answer, ListItem, PastPayees, PastPayment, StatementLine
 from ussd_edge.menu.journeys import OF_KIND
 from ussd_edge.menu.orders import Kind, Order
-from ussd_edge.references import shown_reference
+from ussd_edge.menu.payment_texts import shown_reference
 from ussd_edge.step_ids import StepIds
 
 
-async def answer_account(holder: PhoneReader, ids: StepIds, ask: AskOfAccount) -> Answer:
+async def answer_account(holder: PhoneReader, ids: StepIds, ask: asks.AskOfAccount) -> Answer:
     client, msisdn, currency = holder.client, holder.msisdn, holder.currency
     match ask:
-        case AskPastPayees(only):
+        case asks.AskPastPayees(only):
             return Answer("ok", habits=_habits(await holder.habits(only or 0)))
-        case AskBalance():
+        case asks.AskBalance():
             return await _balance(holder, ids, ask)
-        case AskIdentity(number):
+        case asks.AskIdentity(number):
             return Answer("ok", payable_as=_payable_as(await client.identify(number, currency)))
-        case AskReturnable():
+        case asks.AskReturnable():
             found = await client.returnable(msisdn, currency, with_received=True)
             return Answer("ok", waiting=tuple(map(_returnable, found)))
-        case AskDispute(receipt):
+        case asks.AskDispute(receipt):
             dispute = payments_pb2.DisputeReversalRequest(msisdn=msisdn, currency=currency, receipt=receipt)
             disputed = await client.dispute_reversal(dispute)
             return Answer(disputed.status_name, until_ns=disputed.reversal.expire_time_ns)
-        case AskForgetBiller(paybill, reference):
+        case asks.AskForgetBiller(paybill, reference):
             biller = payments_pb2.ForgetBillerRequest(
                 msisdn=msisdn, currency=currency, paybill=paybill, reference=reference
             )
             return Answer((await client.forget_biller(biller)).status_name)
-        case AskPaymentRequests():
+        case asks.AskPaymentRequests():
             newest_first = reversed((await client.waiting(msisdn, currency)).requests)
-            waiting = (
-                ListItem(
-                    one.number,
-                    one.merchant_name,
-                    one.amount_minor,
-                    other_number=one.merchant,
-                    reference=shown_reference(one),
-                )
-                for one in newest_first
-            )
-            return Answer("ok", waiting=tuple(waiting))
-        case AskDeclineRequest(request):
-            return Answer(
-                (await client.decline_pay_request(b"", msisdn, number=request, currency=currency)).status_name
-            )
-        case AskCheckCustomer():
+            return Answer("ok", waiting=tuple(map(_pay_request, newest_first)))
+        case asks.AskDeclineRequest(request):
+            declined = await client.decline_pay_request(b"", msisdn, number=request, currency=currency)
+            return Answer(declined.status_name)
+        case asks.AskCheckCustomer():
             return await _check_customer(holder, ids, ask)
-        case AskOwnLimit():
+        case asks.AskOwnLimit():
             return await _own_limit(holder, ids, ask)
-        case AskTokens():
-            return Answer("ok", purchases=tuple(map(_purchase, await client.tokens(msisdn, currency))))
-        case AskForPayment():
+        case asks.AskTokens():
+            return Answer("ok", purchases=await client.tokens(msisdn, currency))
+        case asks.AskForPayment():
             return await _request_payment(holder, ids, ask)
 
 
-async def _balance(holder: PhoneReader, ids: StepIds, ask: AskBalance) -> Answer:
+async def _balance(holder: PhoneReader, ids: StepIds, ask: asks.AskBalance) -> Answer:
     request = payments_pb2.CheckBalanceRequest(
         request_id=ids.of(ask.step, "balance"),
         msisdn=holder.msisdn,
@@ -121,13 +77,11 @@ async def _balance(holder: PhoneReader, ids: StepIds, ask: AskBalance) -> Answer
         waiting_minor=found.waiting.amount_minor,
         wait_until_ns=found.waiting.until_time_ns,
         recent=tuple(map(_recent, found.recent)),
-        vouchers=tuple(
-            Voucher(one.payee_msisdn, one.amount_minor, one.secret, one.is_locked) for one in found.vouchers
-        ),
+        vouchers=found.vouchers,
     )
 
 
-async def _check_customer(holder: PhoneReader, ids: StepIds, ask: AskCheckCustomer) -> Answer:
+async def _check_customer(holder: PhoneReader, ids: StepIds, ask: asks.AskCheckCustomer) -> Answer:
     request = payments_pb2.CheckIdentityRequest(
         request_id=ids.of(ask.step, "check id"), currency=holder.currency, agent_msisdn=holder.msisdn, pin=ask.pin,
         msisdn=ask.number, id_number=ask.id_number,
@@ -139,7 +93,7 @@ async def _check_customer(holder: PhoneReader, ids: StepIds, ask: AskCheckCustom
     return Answer(response.status_name, tries_left=response.pin_tries_left)
 
 
-async def _own_limit(holder: PhoneReader, ids: StepIds, ask: AskOwnLimit) -> Answer:
+async def _own_limit(holder: PhoneReader, ids: StepIds, ask: asks.AskOwnLimit) -> Answer:
     request = payments_pb2.ManageOwnLimitRequest(
         request_id=ids.of(ask.step, "own limit"), msisdn=holder.msisdn, currency=holder.currency, pin=ask.pin,
         limit_minor=ask.limit_minor,
@@ -151,7 +105,7 @@ async def _own_limit(holder: PhoneReader, ids: StepIds, ask: AskOwnLimit) -> Ans
     )  # fmt: skip
 
 
-async def _request_payment(holder: PhoneReader, ids: StepIds, ask: AskForPayment) -> Answer:
+async def _request_payment(holder: PhoneReader, ids: StepIds, ask: asks.AskForPayment) -> Answer:
     request = payments_pb2.RequestPaymentRequest(
         pay_request_id=ids.of(ask.step, f"ask {ask.payer} {ask.amount_minor}"),
         merchant_msisdn=holder.msisdn,
@@ -172,10 +126,9 @@ def _recent(one: payments_pb2.RecentPayment) -> StatementLine:
     )  # fmt: skip
 
 
-def _purchase(one: rails_pb2.Token) -> PrepaidTokens:
-    return PrepaidTokens(
-        one.receipt, one.institution_name, one.account, one.amount_minor, one.pay_time_ns, tuple(one.tokens), one.units
-    )
+def _pay_request(one: payments_pb2.PayRequest) -> ListItem:
+    reference = shown_reference(one)
+    return ListItem(one.number, one.merchant_name, one.amount_minor, other_number=one.merchant, reference=reference)
 
 
 def _returnable(one: payments_pb2.Returnable) -> ListItem:
@@ -209,34 +162,38 @@ def _payable_as(found: payments_pb2.NumberIdentity) -> tuple[tuple[Kind, str], .
     return tuple((kind, number) for kind, number in numbers.items() if number)
 
 
-async def answer_customer(holder: PhoneReader, ids: StepIds, ask: AskOfCustomer) -> Answer:
+async def answer_customer(holder: PhoneReader, ids: StepIds, ask: asks.AskOfCustomer) -> Answer:
     client, msisdn, currency = holder.client, holder.msisdn, holder.currency
     match ask:
-        case AskChangePin():
-            return await _change_pin(holder, ids, ask)
-        case AskBlock():
+        case asks.AskChangePin(pin, new_pin, step):
+            change = payments_pb2.ChangePinRequest(
+                request_id=ids.of(step, "change PIN"), msisdn=msisdn, currency=currency, pin=pin, new_pin=new_pin
+            )
+            changed = await client.change_pin(change)
+            return Answer(changed.status_name, tries_left=changed.pin_tries_left)
+        case asks.AskBlock():
             return await _block(holder, ids, ask)
-        case AskReportFraud():
+        case asks.AskReportFraud():
             return await _report_fraud(holder, ids, ask)
-        case AskRegister():
+        case asks.AskRegister():
             response = await client.register(_registration(holder, ids, ask))
-        case AskCheckPin(pin, step):
+        case asks.AskCheckPin(pin, step):
             by_pin = customers_pb2.CheckPinRequest(
                 request_id=ids.of(step, "check PIN"), msisdn=msisdn, currency=currency, pin=pin
             )
             response = await client.check_pin(by_pin)
-        case AskCheckId(id_number, step):
+        case asks.AskCheckId(id_number, step):
             by_id = customers_pb2.CheckIdNumberRequest(
                 request_id=ids.of(step, "check ID"), msisdn=msisdn, currency=currency, id_number=id_number
             )
             response = await client.check_id_number(by_id)
-        case AskSetPin(permit, new_pin, step, validate_only):
+        case asks.AskSetPin(permit, new_pin, step, validate_only):
             new = customers_pb2.SetPinRequest(
                 request_id=ids.of(step, "set PIN"), msisdn=msisdn, currency=currency, permit=permit, new_pin=new_pin,
                 validate_only=validate_only,
             )  # fmt: skip
             response = await client.set_pin(new)
-        case AskCancel(step):
+        case asks.AskCancel(step):
             cancel = customers_pb2.CancelRequest(request_id=ids.of(step, "cancel"), msisdn=msisdn, currency=currency)
             response = await client.cancel_registration_or_reset(cancel)
     return Answer(
@@ -248,7 +205,7 @@ async def answer_customer(holder: PhoneReader, ids: StepIds, ask: AskOfCustomer)
     )
 
 
-def _registration(holder: PhoneReader, ids: StepIds, ask: AskRegister) -> customers_pb2.RegisterRequest:
+def _registration(holder: PhoneReader, ids: StepIds, ask: asks.AskRegister) -> customers_pb2.RegisterRequest:
     number, name, id_kind, id_number, birth_date = (*ask.given, "", "", "", "")[:5]
     return customers_pb2.RegisterRequest(
         request_id=ids.of(ask.step, f"register {number}"),
@@ -263,16 +220,7 @@ def _registration(holder: PhoneReader, ids: StepIds, ask: AskRegister) -> custom
     )
 
 
-async def _change_pin(holder: PhoneReader, ids: StepIds, ask: AskChangePin) -> Answer:
-    request = payments_pb2.ChangePinRequest(
-        request_id=ids.of(ask.step, "change PIN"), msisdn=holder.msisdn, currency=holder.currency, pin=ask.pin,
-        new_pin=ask.new_pin,
-    )  # fmt: skip
-    response = await holder.client.change_pin(request)
-    return Answer(response.status_name, tries_left=response.pin_tries_left)
-
-
-async def _report_fraud(holder: PhoneReader, ids: StepIds, ask: AskReportFraud) -> Answer:
+async def _report_fraud(holder: PhoneReader, ids: StepIds, ask: asks.AskReportFraud) -> Answer:
     request = fraud_reports_pb2.ReportFraudRequest(
         request_id=ids.of(ask.step, f"report {ask.number} {ask.since_s} {ask.payee}"),
         kind=fraud_reports_pb2.FRAUD_KIND_TAKEOVER if ask.since_s else fraud_reports_pb2.FRAUD_KIND_SCAM,
@@ -284,11 +232,10 @@ async def _report_fraud(holder: PhoneReader, ids: StepIds, ask: AskReportFraud) 
     elif ask.payee:
         request.payee = ask.payee
     done = await holder.client.report_fraud(request)
-    result = ReportResult(done.number, done.is_blocked, done.disputed_minor, done.cancelled_minor, done.held_minor)
-    return Answer(done.status_name, tries_left=done.tries_left, report=result)
+    return Answer(done.status_name, tries_left=done.tries_left, report=done)
 
 
-async def _block(holder: PhoneReader, ids: StepIds, ask: AskBlock) -> Answer:
+async def _block(holder: PhoneReader, ids: StepIds, ask: asks.AskBlock) -> Answer:
     request = payments_pb2.BlockAccountRequest(
         request_id=ids.of(ask.step, f"block {ask.number}"), msisdn=ask.number, currency=holder.currency, pin=ask.pin,
         from_msisdn=holder.msisdn,

@@ -18,13 +18,7 @@ from kibubu.rails.v1 import rails_pb2
 
 from kibubu_client import Client, InvalidRequestError, KibubuError
 from kibubu_client.errors import OlderReleaseError
-from ussd_edge.limits import (
-    HINT_DEADLINE_S,
-    INSTITUTIONS_REFRESH_S,
-    INSTITUTIONS_RETRY_S,
-    LANGUAGE_DEADLINE_S,
-    RESUME_S_MAX,
-)
+from ussd_edge import limits
 from ussd_edge.menu.answers import Answer, Institution, Profile, Rails
 
 
@@ -55,7 +49,7 @@ class PhoneReader:
         try:
             return (self._found or await self._read()).language
         except InvalidRequestError:  # a node of an earlier release
-            return await self.client.language(self.msisdn, self.currency, deadline_s=LANGUAGE_DEADLINE_S)
+            return await self.client.language(self.msisdn, self.currency, deadline_s=limits.LANGUAGE_DEADLINE_S)
 
     async def last_pay_ms(self) -> int:
         return (self._found or await self._read()).last_pay_time_ns // 1_000_000
@@ -89,7 +83,7 @@ class PhoneReader:
             self.payees = dial.payees if dial.has_payees else None
         else:
             try:
-                found = await self.client.profile(self.msisdn, self.currency, deadline_s=HINT_DEADLINE_S)
+                found = await self.client.profile(self.msisdn, self.currency, deadline_s=limits.HINT_DEADLINE_S)
             except KibubuError as error:
                 self._error = error
                 raise
@@ -113,7 +107,7 @@ def _profile_of(found: payments_pb2.Profile) -> Profile:
         is_agent=found.is_agent,
         is_business=found.is_business,
         has_paid=bool(paid_ns),
-        paid_lately_ns=paid_ns if found.as_of_ns - paid_ns < RESUME_S_MAX * 1_000_000_000 else 0,
+        paid_lately_ns=paid_ns if found.as_of_ns - paid_ns < limits.RESUME_S_MAX * 1_000_000_000 else 0,
         is_first_pin_due=standing.pin_state == customers_pb2.PIN_STATE_FIRST_DUE,
         is_pin_locked=found.pin_state == payments_pb2.PIN_STATE_LOCKED,
         is_blocked=standing.pin_state == customers_pb2.PIN_STATE_BLOCKED,
@@ -132,20 +126,18 @@ class InstitutionCache:
         self._client, self._currency = client, currency
         self.answer = Answer("ok")
         self.was_asked = asyncio.Event()  # the first call has ended, with or without a list
-        self._refreshing: asyncio.Task[None] | None = None
 
     def start(self) -> None:
         self._refreshing = asyncio.get_running_loop().create_task(self._refresh_for_ever())
 
     async def close(self) -> None:
-        if self._refreshing is not None:
-            self._refreshing.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await self._refreshing
+        self._refreshing.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await self._refreshing
 
     async def _refresh_for_ever(self) -> None:
         while True:
-            await asyncio.sleep(INSTITUTIONS_REFRESH_S if await self.refresh() else INSTITUTIONS_RETRY_S)
+            await asyncio.sleep(limits.INSTITUTIONS_REFRESH_S if await self.refresh() else limits.INSTITUTIONS_RETRY_S)
 
     async def refresh(self) -> bool:
         """Ask for the list, and return whether the ledger answered."""

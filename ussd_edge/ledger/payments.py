@@ -10,40 +10,18 @@ from msgspec.structs import replace
 from kibubu_client.taxes import taxes_of
 from kibubu_shared.process.payment_tracing import ERROR, TRACER
 from ussd_edge.ledger.caches import PhoneReader
-from ussd_edge.menu.answers import (
-    NOT_DELIVERED,
-    NOT_MADE,
-    PROCESSING,
-    SESSION_LOST,
-    STOPPABLE,
-    UNKNOWN,
-    WAS_STOPPED,
-    Answer,
-    ListItem,
-    Loan,
-)
-from ussd_edge.menu.asks import (
-    AskAnswerChallenge,
-    AskDroppedPayment,
-    AskFirstQuote,
-    AskOfPayment,
-    AskOfStop,
-    AskPay,
-    AskPaymentState,
-    AskQuote,
-    AskStop,
-    AskStoppable,
-)
+from ussd_edge.menu import answers, asks
+from ussd_edge.menu.answers import PROCESSING, SESSION_LOST, STOPPABLE, UNKNOWN, Answer, ListItem, Loan
 from ussd_edge.menu.orders import OUTGOING, Kind, Order
 from ussd_edge.session_memory import ShownQuote, ShownScreens
 from ussd_edge.step_ids import StepIds, what_of
 
 RECEIPT_CHARACTERS = 10
-_ENDED = {payments_pb2.PAYMENT_END_POSTED: "ok", payments_pb2.PAYMENT_END_VOIDED: WAS_STOPPED}
+_ENDED = {payments_pb2.PAYMENT_END_POSTED: "ok", payments_pb2.PAYMENT_END_VOIDED: answers.WAS_STOPPED}
 _DELIVERY_ENDED = {
     payments_pb2.PAYMENT_END_POSTED: "ok",
-    payments_pb2.PAYMENT_END_VOIDED: NOT_DELIVERED,
-    payments_pb2.PAYMENT_END_EXPIRED: NOT_DELIVERED,
+    payments_pb2.PAYMENT_END_VOIDED: answers.NOT_DELIVERED,
+    payments_pb2.PAYMENT_END_EXPIRED: answers.NOT_DELIVERED,
 }
 # The ledger would make an outgoing payment without any quote, and so to a name that the customer may not have seen.
 # With this invalid quote it returns the payment's first outcome, or refuses it.
@@ -118,15 +96,16 @@ class PaymentAnswers:
         self._client, self._msisdn, self._currency = holder.client, holder.msisdn, holder.currency
         self._holder, self._ids, self._shown = holder, ids, shown
 
-    async def answer(self, ask: AskOfPayment) -> Answer:
-        if isinstance(ask, AskQuote):
+    async def answer(self, ask: asks.AskOfPayment) -> Answer:
+        if isinstance(ask, asks.AskQuote):
             return await self._quote(ask)
-        if isinstance(ask, AskPay):
+        if isinstance(ask, asks.AskPay):
             return await self._pay(ask, pin=ask.pin)
-        if isinstance(ask, AskAnswerChallenge):
+        if isinstance(ask, asks.AskAnswerChallenge):
             return await self._pay(ask, answer=ask.answer)
-        if isinstance(ask, AskFirstQuote):
-            return await self._first_quote(ask)
+        if isinstance(ask, asks.AskFirstQuote):
+            found = await self._client.lookup_payment(self._ids.of_quote(ask.order, ask.screen), self._msisdn)
+            return _quoted(found.first_quote) if found.HasField("first_quote") else Answer(answers.NOT_MADE)
         return await self._stop(ask)
 
     def _payment(self, order: Order, payment_id: bytes) -> payments_pb2.Payment:
@@ -143,7 +122,7 @@ class PaymentAnswers:
             payment.original_number = int(order.original)
         return payment
 
-    async def _quote(self, ask: AskQuote) -> Answer:
+    async def _quote(self, ask: asks.AskQuote) -> Answer:
         order, needs_quote = ask.order, ask.order.needs_quote
         if not needs_quote and (quote := await self._holder.quote(self._payment(order, b""))) is not None:
             return _quoted(quote)
@@ -165,18 +144,14 @@ class PaymentAnswers:
             )
         return _quoted(quote)
 
-    async def _first_quote(self, ask: AskFirstQuote) -> Answer:
-        found = await self._client.lookup_payment(self._ids.of_quote(ask.order, ask.screen), self._msisdn)
-        return _quoted(found.first_quote) if found.HasField("first_quote") else Answer(NOT_MADE)
-
-    async def _pay(self, ask: AskPay | AskAnswerChallenge, *, pin: str = "", answer: str = "") -> Answer:
+    async def _pay(self, ask: asks.AskPay | asks.AskAnswerChallenge, *, pin: str = "", answer: str = "") -> Answer:
         order, step, offer = ask.order, ask.step, ask.offer
         payment = self._payment(order, self._ids.of_payment(order, step))
         payment.question_max = payments_pb2.QUESTION_ID_DIGITS
         payment.save_biller = order.kind is Kind.PAY_BILL
         shown_quote = await self._shown.quote(ask.screen, what_of(order)) if order.needs_quote else None
         if shown_quote is not None:
-            payment.quote = shown_quote.sealed_quote
+            payment.quote = base64.b64decode(shown_quote.quote)
         if offer is not None:  # without an offer, the confirmation of a duplicate could not be remembered
             payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:
@@ -199,7 +174,12 @@ class PaymentAnswers:
                 return Answer(SESSION_LOST)
             outcome = await self._outcome(request)
         self._holder.decided_ns = max(self._holder.decided_ns, outcome.timestamp_ns)
-        if outcome.duplicate and isinstance(ask, AskPay) and ask.is_newest and await self._is_doubtful(outcome, order):
+        if (
+            outcome.duplicate
+            and isinstance(ask, asks.AskPay)
+            and ask.is_newest
+            and await self._is_doubtful(outcome, order)
+        ):
             return Answer(SESSION_LOST)
         if outcome.stop_until_ns and outcome.duplicate:
             # a retry returns the first outcome, not the current state
@@ -265,16 +245,16 @@ class PaymentAnswers:
             return answer if found.found else Answer(unless_found)
         return replace(answer, status=_ENDED.get(found.end, STOPPABLE), left_s=-(-found.stop_left_ms // 1_000))
 
-    async def _stop(self, ask: AskOfStop) -> Answer:
-        if isinstance(ask, AskPaymentState | AskDroppedPayment):
-            unless_found = NOT_MADE if isinstance(ask, AskDroppedPayment) else UNKNOWN
+    async def _stop(self, ask: asks.AskOfStop) -> Answer:
+        if isinstance(ask, asks.AskPaymentState | asks.AskDroppedPayment):
+            unless_found = answers.NOT_MADE if isinstance(ask, asks.AskDroppedPayment) else UNKNOWN
             return await self._made(await self._payment_id(ask.order, ask.step), unless_found)
-        if isinstance(ask, AskStoppable):
+        if isinstance(ask, asks.AskStoppable):
             found = await self._client.stoppable(self._msisdn, self._currency)
             waiting = tuple(ListItem(one.number, one.payee_name, one.amount_minor) for one in found)
             return Answer("ok", waiting=waiting)
         request = payments_pb2.StopPaymentRequest(payer_msisdn=self._msisdn, currency=self._currency)
-        if isinstance(ask, AskStop):
+        if isinstance(ask, asks.AskStop):
             request.payment_id = await self._payment_id(ask.order, ask.step)
         else:
             request.number = ask.number

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from kibubu.payments.v1.payments_pb2 import WaitingVoucher
+
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer, StatementLine, Voucher
+from ussd_edge.menu.answers import Answer, StatementLine
 from ussd_edge.menu.orders import OF_SAVINGS, Kind
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
@@ -43,10 +45,10 @@ def vouchers(words: Words, answer: Answer) -> str:
     )
 
 
-def _voucher_line(words: Words, one: Voucher) -> str:
+def _voucher_line(words: Words, one: WaitingVoucher) -> str:
     line = N_("{amount} for {name}: locked") if one.is_locked else N_("{amount} for {name}: code {secret}")
     amount = words.currency.plain(one.amount_minor)
-    return words.say(line, amount=amount, name=words.number(one.number), secret=one.secret)
+    return words.say(line, amount=amount, name=words.number(one.payee_msisdn), secret=one.secret)
 
 
 def _line(words: Words, recent: StatementLine) -> str:

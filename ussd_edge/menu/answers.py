@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
 
-from msgspec import Struct
+from kibubu.consents.v1.consents_pb2 import PhoneConsent
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import ReportFraudResponse
+from kibubu.overdraft.v1.overdraft_pb2 import GetOverdraftTermsResponse, Overdraft
+from kibubu.payments.v1.payments_pb2 import WaitingVoucher
+from kibubu.rails.v1.rails_pb2 import Token
+from kibubu.savings.v1.savings_pb2 import GetSavingsTermsResponse, Savings
+from kibubu.standing_orders.v1.standing_orders_pb2 import StandingOrder
+from msgspec import Struct, field
 
 from kibubu_client.taxes import Taxes
 from ussd_edge.menu.marks import InputResult
 from ussd_edge.menu.orders import Kind, Order
 
 
-@dataclass(frozen=True, slots=True)
-class StatementLine:
+class StatementLine(Struct, frozen=True, gc=False):
     """A line of the mini statement. A negative amount left the account."""
 
     timestamp_ns: int
@@ -26,8 +32,7 @@ class StatementLine:
     is_court_order: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class ListItem:
+class ListItem(Struct, frozen=True, gc=False):
     """An item that the customer can choose: a payment request, or a payment that can be stopped or reversed.
 
     `is_requested` is true if the other party has requested the reversal.
@@ -45,73 +50,6 @@ class ListItem:
     reference: str = ""  # the reference of a payment request
 
 
-@dataclass(frozen=True, slots=True)
-class Voucher:
-    number: str
-    amount_minor: int
-    secret: str
-    is_locked: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Consent:
-    """A mandate, account link or authorisation code that is pending or active. Zero or empty means no limit."""
-
-    number: int
-    name: str
-    business_number: str
-    waits: bool
-    is_code: bool
-    may_pull: bool
-    may_push: bool
-    may_read: bool
-    amount_max_minor: int
-    is_amount_exact: bool
-    payments_max: int
-    every_days: int
-    every_months: int
-    start_date: str
-    end_date: str
-    lifetime_s: int
-    first_due_date: str = ""  # set where payments are due on a day such as the last Friday of the month
-
-
-class SavingsTerms(Struct, frozen=True, gc=False):
-    """`bands` holds each band's lowest balance and rate, and `locks` each term's days and rate, in basis points."""
-
-    bank: str
-    bands: tuple[tuple[int, int], ...]
-    tax_bps: int
-    locks: tuple[tuple[int, int], ...]
-
-
-class Savings(Struct, frozen=True, gc=False):
-    """A customer's savings. `release_time_ns` is 0 without a current lock."""
-
-    is_open: bool
-    balance_minor: int
-    declines_interest: bool
-    locked_minor: int
-    target_minor: int
-    release_time_ns: int
-    reserved_minor: int = 0  # not included in the two balances
-
-
-class Overdraft(Struct, frozen=True, gc=False):
-    has_opted_in: bool
-    limit_minor: int
-    available_minor: int
-    owed_minor: int
-    due_ns: int  # the midnight from which the debt is overdue
-    is_overdue: bool
-
-
-class OverdraftTerms(Struct, frozen=True, gc=False):
-    lender_name: str
-    due_days: int
-    cost_max_bps: int
-
-
 class Loan(Struct, frozen=True, gc=False):
     """What a quote shows of a draw besides its amount and its fees."""
 
@@ -119,16 +57,6 @@ class Loan(Struct, frozen=True, gc=False):
     due_ns: int
     cap_minor: int
     terms_number: int
-
-
-class ReportResult(Struct, frozen=True, gc=False):
-    """What a fraud report did."""
-
-    number: int = 0
-    is_blocked: bool = False
-    disputed_minor: int = 0
-    cancelled_minor: int = 0
-    held_minor: int = 0
 
 
 class PastPayment(Struct, frozen=True, gc=False):
@@ -169,19 +97,6 @@ class Rails(Struct, frozen=True, gc=False):
         return max(matches, key=lambda match: match[0], default=(0, None))[1]
 
 
-@dataclass(frozen=True, slots=True)
-class PrepaidTokens:
-    """The tokens of one purchase, in the order in which they must be entered."""
-
-    receipt: str
-    institution_name: str
-    account: str
-    amount_minor: int
-    time_ns: int
-    tokens: tuple[str, ...]
-    units: str = ""
-
-
 class Profile(Struct, frozen=True, gc=False):
     """The facts about a phone's account that decide which menu it sees.
 
@@ -204,26 +119,6 @@ class Profile(Struct, frozen=True, gc=False):
     is_reset_ready: bool = False
 
 
-class StandingOrder(Struct, frozen=True, gc=False):
-    """A standing order as the customer typed it, or with the further fields that the ledger returns."""
-
-    kind: int
-    payee: str  # empty for the customer's own savings
-    reference: str
-    amount_minor: int
-    every_days: int
-    every_months: int
-    day_of_month: int
-    last_day: int = 0  # days are counted from 1970
-    number: int = 0
-    payee_name: str = ""
-    state: str = ""
-    fee_minor: int = 0
-    next_day: int = 0
-    quote_digest: int = 0
-    taxes: Taxes = ()
-
-
 class Offer(Struct, frozen=True, gc=False):
     """What a screen showed and what its keys mean.
 
@@ -237,7 +132,8 @@ class Offer(Struct, frozen=True, gc=False):
     pin_page: int = 0  # the page that asks for the PIN
     refusal: str = ""
     field_index: int = 0  # after a refusal, the index of the field that is asked again
-    goes_on: tuple[str, ...] = ()  # if set, the screen showed the quote for these accepted inputs instead
+    # If set, the screen showed the quote for these accepted inputs instead. Edges of all releases read the stored name.
+    redirect: tuple[str, ...] = field(default=(), name="goes_on")
     disputable: str = ""  # the receipt of a reversal that this phone can dispute
     asked_name: str = ""  # the name of the recipient from whom a reversal is requested
     payee_account: int = 0  # the PIN pays only this account, even if the number has changed hands
@@ -296,10 +192,10 @@ class Answer(Struct, gc=False):
     waiting_minor: int = 0  # received, but not yet available
     has_minor: int | None = None  # the available balance, if it is insufficient
     commission_minor: int = 0
-    vouchers: tuple[Voucher, ...] = ()
-    consents: tuple[Consent, ...] = ()
-    standing_orders: tuple[StandingOrder, ...] = ()
-    savings_terms: SavingsTerms | None = None
+    vouchers: Sequence[WaitingVoucher] = ()
+    consents: Sequence[PhoneConsent] = ()
+    standing_orders: Sequence[StandingOrder] = ()
+    savings_terms: GetSavingsTermsResponse | None = None
     savings: Savings | None = None
     payable_as: tuple[tuple[Kind, str], ...] = ()  # the payment kinds and numbers by which a number's owner can be paid
     profile: Profile = Profile()
@@ -314,20 +210,20 @@ class Answer(Struct, gc=False):
     borrow_fee_minor: int = 0
     borrow_daily_fee_minor: int = 0
     loan: Loan | None = None
-    overdraft_terms: OverdraftTerms | None = None
+    overdraft_terms: GetOverdraftTermsResponse | None = None
     hides_balance: bool = False  # a retry came without the right PIN
     institution_name: str = ""
     rails: Rails = Rails()
-    report: ReportResult = ReportResult()
-    purchases: tuple[PrepaidTokens, ...] = ()
+    report: ReportFraudResponse | None = None
+    purchases: Sequence[Token] = ()
     taxes: Taxes = ()  # within `fee_minor`
     warning: int = 0  # with `question`, a kibubu.payments.v1.FraudWarning number
 
 
-NEW_QUOTE = frozenset(
-    {"quote_has_expired", "quote_malformed", "price_has_changed"}
-)  # nothing was paid, and a new quote is shown
+# After these statuses nothing was paid, and a new quote is shown.
+NEW_QUOTE = frozenset({"quote_has_expired", "quote_malformed", "price_has_changed"})
 UNKNOWN, NOT_APPLIED = "unknown", "not_applied"
+UNANSWERED = (UNKNOWN, NOT_APPLIED)
 NO_CASH = "amount_has_cents"  # the menu's own refusal of a withdrawal or deposit with cents
 NOT_MADE = "not_made"
 STOPPABLE = "may_still_be_stopped"  # the money is reserved, and the payee does not have it yet

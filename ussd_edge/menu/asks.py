@@ -6,14 +6,19 @@ from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from kibubu.standing_orders.v1.standing_orders_pb2 import OrderState, Terms
 from msgspec import Struct
 
-from ussd_edge.menu.answers import Answer, Offer, StandingOrder
+from ussd_edge.menu.answers import Answer, Offer
 from ussd_edge.menu.marks import InputResult
 from ussd_edge.menu.orders import Kind, Order
 
 
-class AskQuote(Struct, frozen=True, gc=False):
+class Query(Struct, frozen=True, gc=False):
+    """An immutable query or command of the menu."""
+
+
+class AskQuote(Query):
     """Quote an order.
 
     `screen` is the number of inputs before the screen that shows the quote. The same `screen` gets the same quote
@@ -24,8 +29,7 @@ class AskQuote(Struct, frozen=True, gc=False):
     screen: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class AskFirstQuote:
+class AskFirstQuote(Query):
     """Look up the quote that a screen first showed, if it was a refusal or a duplicate warning.
 
     Otherwise the status is NOT_MADE.
@@ -62,44 +66,38 @@ class AskAnswerChallenge:
     offer: Offer | None = field(default=None, compare=False)  # that screen's offer, if it is still stored
 
 
-@dataclass(frozen=True, slots=True)
-class AskPaymentState:
+class AskPaymentState(Query):
     """Look up the state of a stoppable payment. `step` is the index of its PIN."""
 
     order: Order
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskDroppedPayment:
+class AskDroppedPayment(Query):
     """Look up the payment of a session that dropped at the PIN. The status is NOT_MADE if the ledger has none."""
 
     order: Order
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskStop:
+class AskStop(Query):
     """Stop the payment whose PIN was at `step`."""
 
     order: Order
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskStoppable:
+class AskStoppable(Query):
     """List this phone's payments that can still be stopped."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskStopNumbered:
+class AskStopNumbered(Query):
     """Stop the payment that is listed under this number."""
 
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskBalance:
+class AskBalance(Query):
     """Read the balance, and the last `recent` payments."""
 
     pin: str
@@ -108,25 +106,21 @@ class AskBalance:
     with_vouchers: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class AskPaymentRequests:
+class AskPaymentRequests(Query):
     """List this phone's pending payment requests."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskReturnable:
+class AskReturnable(Query):
     """List the payments that this phone can return or request a reversal of."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskDeclineRequest:
+class AskDeclineRequest(Query):
     """Decline a payment request."""
 
     request: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskForPayment:
+class AskForPayment(Query):
     """Send a business's payment request to a customer. The same step is the same request and the same PIN attempt."""
 
     pin: str
@@ -135,8 +129,7 @@ class AskForPayment:
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskCheckCustomer:
+class AskCheckCustomer(Query):
     """Check, as an agent, the ID number of a customer who wants to withdraw."""
 
     number: str
@@ -145,8 +138,7 @@ class AskCheckCustomer:
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskOwnLimit:
+class AskOwnLimit(Query):
     """Read this phone's own limit, after changing it unless `limit_minor` is None. 0 removes it."""
 
     limit_minor: int | None
@@ -154,15 +146,13 @@ class AskOwnLimit:
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskChangePin:
+class AskChangePin(Query):
     pin: str
     new_pin: str
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskBlock:
+class AskBlock(Query):
     """Block all payments from the account of this number; the PIN is that account's."""
 
     number: str
@@ -170,8 +160,7 @@ class AskBlock:
     step: int
 
 
-@dataclass(slots=True)
-class AskReportFraud:
+class AskReportFraud(Query):
     """Report fraud on the account of this number. `proof` is that account's PIN, or its owner's ID number.
 
     A takeover has `since_s`. A scam has a `payee`, which may be a receipt, or nothing for the last payment.
@@ -185,12 +174,11 @@ class AskReportFraud:
     payee: str = ""
 
 
-class AskSavingsTerms(Struct, frozen=True, gc=False):
+class AskSavingsTerms(Query):
     """Read the terms of savings."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskManageSavings:
+class AskManageSavings(Query):
     """Read or change this phone's savings."""
 
     action: str
@@ -200,71 +188,63 @@ class AskManageSavings:
     target_minor: int = 0
 
 
-class AskProfile(Struct, frozen=True, gc=False):
+class AskProfile(Query):
     """Read this phone's profile."""
 
 
-class AskRails(Struct, frozen=True, gc=False):
+class AskRails(Query):
     """List the billers, banks and other providers that can be paid."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskTokens:
+class AskTokens(Query):
     """List this phone's latest prepaid tokens."""
 
 
-class AskPastPayees(Struct, frozen=True, gc=False):
+class AskPastPayees(Query):
     """List this phone's frequent payees."""
 
     only: Kind | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class AskIdentity:
+class AskIdentity(Query):
     """Look up whether a number belongs to a customer, a till, a paybill or an agent."""
 
     number: str
 
 
-@dataclass(frozen=True, slots=True)
-class AskDispute:
+class AskDispute(Query):
     """Dispute the reversal that has this receipt."""
 
     receipt: str
 
 
-@dataclass(frozen=True, slots=True)
-class AskForgetBiller:
+class AskForgetBiller(Query):
     paybill: str
     reference: str
 
 
-@dataclass(frozen=True, slots=True)
-class AskCheckPin:
+class AskCheckPin(Query):
     """Verify the old PIN, to get a permit for setting a new one."""
 
     pin: str
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskCheckId:
+class AskCheckId(Query):
     """Verify the ID number, to get a permit for setting a first or forgotten PIN."""
 
     id_number: str
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskSetPin:
+class AskSetPin(Query):
     permit: str
     new_pin: str
     step: int
     validate_only: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class AskRegister:
+class AskRegister(Query):
     """Register a customer.
 
     `given` holds the number, name, ID type, ID number and date of birth, as far as they have been entered.
@@ -278,66 +258,56 @@ class AskRegister:
     validate_only: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class AskCancel:
+class AskCancel(Query):
     """Cancel this phone's pending registration or PIN reset."""
 
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskStandingOrders:
+class AskStandingOrders(Query):
     """List this phone's standing orders that have not ended."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskQuoteStandingOrder:
-    order: StandingOrder
+class AskQuoteStandingOrder(Query):
+    terms: Terms
 
 
-@dataclass(frozen=True, slots=True)
-class AskCreateStandingOrder:
-    order: StandingOrder
+class AskCreateStandingOrder(Query):
+    terms: Terms
     pin: str
     screen: int
     quote_digest: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskChangeStandingOrder:
+class AskChangeStandingOrder(Query):
     """Give an order the state active, paused or cancelled. Only the first needs the other fields."""
 
     number: int
-    state: str
+    state: OrderState.ValueType
     pin: str = ""
     screen: int = 0
     quote_digest: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class AskConsents:
+class AskConsents(Query):
     """List this phone's pending and active consents."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskApproveConsent:
+class AskApproveConsent(Query):
     number: int
     pin: str
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskEndConsent:
+class AskEndConsent(Query):
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskOverdraftTerms:
+class AskOverdraftTerms(Query):
     """Read what a customer is shown before opting in."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskOverdraft:
+class AskOverdraft(Query):
     """Read the overdraft, after opting in or out unless `opts_in` is None."""
 
     pin: str
@@ -345,7 +315,7 @@ class AskOverdraft:
     opts_in: bool | None
 
 
-class AskOffer(Struct, frozen=True, gc=False):
+class AskOffer(Query):
     """Read a screen's stored offer. If the screen has none yet, `keep` is stored as its offer."""
 
     screen: int
@@ -353,8 +323,7 @@ class AskOffer(Struct, frozen=True, gc=False):
     keep: Offer | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class AskInputResult:
+class AskInputResult(Query):
     """Read the stored result of an input, or store `keep` as its result.
 
     `typed` holds the accepted inputs followed by this one.
@@ -365,8 +334,7 @@ class AskInputResult:
     keep: InputResult | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class AskDigest:
+class AskDigest(Query):
     """Compute a keyed hash of a PIN that is valid only in this session."""
 
     pin: str
@@ -377,38 +345,22 @@ AskOfHint = AskProfile | AskRails | AskPastPayees | AskIdentity  # the menu work
 AskOfStop = AskPaymentState | AskDroppedPayment | AskStop | AskStoppable | AskStopNumbered
 AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswerChallenge | AskOfStop
 AskOfRequest = AskPaymentRequests | AskDeclineRequest | AskForPayment
-AskOfAccount = (
-    AskBalance
-    | AskReturnable
-    | AskDispute
-    | AskPastPayees
-    | AskIdentity
-    | AskForgetBiller
-    | AskTokens
-    | AskOfRequest
-    | AskCheckCustomer
-    | AskOwnLimit
-)
-AskOfCustomer = (
-    AskChangePin | AskBlock | AskReportFraud | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
-)
-AskOfSavings = AskSavingsTerms | AskManageSavings
+AskOfLookUp = AskReturnable | AskPastPayees | AskIdentity | AskTokens
+AskOfAccount = AskOfLookUp | AskOfRequest | AskBalance | AskDispute | AskForgetBiller | AskCheckCustomer | AskOwnLimit
+AskOfPin = AskChangePin | AskCheckPin | AskCheckId | AskSetPin
+AskOfCustomer = AskOfPin | AskBlock | AskReportFraud | AskRegister | AskCancel
 AskOfStandingOrder = AskStandingOrders | AskQuoteStandingOrder | AskCreateStandingOrder | AskChangeStandingOrder
 AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent
+AskOfProduct = AskOfConsent | AskSavingsTerms | AskManageSavings | AskOverdraftTerms | AskOverdraft
 AskOfMemory = AskOffer | AskInputResult | AskDigest  # the edge answers these without the ledger
-Ask = (
-    AskOfStandingOrder
-    | AskOfPayment
-    | AskOverdraft
-    | AskOverdraftTerms
-    | AskOfAccount
-    | AskOfCustomer
-    | AskOfConsent
-    | AskOfSavings
-    | AskProfile
-    | AskRails
-    | AskOfMemory
-)
-
+AskOfTerms = AskQuote | AskQuoteStandingOrder | AskSavingsTerms | AskOverdraftTerms
+AskOfRead = AskOfTerms | AskOfHint | AskOfList | AskStandingOrders
+# The requests of these have IDs from StepIds.of, which must know whether the gateway has reused the session's ID.
+AskWithRequestId = (
+    AskBalance | AskForPayment | AskCheckCustomer | AskOwnLimit | AskApproveConsent | AskManageSavings | AskOverdraft
+    | AskOfCustomer | AskOfStandingOrder
+)  # fmt: skip
+AskOfLedger = AskProfile | AskRails | AskOfAccount | AskOfCustomer | AskOfProduct | AskOfStandingOrder
+Ask = AskOfLedger | AskOfPayment | AskOfMemory
 Result = TypeVar("Result")
 Asking = Generator[Ask, Answer, Result]

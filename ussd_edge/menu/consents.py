@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from kibubu.consents.v1.consents_pb2 import CONSENT_KIND_CODE, CONSENT_STATE_WAITING, PhoneConsent
+
 from ussd_edge.menu import journeys, menus, texts
-from ussd_edge.menu.answers import Answer, Consent
+from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.asks import AskApproveConsent, AskConsents, AskEndConsent, Asking
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.marks import Mark
@@ -23,53 +25,54 @@ _CODE = N_("{name} asks for a code. Whoever has it may take {amount} once, plus 
 _PULL = N_("{name} may take {amount} each time without your PIN, plus the fee.")
 
 
-def consent_terms(words: Words, consent: Consent) -> str:
+def consent_terms(words: Words, consent: PhoneConsent) -> str:
     values = {
-        "name": words.name_and_number(consent.name, consent.business_number),
+        "name": words.name_and_number(consent.business_name, consent.business_number),
         "amount": _amount(words, consent),
-        "interval": consent.every_days or consent.every_months,
-        "payments": consent.payments_max,
-        "start": _day(consent.first_due_date or consent.start_date),
-        "end": _day(consent.end_date),
-        "minutes": -(-consent.lifetime_s // 60),
+        "interval": consent.terms.frequency.days or consent.terms.frequency.months,
+        "payments": consent.terms.payments_max,
+        "start": _day(consent.first_due_date or consent.terms.start_date),
+        "end": _day(consent.terms.end_date),
+        "minutes": -(-consent.terms.lifetime_s // 60),
     }
     return " ".join(words.say(sentence, **values) for sentence in _sentences(consent))
 
 
-def _sentences(consent: Consent) -> Iterator[str]:
-    if consent.is_code:
+def _sentences(consent: PhoneConsent) -> Iterator[str]:
+    if consent.kind == CONSENT_KIND_CODE:
         yield _CODE
-    elif consent.may_pull:
+    elif consent.terms.may_pull:
         yield _PULL
         yield from _how_often(consent)
-    if consent.may_read:
+    if consent.terms.may_read:
         yield N_("{name} may see your balance and payments.")
-    if consent.may_push and not consent.may_pull:
+    if consent.terms.may_push and not consent.terms.may_pull:
         yield N_("{name} may pay into your account.")
-    if consent.end_date:
+    if consent.terms.end_date:
         yield N_("Until {end}.")
-    if consent.lifetime_s:
+    if consent.terms.lifetime_s:
         yield N_("Valid for {minutes} min.")
 
 
-def _how_often(consent: Consent) -> Iterator[str]:
-    if consent.every_days:
-        yield N_("Daily from {start}.") if consent.every_days == 1 else N_("Every {interval} days from {start}.")
-    elif consent.every_months:
-        yield N_("Monthly from {start}.") if consent.every_months == 1 else N_("Every {interval} months from {start}.")
+def _how_often(consent: PhoneConsent) -> Iterator[str]:
+    every = consent.terms.frequency
+    if every.days:
+        yield N_("Daily from {start}.") if every.days == 1 else N_("Every {interval} days from {start}.")
+    elif every.months:
+        yield N_("Monthly from {start}.") if every.months == 1 else N_("Every {interval} months from {start}.")
         if consent.first_due_date:
             yield N_("Due in the last week of the month.")
     else:
         yield N_("At any time from {start}.")
-    if consent.payments_max:
+    if consent.terms.payments_max:
         yield N_("Payments: at most {payments}.")
 
 
-def _amount(words: Words, consent: Consent) -> str:
-    if not consent.amount_max_minor:
+def _amount(words: Words, consent: PhoneConsent) -> str:
+    if not consent.terms.amount_max_minor:
         return words(N_("ANY amount"))
-    amount = words.currency.text(consent.amount_max_minor)
-    return amount if consent.is_amount_exact else words.say(N_("up to {amount}"), amount=amount)
+    amount = words.currency.text(consent.terms.amount_max_minor)
+    return amount if consent.terms.is_amount_exact else words.say(N_("up to {amount}"), amount=amount)
 
 
 def _day(iso_date: str) -> str:
@@ -100,25 +103,31 @@ def numbers(at: MenuState) -> Asking[list[int]]:
     return [one.number for one in _offered(at, (yield AskConsents()))]
 
 
-def _offered(at: MenuState, answer: Answer) -> list[Consent]:
+def _offered(at: MenuState, answer: Answer) -> list[PhoneConsent]:
     # An approved code stays listed, so that a customer whose session dropped can see it again with the PIN.
-    return [one for one in answer.consents if at.place.node is journeys.END_A_CONSENT or one.waits or one.is_code]
+    is_ending = at.place.node is journeys.END_A_CONSENT
+    return [one for one in answer.consents if is_ending or _is_pending(one) or one.kind == CONSENT_KIND_CODE]
 
 
-def _line(at: MenuState, consent: Consent) -> str:
-    name = at.words.name(consent.name, consent.business_number, LISTED_NAME_SEPTETS_MAX)
-    amount = at.words.currency.plain(consent.amount_max_minor) if consent.amount_max_minor else ""
-    return " ".join(filter(None, (f"{consent.number}:", name, amount, at.words(N_("(new)")) if consent.waits else "")))
+def _is_pending(consent: PhoneConsent) -> bool:
+    return consent.state == CONSENT_STATE_WAITING
 
 
-def _question(at: MenuState, consent: Consent, *, is_ending: bool) -> View:
+def _line(at: MenuState, consent: PhoneConsent) -> str:
+    name = at.words.name(consent.business_name, consent.business_number, LISTED_NAME_SEPTETS_MAX)
+    amount = at.words.currency.plain(consent.terms.amount_max_minor) if consent.terms.amount_max_minor else ""
+    state = at.words(N_("(new)")) if _is_pending(consent) else ""
+    return " ".join(filter(None, (f"{consent.number}:", name, amount, state)))
+
+
+def _question(at: MenuState, consent: PhoneConsent, *, is_ending: bool) -> View:
     """Return the confirmation screen. The prompt is on the last page only, so that the terms are read before it."""
     words, prompt = at.words, at.words(at.place.field.prompt)
     if at.tries_left is not None:
         return at.view(words.wrong_pin(at.tries_left), prompt, outcome="pin_wrong")
     question = N_("Allow it?")
     if is_ending:
-        question = N_("Decline it?") if consent.waits else N_("Cancel it?")
+        question = N_("Decline it?") if _is_pending(consent) else N_("Cancel it?")
     return at.view(consent_terms(words, consent), words(question), prompt)
 
 

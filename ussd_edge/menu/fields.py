@@ -65,7 +65,7 @@ def payee_of(text: str, currency: Currency) -> str:
     return digits if phones.normalised(digits, currency.letters) == msisdn else msisdn
 
 
-def _matches(pattern: str) -> Accepts:
+def matches(pattern: str) -> Accepts:
     compiled = re.compile(pattern, re.ASCII)
     return lambda text, _: compiled.fullmatch(text) is not None
 
@@ -79,15 +79,15 @@ def _or_phone(pattern: str) -> Accepts:
 
     People often enter the phone number of a shop or an agent, and the ledger resolves it.
     """
-    matches = _matches(pattern)
-    return lambda text, currency: matches(text.replace(" ", ""), currency) or _is_phone(text, currency)
+    accepts = matches(pattern)
+    return lambda text, currency: accepts(text.replace(" ", ""), currency) or _is_phone(text, currency)
 
 
 CHOICE = Field("", lambda *_: False, texts.NOT_A_CHOICE)  # accepts only a key of the screen's list
 LAST_PAYMENT, SAVED_BILLER, ID_KIND = replace(CHOICE), replace(CHOICE), replace(CHOICE)
 BILLER, PROVIDER, BANK, PURCHASE = (replace(CHOICE) for _ in range(4))
-LANGUAGE = Field("", _matches(rf"[1-{len(LANGUAGES)}]"), texts.NOT_A_CHOICE)
-YES = Field(N_("1 Yes"), _matches("1"), texts.NOT_A_CHOICE)
+LANGUAGE = Field("", matches(rf"[1-{len(LANGUAGES)}]"), texts.NOT_A_CHOICE)
+YES = Field(N_("1 Yes"), matches("1"), texts.NOT_A_CHOICE)
 
 NUMBER = Field(texts.NUMBER, _is_phone, texts.NOT_A_NUMBER)
 PAYEE = replace(NUMBER)  # shown with a list of recent payees
@@ -104,7 +104,7 @@ PAYBILL = Field(N_("Enter business number"), _or_phone("[0-9]{5,7}"), N_("A busi
 AGENT = Field(N_("Enter agent number"), _or_phone("[0-9]{4,7}"), N_("An agent number has 4 to 7 digits."))
 REFERENCE = Field(
     N_("Enter account number (without *)"),  # gateways that send whole paths treat * as the end of an input
-    _matches("[0-9A-Za-z #/._-]{1,20}"),
+    matches("[0-9A-Za-z #/._-]{1,20}"),
     N_("An account number has 1 to 20 letters or digits."),
 )
 # These numbers are sent to a partner, so four digits, which may be the PIN, are never accepted.
@@ -116,13 +116,13 @@ BANK_ACCOUNT = Field(
 METER = replace(BANK_ACCOUNT, prompt=N_("Enter meter or account number"))
 AMOUNT = Field(N_("Enter amount in {currency}"), lambda text, money: typed_minor(text, money) > 0, texts.NOT_AN_AMOUNT)
 RECEIPT = Field(
-    N_("Enter receipt number"), _matches("[0-9A-Za-z]{10}"), N_("A receipt number has 10 letters and digits.")
+    N_("Enter receipt number"), matches("[0-9A-Za-z]{10}"), N_("A receipt number has 10 letters and digits.")
 )
-SECRET = Field(N_("Enter withdrawal code"), _matches("[0-9]{6}"), N_("A withdrawal code has 6 digits."))
-REQUEST = Field(N_("Enter a number from the list"), _matches("[1-9][0-9]{0,4}"), N_("Invalid request number."))
-RETURN = Field(RECEIPT.prompt, _matches("[1-9][0-9]{2}|[0-9A-Za-z]{10}"), N_("Invalid choice or receipt number."))
-STOP = Field(N_("Enter a number from the list"), _matches("[1-9][0-9]{2}"), N_("That number is not in the list."))
-CONSENT = replace(STOP, accepts=_matches("[1-9][0-9]{2,7}"))
+SECRET = Field(N_("Enter withdrawal code"), matches("[0-9]{6}"), N_("A withdrawal code has 6 digits."))
+REQUEST = Field(N_("Enter a number from the list"), matches("[1-9][0-9]{0,4}"), N_("Invalid request number."))
+RETURN = Field(RECEIPT.prompt, matches("[1-9][0-9]{2}|[0-9A-Za-z]{10}"), N_("Invalid choice or receipt number."))
+STOP = Field(N_("Enter a number from the list"), matches("[1-9][0-9]{2}"), N_("That number is not in the list."))
+CONSENT = replace(STOP, accepts=matches("[1-9][0-9]{2,7}"))
 
 USUAL = "1"  # in a fraud report, the key for the calling phone and for the last payment
 VICTIM = Field(
@@ -131,19 +131,19 @@ VICTIM = Field(
 FRAUD_PAYMENT = Field(
     N_("Enter the number you paid or the receipt"), _or_phone(f"{USUAL}|{_ACCOUNT.pattern}"), RETURN.complaint
 )
-FRAUD_PERIOD = Field(N_("When did it start?"), _matches("[1-4]"), texts.NOT_A_CHOICE)
+FRAUD_PERIOD = Field(N_("When did it start?"), matches("[1-4]"), texts.NOT_A_CHOICE)
 
-PIN = Field(texts.PIN, _matches("[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
+PIN = Field(texts.PIN, matches("[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
 LOST_PIN = replace(PIN, prompt=N_("Enter the PIN of {number}"))
 # The old PIN, the new PIN and its repetition may also arrive as one input of twelve digits.
-OLD_PIN = replace(PIN, prompt=N_("Enter old PIN"), accepts=_matches(r"[0-9]{4}(?:([0-9]{4})\1)?"))
+OLD_PIN = replace(PIN, prompt=N_("Enter old PIN"), accepts=matches(r"[0-9]{4}(?:([0-9]{4})\1)?"))
 
 # The ledger validates these fields more strictly.
-NAMES = Field(N_("Enter full name as on the ID"), _matches("[^0-9?]{3,}"), N_("Enter at least two names, in letters."))
-ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z ./-]{4,30}"), N_("Invalid ID number."))
+NAMES = Field(N_("Enter full name as on the ID"), matches("[^0-9?]{3,}"), N_("Enter at least two names, in letters."))
+ID_NUMBER = Field(N_("Enter ID number"), matches("[0-9A-Za-z ./-]{4,30}"), N_("Invalid ID number."))
 SHOWN_ID_NUMBER = replace(
     ID_NUMBER, prompt=N_("Check the photo on the ID. If it is this customer, enter the ID number")
 )
 OWN_ID_NUMBER = replace(ID_NUMBER, prompt=N_("Enter your ID number"), is_secret=True)
 PIN_OR_ID = replace(OWN_ID_NUMBER, prompt=N_("Enter PIN (or ID number, if PIN fails)"), complaint=texts.NOT_A_PIN)
-BIRTH_DATE = Field(N_("Enter date of birth, e.g. 31121990"), _matches("[0-9 ./-]{6,10}"), N_("Invalid date of birth."))
+BIRTH_DATE = Field(N_("Enter date of birth, e.g. 31121990"), matches("[0-9 ./-]{6,10}"), N_("Invalid date of birth."))

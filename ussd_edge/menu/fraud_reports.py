@@ -5,9 +5,11 @@ No screen before the PIN depends on the victim's account, so a stranger learns n
 
 from __future__ import annotations
 
+from kibubu.fraud_reports.v1.fraud_reports_pb2 import ReportFraudResponse
+
 from kibubu_client import phones
 from ussd_edge.menu import fields, journeys, menus, texts
-from ussd_edge.menu.answers import UNKNOWN, Answer, ReportResult
+from ussd_edge.menu.answers import UNKNOWN, Answer
 from ussd_edge.menu.asks import Asking, AskProfile, AskRails, AskReportFraud
 from ussd_edge.menu.listings import OR_CHOOSE
 from ussd_edge.menu.marks import InputResult, Mark
@@ -93,26 +95,24 @@ def report(at: MenuState, proof: str) -> Asking[Mark]:
     is_pin = fields.PIN.accepts(proof, words.currency)
     if not is_pin and not (yield from _blocks(at)):  # an ID number would block without the screen's warning
         return InputResult(words(texts.NOT_A_PIN), at.accepted)
-    ask = AskReportFraud(_victim(at), proof, is_pin, at.step)
-    if at.place.node is journeys.REPORT_TAKEOVER:
-        ask.since_s = _PERIODS_H[which] * 3_600
-    elif which != fields.USUAL:
-        ask.payee = which
-    answer = yield ask
+    since_s = _PERIODS_H[which] * 3_600 if at.place.node is journeys.REPORT_TAKEOVER else 0
+    payee = "" if since_s or which == fields.USUAL else which
+    answer = yield AskReportFraud(_victim(at), proof, is_pin, at.step, since_s, payee)
+    result = answer.report or ReportFraudResponse()
     if answer.status in ("pin_wrong", UNKNOWN):
         return at.failed(answer)
     if answer.status in _CORRECTABLE:
         notice, back = _CORRECTABLE[answer.status]
-        said = (_BLOCKED, notice) if answer.report.is_blocked else (notice,)
+        said = (_BLOCKED, notice) if result.is_blocked else (notice,)
         return InputResult(" ".join(map(words, said)), at.accepted[: len(at.accepted) - back])
     if answer.status == "ok":
-        number = words.say(N_("Report {number} received."), number=answer.report.number)
-        return InputResult(f"{number} {_effects(words, answer.report)}", outcome="ok", recap=number)
-    sentences = N_("The report was NOT made."), _REASONS.get(answer.status), _BLOCKED * answer.report.is_blocked
+        number = words.say(N_("Report {number} received."), number=result.number)
+        return InputResult(f"{number} {_effects(words, result)}", outcome="ok", recap=number)
+    sentences = N_("The report was NOT made."), _REASONS.get(answer.status), _BLOCKED * result.is_blocked
     return InputResult(" ".join(words.say(one) for one in (*sentences, "{care}") if one), outcome=answer.status)
 
 
-def _effects(words: Words, result: ReportResult) -> str:
+def _effects(words: Words, result: ReportFraudResponse) -> str:
     """Say what the report did. The ledger gives amounts only to the account's own phone."""
     said, money = [words(_BLOCKED)] * result.is_blocked, words.currency.text
     if result.disputed_minor not in (0, result.cancelled_minor + result.held_minor):  # It may cover several payments.

@@ -11,19 +11,9 @@ import re
 
 from msgspec.structs import replace
 
-from ussd_edge.menu import fields, journeys, texts
+from ussd_edge.menu import asks, fields, journeys, texts
 from ussd_edge.menu.answers import NOT_APPLIED, Answer
-from ussd_edge.menu.asks import (
-    AskCancel,
-    AskChangePin,
-    AskCheckId,
-    AskCheckPin,
-    AskDigest,
-    Asking,
-    AskProfile,
-    AskRegister,
-    AskSetPin,
-)
+from ussd_edge.menu.asks import Asking, AskProfile
 from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
@@ -45,16 +35,16 @@ def change_pin(at: MenuState, typed: str) -> Asking[Mark]:
     old, new = typed[:_PIN_DIGITS], typed[_PIN_DIGITS : 2 * _PIN_DIGITS]
     notice = ""
     if new:
-        answer = yield AskChangePin(old, new, at.step)
+        answer = yield asks.AskChangePin(old, new, at.step)
         if answer.status not in _OF_NEW_PIN:
             return at.done(texts.PIN_CHANGED) if answer.status == "ok" else at.failed(answer)
         notice = refused(at.words, answer)
-    answer = yield AskCheckPin(old, at.step)
+    answer = yield asks.AskCheckPin(old, at.step)
     if answer.status == NOT_APPLIED:  # a node of an earlier release issues no permits
         return InputResult(notice or at.words(N_("Enter old PIN, then new PIN twice (12 digits).")), at.accepted)
-    return (
-        InputResult(notice, at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer, changes=False)
-    )
+    if answer.status != "ok":
+        return at.failed(answer, changes=False)
+    return InputResult(notice, at.accepted, answer.permit)
 
 
 def change_pin_here(at: MenuState, pin: str) -> Asking[InputResult | None]:
@@ -62,7 +52,7 @@ def change_pin_here(at: MenuState, pin: str) -> Asking[InputResult | None]:
 
     The journey continues afterwards. Returns None if the ledger issues no permit.
     """
-    answer = yield AskCheckPin(pin, at.step)
+    answer = yield asks.AskCheckPin(pin, at.step)
     if answer.status != "ok":
         return None
     unpaid = at.words(texts.NOT_PAID) if at.order() else ""
@@ -70,7 +60,7 @@ def change_pin_here(at: MenuState, pin: str) -> Asking[InputResult | None]:
 
 
 def set_pin_by_id(at: MenuState, id_number: str) -> Asking[Mark]:
-    answer = yield AskCheckId(id_number, at.step)
+    answer = yield asks.AskCheckId(id_number, at.step)
     if answer.status in ("id_number_malformed", "id_number_wrong"):
         return InputResult(refused(at.words, answer), at.accepted)
     return InputResult(at.words(CHOOSE_PIN), at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer)
@@ -84,7 +74,7 @@ def first_pin_by_id(at: MenuState, text: str) -> Asking[Mark]:
 
 
 def cancel_pin_reset(at: MenuState, _: str) -> Asking[Mark]:
-    answer = yield AskCancel(at.step)
+    answer = yield asks.AskCancel(at.step)
     return at.end(N_("Cancelled. Questions? {care}")) if answer.status == "ok" else at.failed(answer)
 
 
@@ -122,10 +112,10 @@ def take_new_pin(at: MenuState, text: str) -> Asking[None]:
 
 
 def _set_pin(at: MenuState, pin: str) -> Asking[Mark]:
-    digest, is_first_entry = (yield AskDigest(pin)).digest, not at.digest
+    digest, is_first_entry = (yield asks.AskDigest(pin)).digest, not at.digest
     if not is_first_entry and digest != at.digest:
         return InputResult(at.words(N_("The two PINs do not match.")), at.accepted, at.permit)
-    answer = yield AskSetPin(at.permit, pin, at.step, validate_only=is_first_entry)
+    answer = yield asks.AskSetPin(at.permit, pin, at.step, validate_only=is_first_entry)
     if answer.status in _OF_NEW_PIN:
         return InputResult(refused(at.words, answer), at.accepted, at.permit)
     if answer.status != "ok":
@@ -138,10 +128,6 @@ def _set_pin(at: MenuState, pin: str) -> Asking[Mark]:
         return at.done(texts.PIN_CHANGED)
     return InputResult(at.words(texts.PIN_CHANGED), at.accepted)
 
-
-# This part implements registration, by an agent or by the customer.
-#
-# The ledger validates each field as it is typed.
 
 REGISTRATION_JOURNEYS = (journeys.REGISTER, journeys.OPEN_ACCOUNT)
 _NAMES_SEPTETS_MAX = 64  # the whole name, so that the agent can check its spelling
@@ -164,6 +150,7 @@ def id_kind_name(words: Words, kind: str) -> str:
 
 
 def check_registration(at: MenuState, text: str) -> Asking[Mark]:
+    """Have the ledger validate each field of a registration as it is typed."""
     answer = yield _ask_register(at, (*at.place.given, text), validate_only=True)
     if answer.status != "ok":
         return _back_to_field(at, answer) or at.failed(answer, changes=False)
@@ -185,7 +172,7 @@ def register(at: MenuState, typed: str) -> Asking[Mark]:
     answer = yield _ask_register(at, at.place.given, typed if by_agent else "")
     if answer.status != "ok":
         back = _back_to_field(at, answer)
-        return replace(back, digest=(yield AskDigest(typed)).digest) if back else at.failed(answer)
+        return replace(back, digest=(yield asks.AskDigest(typed)).digest) if back else at.failed(answer)
     if by_agent:
         return at.done(_REGISTERED, number=at.words.number(at.place.given[0]))
     return InputResult(at.words(CHOOSE_PIN), at.accepted, answer.permit)
@@ -199,9 +186,11 @@ def _back_to_field(at: MenuState, answer: Answer) -> InputResult | None:
     return InputResult(refused(at.words, answer), at.accepted[:kept])
 
 
-def _ask_register(at: MenuState, given: tuple[str, ...], pin: str = "", *, validate_only: bool = False) -> AskRegister:
+def _ask_register(
+    at: MenuState, given: tuple[str, ...], pin: str = "", *, validate_only: bool = False
+) -> asks.AskRegister:
     by_agent = at.place.node is journeys.REGISTER
-    return AskRegister(_with_number(at, given), by_agent, at.language, pin, at.step, validate_only)
+    return asks.AskRegister(_with_number(at, given), by_agent, at.language, pin, at.step, validate_only)
 
 
 def _with_number(at: MenuState, given: tuple[str, ...]) -> tuple[str, ...]:

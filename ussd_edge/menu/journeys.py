@@ -5,7 +5,6 @@ layouts.py gives them their keys, and menus.py decides which of them a phone is 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
@@ -15,7 +14,7 @@ from kibubu_client import phones
 from kibubu_client.amounts import typed_minor
 from kibubu_client.currencies import Currency
 from ussd_edge.menu import fields, texts
-from ussd_edge.menu.fields import AMOUNT, CHOICE, NUMBER, PIN, Field, payee_of
+from ussd_edge.menu.fields import AMOUNT, CHOICE, NUMBER, PIN, Field, matches, payee_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.texts import N_
 
@@ -50,6 +49,36 @@ class Menu:
     item: str
     title: str
     items: tuple[Menu | Journey, ...]
+
+
+class Place(Struct, frozen=True, gc=False):
+    """The position that accepted inputs lead to: a menu or journey, the fields given so far, and the next field."""
+
+    node: Menu | Journey
+    field: Field = fields.CHOICE
+    given: tuple[str, ...] = ()
+    is_last: bool = False  # the next input completes the journey
+
+    @property
+    def form(self) -> tuple[Field, ...]:
+        return self.node.fields if isinstance(self.node, Journey) else ()
+
+    def field_at(self, index: int) -> Field:
+        """Return the field at an index.
+
+        One index past the form is the recipient's number, which some ledgers require for a voucher pay-out.
+        """
+        return (*self.form, fields.RECEIVER_NUMBER)[index]
+
+    @property
+    def is_agreed(self) -> bool:
+        """Whether the customer confirmed a question between the last field and the PIN."""
+        return len(self.given) > len(self.form)
+
+    def order(self, who: Caller) -> Order | None:
+        """Return the payment order, or None if this is not a payment or its fields are incomplete."""
+        make = self.node.order if self.is_last and isinstance(self.node, Journey) else None
+        return make(self.given, who) if make else None
 
 
 def _payee_and_amount(kind: Kind) -> MakeOrder:
@@ -103,8 +132,8 @@ def _to_wallet(given: Sequence[str], who: Caller) -> Order:
     return Order(Kind.SEND_TO_WALLET, payee, typed_minor(given[2], who.currency), institution=given[0])
 
 
-def _settlement(given: Sequence[str], who: Caller) -> Order:
-    return Order(Kind.SETTLE_TO_BANK, "", typed_minor(given[0], who.currency))
+def _amount_only(kind: Kind) -> MakeOrder:
+    return lambda given, who: Order(kind, "", typed_minor(given[0], who.currency))
 
 
 _IDENTITY = (fields.NAMES, fields.ID_KIND, fields.ID_NUMBER, fields.BIRTH_DATE)
@@ -154,12 +183,12 @@ SEND_FLOAT = Journey(N_("Send float"), (fields.AGENT, AMOUNT), _payee_and_amount
 PAY_OUT_VOUCHER = Journey(N_("Pay out a voucher"), (fields.RECEIPT, fields.SECRET), _redemption)
 REGISTER = Journey(N_("Register a customer"), (fields.NEW_NUMBER, *_IDENTITY))
 CHECK_ID = Journey(N_("Check an ID"), (fields.NEW_NUMBER, fields.SHOWN_ID_NUMBER))
-SETTLE_FLOAT = Journey(N_("Settle to my bank"), (AMOUNT,), _settlement)
+SETTLE_FLOAT = Journey(N_("Settle to my bank"), (AMOUNT,), _amount_only(Kind.SETTLE_TO_BANK))
 
 PAY_A_CUSTOMER = Journey(N_("Pay a customer"), (NUMBER, AMOUNT), _payee_and_amount(Kind.MERCHANT_PAYOUT))
 REFUND = Journey(N_("Refund a payment"), (fields.RECEIPT, AMOUNT), _refund)
 ASK_FOR_PAYMENT = Journey(N_("Request payment"), (NUMBER, AMOUNT))
-SETTLE = Journey(SETTLE_FLOAT.item, (AMOUNT,), _settlement)
+SETTLE = Journey(SETTLE_FLOAT.item, (AMOUNT,), _amount_only(Kind.SETTLE_TO_BANK))
 
 AIRTIME = Menu(N_("Buy airtime"), N_("Airtime for"), (Journey(N_("My number"), (AMOUNT,), _own_airtime), OTHER_AIRTIME))
 REPORT_FRAUD = Menu(N_("Report fraud"), N_("What happened?"), (REPORT_SCAM, REPORT_TAKEOVER))
@@ -176,51 +205,15 @@ OF_KIND = {
 }  # fmt: skip
 
 
-class Place(Struct, frozen=True, gc=False):
-    """The position that accepted inputs lead to: a menu or journey, the fields given so far, and the next field."""
-
-    node: Menu | Journey
-    field: Field = fields.CHOICE
-    given: tuple[str, ...] = ()
-    is_last: bool = False  # the next input completes the journey
-
-    @property
-    def form(self) -> tuple[Field, ...]:
-        return self.node.fields if isinstance(self.node, Journey) else ()
-
-    def field_at(self, index: int) -> Field:
-        """Return the field at an index.
-
-        One index past the form is the recipient's number, which some ledgers require for a voucher pay-out.
-        """
-        return (*self.form, fields.RECEIVER_NUMBER)[index]
-
-    @property
-    def is_agreed(self) -> bool:
-        """Whether the customer confirmed a question between the last field and the PIN."""
-        return len(self.given) > len(self.form)
-
-    def order(self, who: Caller) -> Order | None:
-        """Return the payment order, or None if this is not a payment or its fields are incomplete."""
-        make = self.node.order if self.is_last and isinstance(self.node, Journey) else None
-        return make(self.given, who) if make else None
-
-
-LOCK_DAYS = Field(
-    N_("Enter number of days"), lambda text, _: bool(re.fullmatch("[1-9][0-9]{0,2}", text)), texts.NOT_A_CHOICE
-)
+LOCK_DAYS = Field(N_("Enter number of days"), matches("[1-9][0-9]{0,2}"), texts.NOT_A_CHOICE)
 LOCK_TARGET = replace(AMOUNT, prompt=N_("Enter your target in {currency}"))
 
 
-def _savings_move(kind: Kind) -> MakeOrder:
-    return lambda given, who: Order(kind, "", typed_minor(given[0], who.currency))
-
-
-SAVE = Journey(N_("Save money"), (AMOUNT,), _savings_move(Kind.SAVE))
-WITHDRAW_SAVINGS = Journey(N_("Move to wallet"), (AMOUNT,), _savings_move(Kind.WITHDRAW_SAVINGS))
+SAVE = Journey(N_("Save money"), (AMOUNT,), _amount_only(Kind.SAVE))
+WITHDRAW_SAVINGS = Journey(N_("Move to wallet"), (AMOUNT,), _amount_only(Kind.WITHDRAW_SAVINGS))
 SAVINGS_BALANCE = Journey(N_("Check balance"))
 START_LOCK = Journey(N_("Start a lock"), (LOCK_DAYS, LOCK_TARGET))
-ADD_TO_LOCK = Journey(N_("Add money"), (AMOUNT,), _savings_move(Kind.LOCK_SAVINGS))
+ADD_TO_LOCK = Journey(N_("Add money"), (AMOUNT,), _amount_only(Kind.LOCK_SAVINGS))
 UNLOCK_SAVINGS = Journey(N_("Unlock early"))
 SAVINGS_RATES = Journey(N_("Rates"), last=CHOICE)
 DECLINE_INTEREST = Journey(N_("Decline interest"))
@@ -240,10 +233,10 @@ OVERDRAFT_OPT_OUT = Journey(N_("Opt out"))
 OVERDRAFT = Menu(N_("Overdraft"), N_("Overdraft"), (SHOW_OVERDRAFT, OVERDRAFT_OPT_IN, OVERDRAFT_OPT_OUT))
 
 
-FREQUENCY = Field(N_("How often?"), lambda text, _: text in ("1", "2", "3"), texts.NOT_A_CHOICE)
+FREQUENCY = Field(N_("How often?"), matches("[1-3]"), texts.NOT_A_CHOICE)
 FIRST_DAY = Field(
     N_("Enter the day of the first payment, 1 to 31"),
-    lambda text, _: re.fullmatch("0?[1-9]|[12][0-9]|3[01]", text) is not None,
+    matches("0?[1-9]|[12][0-9]|3[01]"),
     N_("A day is a number from 1 to 31."),
 )
 _SCHEDULE = (fields.AMOUNT, FREQUENCY, FIRST_DAY)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from kibubu_client.currencies import Currency
 from ussd_edge.menu import fields
 from ussd_edge.menu import journeys as j
-from ussd_edge.menu.journeys import OVERDRAFT, Journey, Menu, Place
+from ussd_edge.menu.journeys import Journey, Menu, Place
 from ussd_edge.menu.texts import LANGUAGES, N_
 
 Item = Menu | Journey
@@ -112,7 +112,7 @@ ITEMS: Mapping[str, Item] = {
     "stop_payment": j.STOP_A_PAYMENT, "change_pin": j.CHANGE_PIN, "forgot_pin": j.PIN_FORGOTTEN, "lost_phone": j.LOCK,
     "permissions": j.CONSENTS, "help": j.HELP, "language": j.LANGUAGE, "send_voucher": j.SEND_VOUCHER,
     "withdrawal_code": j.VOUCHER_SECRET, "collect_voucher": j.COLLECT_VOUCHER, "send_to_wallet": j.SEND_TO_WALLET,
-    "send_to_bank": j.SEND_TO_BANK, "send_abroad": j.SEND_ABROAD, "savings": j.SAVINGS_MENU, "overdraft": OVERDRAFT,
+    "send_to_bank": j.SEND_TO_BANK, "send_abroad": j.SEND_ABROAD, "savings": j.SAVINGS_MENU, "overdraft": j.OVERDRAFT,
     "standing_orders": j.STANDARD_STANDING_ORDERS_MENU, "agent": j.AGENT, "business": j.BUSINESS,
     "report_fraud": j.REPORT_FRAUD, "own_limit": j.OWN_LIMIT,
 }  # fmt: skip
@@ -120,7 +120,7 @@ PRODUCT_ITEMS: Mapping[str, Items] = {  # by the product's name in a profile
     "airtime": (j.AIRTIME,), "vouchers": (j.SEND_VOUCHER, j.VOUCHER_SECRET, j.COLLECT_VOUCHER),
     "remittances": (j.SEND_ABROAD,), "utilities": (j.PAY_UTILITY, j.TOKENS), "other_wallets": (j.SEND_TO_WALLET,),
     "bank_transfers": (j.SEND_TO_BANK,), "bulk_payments": (), "savings": (j.SAVINGS_MENU,),
-    "overdraft": (OVERDRAFT,), "standing_orders": (j.STANDARD_STANDING_ORDERS_MENU,),
+    "overdraft": (j.OVERDRAFT,), "standing_orders": (j.STANDARD_STANDING_ORDERS_MENU,),
 }  # fmt: skip
 _ACCOUNT, _SAVE_AND_BORROW, OTHER_SERVICES = N_("My account"), N_("Save and borrow"), N_("Other services")
 
@@ -151,7 +151,7 @@ CLASSIC = layout_of((
     j.SEND, j.PAY_TILL, j.PAY_BILL, j.AIRTIME, j.BALANCE, j.LANGUAGE, j.WITHDRAW, j.SEND_VOUCHER, _CLASSIC_ACCOUNT,
     j.AGENT, j.BUSINESS, j.SEND_ABROAD, j.PAY_AGAIN, j.LOCK, j.HELP, j.OPEN_ACCOUNT, j.NOT_ME, j.PAY_UTILITY,
     j.SEND_TO_WALLET, j.SEND_TO_BANK,
-    Menu(_SAVE_AND_BORROW, _SAVE_AND_BORROW, (j.SAVINGS_MENU, OVERDRAFT, j.STANDING_ORDERS_MENU)),
+    Menu(_SAVE_AND_BORROW, _SAVE_AND_BORROW, (j.SAVINGS_MENU, j.OVERDRAFT, j.STANDING_ORDERS_MENU)),
     j.REPORT_FRAUD,
 ))  # fmt: skip
 RELEASED = {

@@ -10,20 +10,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import takewhile
 
-from ussd_edge.menu import fields, journeys, menus, texts
+from ussd_edge.menu import asks, fields, journeys, menus, texts
 from ussd_edge.menu.answers import NOT_APPLIED, Answer, Institution, Offer, Rails
-from ussd_edge.menu.asks import (
-    Ask,
-    Asking,
-    AskOffer,
-    AskPastPayees,
-    AskPaymentRequests,
-    AskProfile,
-    AskRails,
-    AskReturnable,
-    AskStoppable,
-    AskTokens,
-)
+from ussd_edge.menu.asks import Ask, Asking
 from ussd_edge.menu.fields import Field
 from ussd_edge.menu.identity import id_kind_name
 from ussd_edge.menu.orders import Kind
@@ -99,37 +88,42 @@ def _institutions(title: str, listed: Callable[[Rails], tuple[Institution, ...]]
         for one in listed(answer.rails):
             yield at.words.name(one.name), (*at.accepted, one.id)
 
-    return _Listing(AskRails(), choices, title, none=REFUSED["tariff_missing"], keys=_INSTITUTION_KEYS)
+    return _Listing(asks.AskRails(), choices, title, none=REFUSED["tariff_missing"], keys=_INSTITUTION_KEYS)
 
 
 def _purchases(at: MenuState, answer: Answer) -> Choices:
     for one in answer.purchases:
         amount = at.words.currency.plain(one.amount_minor)
         account = abridged(one.account, LISTED_NAME_SEPTETS_MAX)
-        yield f"{at.words.day(one.time_ns)} {amount} {account}", (*at.accepted, one.receipt)
+        yield f"{at.words.day(one.pay_time_ns)} {amount} {account}", (*at.accepted, one.receipt)
 
 
 LISTED: Mapping[Field, _Listing] = {
     fields.BILLER: _institutions(N_("Choose a biller"), lambda rails: rails.billers),
     fields.PROVIDER: _institutions(N_("Choose a provider"), lambda rails: rails.wallets),
     fields.BANK: _institutions(N_("Choose a bank"), lambda rails: rails.banks),
-    fields.PURCHASE: _Listing(AskTokens(), _purchases, journeys.TOKENS.item, none=texts.NO_TOKENS),
-    fields.PAYEE: _Listing(AskPastPayees(Kind.SEND_MONEY), _payees),
-    fields.TILL: _Listing(AskPastPayees(Kind.PAY_TILL), _payees),
-    fields.PAYBILL: _Listing(AskPastPayees(Kind.PAY_BILL), _billers),
+    fields.PURCHASE: _Listing(asks.AskTokens(), _purchases, journeys.TOKENS.item, none=texts.NO_TOKENS),
+    fields.PAYEE: _Listing(asks.AskPastPayees(Kind.SEND_MONEY), _payees),
+    fields.TILL: _Listing(asks.AskPastPayees(Kind.PAY_TILL), _payees),
+    fields.PAYBILL: _Listing(asks.AskPastPayees(Kind.PAY_BILL), _billers),
     fields.SAVED_BILLER: _Listing(
-        AskPastPayees(Kind.PAY_BILL), _billers, journeys.FORGET_BILLER.item, none=N_("You have no saved bills.")
+        asks.AskPastPayees(Kind.PAY_BILL), _billers, journeys.FORGET_BILLER.item, none=N_("You have no saved bills.")
     ),
     fields.LAST_PAYMENT: _Listing(
-        AskPastPayees(), _last_payment, journeys.PAY_AGAIN.item, none=N_("There is no payment to repeat.")
+        asks.AskPastPayees(), _last_payment, journeys.PAY_AGAIN.item, none=N_("There is no payment to repeat.")
     ),
-    fields.ID_KIND: _Listing(AskProfile(), _id_kinds, N_("Which ID?"), none=texts.BUSY_READING),
-    fields.RETURN: _Listing(AskReturnable(), _returnable, N_("Choose a payment"), N_("Or enter its receipt number")),
+    fields.ID_KIND: _Listing(asks.AskProfile(), _id_kinds, N_("Which ID?"), none=texts.BUSY_READING),
+    fields.RETURN: _Listing(
+        asks.AskReturnable(), _returnable, N_("Choose a payment"), N_("Or enter its receipt number")
+    ),
     fields.REQUEST: _Listing(
-        AskPaymentRequests(), None, N_("Payment requests"), none=N_("You have no payment requests.")
+        asks.AskPaymentRequests(), None, N_("Payment requests"), none=N_("You have no payment requests.")
     ),
     fields.STOP: _Listing(
-        AskStoppable(), None, N_("Choose a payment to stop"), none=N_("There is no payment that can still be stopped.")
+        asks.AskStoppable(),
+        None,
+        N_("Choose a payment to stop"),
+        none=N_("There is no payment that can still be stopped."),
     ),
 }
 
@@ -195,9 +189,13 @@ def view(at: MenuState) -> Asking[View]:
     return last_view(words(texts.BUSY_READING), NOT_APPLIED) if text is None else last_view(words(listing.none), "ok")
 
 
+def request_numbers(_: MenuState) -> Asking[list[int]]:
+    return [one.number for one in (yield asks.AskPaymentRequests()).waiting]
+
+
 def request_line(at: MenuState, number: int) -> Asking[str]:
     """Return the line with the requester and the amount of one payment request."""
-    waiting = (yield AskPaymentRequests()).waiting
+    waiting = (yield asks.AskPaymentRequests()).waiting
     return _numbered(at, Answer("ok", waiting=tuple(one for one in waiting if one.number == number)))
 
 
@@ -211,7 +209,7 @@ def _kept(at: MenuState, choices: Choices) -> Asking[str | None]:
     keyed = dict(zip(LISTED[at.place.field].keys, choices, strict=False))
     text = "\n".join(f"{key} {line}" for key, (line, _) in keyed.items())
     offer = Offer(text, {key: accepted for key, (_, accepted) in keyed.items()})
-    kept = (yield AskOffer(at.screen, _about(at), offer)).offer
+    kept = (yield asks.AskOffer(at.screen, _about(at), offer)).offer
     return None if kept is None else kept.text
 
 

@@ -12,8 +12,7 @@ from dataclasses import dataclass, field
 from msgspec import Struct
 
 
-@dataclass(frozen=True, slots=True)
-class WrongPin:
+class WrongPin(Struct, frozen=True, gc=False):
     """The PIN was wrong, and the next input is another attempt."""
 
     tries_left: int
@@ -29,16 +28,14 @@ class StaleQuote:
     is_of_payee: bool = field(default=False, compare=False)  # only chooses the notice, and is not stored
 
 
-@dataclass(frozen=True, slots=True)
-class Challenged:
+class Challenged(Struct, frozen=True, gc=False):
     """The PIN was right, and the fraud check issued a step-up challenge. The next input answers it."""
 
     question: int
     warning: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Stoppable:
+class Stoppable(Struct, frozen=True, gc=False):
     """The payment was made, and could be stopped for `stop_s` seconds. The next input stops it or leaves the screen."""
 
     stop_s: int

@@ -8,9 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
-from ussd_edge.menu import fields, journeys, texts
+from ussd_edge.menu import fields, texts
 from ussd_edge.menu import journeys as j
-from ussd_edge.menu import journeys as orders
 from ussd_edge.menu.answers import Answer, Profile, Rails
 from ussd_edge.menu.asks import Asking, AskProfile, AskRails
 from ussd_edge.menu.journeys import Journey, Menu
@@ -21,15 +20,13 @@ from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
-# This part finds the menu items that the operator's partners, tariff and products do not support.
-#
 # The ledger refuses these journeys at every entry point. A product that is closed to new business keeps the journeys
 # with which customers take their money out, see their debt or cancel an order.
 
 _PRODUCTS = {
-    "savings": journeys.SAVINGS_MENU,
-    "overdraft": journeys.OVERDRAFT,
-    "standing_orders": orders.STANDING_ORDERS_MENU,
+    "savings": j.SAVINGS_MENU,
+    "overdraft": j.OVERDRAFT,
+    "standing_orders": j.STANDING_ORDERS_MENU,
     "own_limits": j.OWN_LIMIT,
 }
 _SETTLING = (j.SETTLE, j.SETTLE_FLOAT)
@@ -41,16 +38,14 @@ _OF_PARTNERS: tuple[Items, ...] = (
     (j.SEND_TO_BANK, *_SETTLING),
 )
 _NEW_BUSINESS: Mapping[str, Items] = {  # by the name of a tariff's table or of a product
-    "send_money": (j.SEND, orders.ORDER_TO_PERSON), "pay_till": (j.PAY_TILL, orders.ORDER_TO_TILL),
-    "pay_bill": (j.PAY_BILL, orders.ORDER_TO_BILL), "buy_airtime": j.AIRTIME.items, "cash_in": (j.DEPOSIT,),
+    "send_money": (j.SEND, j.ORDER_TO_PERSON), "pay_till": (j.PAY_TILL, j.ORDER_TO_TILL),
+    "pay_bill": (j.PAY_BILL, j.ORDER_TO_BILL), "buy_airtime": j.AIRTIME.items, "cash_in": (j.DEPOSIT,),
     "cash_out": (j.WITHDRAW,), "agent_float": (j.SEND_FLOAT,), "merchant_payout": (j.PAY_A_CUSTOMER,),
     "send_to_unregistered": (j.SEND_VOUCHER,), "redeem_voucher": (j.PAY_OUT_VOUCHER,), "remittance": (j.SEND_ABROAD,),
     "pay_utility": (j.PAY_UTILITY,), "send_to_wallet": (j.SEND_TO_WALLET,), "send_to_bank": (j.SEND_TO_BANK,),
-    "settle_to_bank": _SETTLING, "overdraft": (journeys.OVERDRAFT_OPT_IN,),
-    "standing_orders": (orders.ORDER_TO_PERSON, orders.ORDER_TO_TILL, orders.ORDER_TO_BILL, orders.ORDER_TO_SAVINGS),
-    "savings": (
-        journeys.OPEN_SAVINGS, journeys.SAVE, journeys.START_LOCK, journeys.ADD_TO_LOCK, orders.ORDER_TO_SAVINGS,
-    ),
+    "settle_to_bank": _SETTLING, "overdraft": (j.OVERDRAFT_OPT_IN,),
+    "standing_orders": (j.ORDER_TO_PERSON, j.ORDER_TO_TILL, j.ORDER_TO_BILL, j.ORDER_TO_SAVINGS),
+    "savings": (j.OPEN_SAVINGS, j.SAVE, j.START_LOCK, j.ADD_TO_LOCK, j.ORDER_TO_SAVINGS),
 }  # fmt: skip
 # Float leaves an agent's account only by a settlement.
 _NOT_FOR_AGENTS: Items = (
@@ -58,8 +53,14 @@ _NOT_FOR_AGENTS: Items = (
     j.SEND_TO_WALLET,
     j.SEND_TO_BANK,
     *_PRODUCTS.values(),
-    orders.STANDARD_STANDING_ORDERS_MENU,
+    j.STANDARD_STANDING_ORDERS_MENU,
 )
+
+
+BLOCKED = "pin_locked"  # the outcome of a session on a phone that was reported lost
+_PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN, fields.PIN_OR_ID)
+_RAILS = AskRails()
+_WELCOME = N_("Welcome to {brand}. To register, take your ID to any agent.")
 
 
 def unavailable_items(rails: Rails) -> frozenset[Item]:
@@ -99,12 +100,6 @@ def _hidden(for_all: frozenset[Item], is_known: bool, is_agent: bool, is_busines
         (j.VOUCHER_SECRET, j.COLLECT_VOUCHER) * for_all.issuperset((j.SEND_VOUCHER, j.PAY_OUT_VOUCHER)),
         (j.TOKENS,) * (j.PAY_UTILITY in for_all),
     )
-
-
-BLOCKED = "pin_locked"  # the outcome of a session on a phone that was reported lost
-_PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN, fields.PIN_OR_ID)
-_RAILS = AskRails()
-_WELCOME = N_("Welcome to {brand}. To register, take your ID to any agent.")
 
 
 def view(at: MenuState, menu: Menu) -> Asking[View]:

@@ -7,29 +7,19 @@ import re
 from msgspec.structs import replace
 
 from kibubu_client.currencies import Currency
-from ussd_edge.menu import fields, identity, payment_texts, quoting, texts
+from ussd_edge.menu import answers, asks, fields, identity, payment_texts, quoting, texts
 from ussd_edge.menu.answers import (
     CHALLENGED,
     MAY_BE_STOPPED,
     NEW_QUOTE,
     NO_CASH,
-    NOT_APPLIED,
     SESSION_LOST,
     STOPPABLE,
     UNKNOWN,
     Answer,
     Offer,
 )
-from ussd_edge.menu.asks import (
-    AskAnswerChallenge,
-    AskDigest,
-    AskDispute,
-    Asking,
-    AskPay,
-    AskPaymentState,
-    AskQuote,
-    AskStop,
-)
+from ussd_edge.menu.asks import Asking
 from ussd_edge.menu.marks import Challenged, InputResult, Mark, StaleQuote, Stoppable
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import View
@@ -38,10 +28,7 @@ from ussd_edge.menu.state import GO_ON, MenuState, last_view
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
-# This part shows the fraud check's step-up challenges and validates the form of their answers.
-#
-# Challenges are identified by kibubu.payments.v1.Question numbers. Only the ledger judges an answer.
-
+# Step-up challenges are identified by kibubu.payments.v1.Question numbers. Only the ledger judges an answer.
 CHECK_IT = "9"
 _STRANGER = N_('Did a stranger, or somebody from "customer care", tell you to pay this?')
 _MONEY_BACK = N_("Did somebody say that money came to you by mistake, and ask for it back?")
@@ -58,48 +45,12 @@ _QUESTIONS: dict[int, tuple[str, tuple[str, ...]]] = {
     4: (_OLD_PAYEE, _TALKED_INTO),
     5: (_ID, _TALKED_INTO),
 }
+_UNKNOWN_QUESTION = ("", ())
 _WARNINGS = {  # by kibubu.payments.v1.FraudWarning number
     1: N_("This may be a scam. We never ask you to send money."),
     2: N_("Warning: this recipient was reported for fraud."),
 }
 _DIGITS = re.compile(r"[0-9]{3}", re.ASCII)
-
-
-def challenge_accepts(question: int, text: str) -> bool:
-    if text == CHECK_IT or (text == "1" and _challenge_choices(question)):
-        return True
-    return text in ("1", "2") if _is_yes_or_no(question) else _DIGITS.fullmatch(text) is not None
-
-
-def challenge_complaint(question: int) -> str:
-    return texts.NOT_A_CHOICE if _is_yes_or_no(question) else N_("Enter 3 digits.")
-
-
-def shown_challenge(question: int, words: Words) -> str:
-    """Return a challenge's screen.
-
-    For a challenge that this edge does not know, it still offers a review by an analyst.
-    """
-    prompt, choices = _QUESTIONS.get(question, ("", ()))
-    lines = [prompt, *choices, *_ELSE]
-    return "\n".join(words(line) for line in lines if line)
-
-
-def challenge_view(question: int, warning: int, notice: str, words: Words) -> View:
-    """Return a challenge below its warning, if it has one. Every page of a warning has the key for not paying."""
-    text = shown_challenge(question, words)
-    if warning not in _WARNINGS:
-        return View((notice, text), outcome="question")
-    text, _, way_out = text.rpartition("\n")
-    return View((notice, words(_WARNINGS[warning]), text), (way_out,), outcome="question")
-
-
-def _is_yes_or_no(question: int) -> bool:
-    return _challenge_choices(question) == _YES_OR_NO
-
-
-def _challenge_choices(question: int) -> tuple[str, ...]:
-    return _QUESTIONS.get(question, ("", ()))[1]
 
 
 STOP = N_("Stop this payment")
@@ -110,6 +61,31 @@ _STOP_KEYS = (GO_ON, "1")  # directly after the PIN, 1 is also a released key fo
 _ROUND_UNITS = 50
 _REQUEST_IS_OVER = ("request_was_declined", "request_expired")
 _DISPUTED = N_("You disputed the reversal. The money stays on hold. You will get an SMS by {day}.")
+
+
+def challenge_accepts(question: int, text: str) -> bool:
+    choices = _QUESTIONS.get(question, _UNKNOWN_QUESTION)[1]
+    if text == CHECK_IT or (text == "1" and choices):
+        return True
+    return text == "2" if choices == _YES_OR_NO else _DIGITS.fullmatch(text) is not None
+
+
+def shown_challenge(question: int, words: Words) -> str:
+    """Return a challenge's screen.
+
+    For a challenge that this edge does not know, it still offers a review by an analyst.
+    """
+    prompt, choices = _QUESTIONS.get(question, _UNKNOWN_QUESTION)
+    return "\n".join(words(line) for line in (prompt, *choices, *_ELSE) if line)
+
+
+def challenge_view(question: int, warning: int, notice: str, words: Words) -> View:
+    """Return a challenge below its warning, if it has one. Every page of a warning has the key for not paying."""
+    text = shown_challenge(question, words)
+    if warning not in _WARNINGS:
+        return View((notice, text), outcome="question")
+    text, _, way_out = text.rpartition("\n")
+    return View((notice, words(_WARNINGS[warning]), text), (way_out,), outcome="question")
 
 
 def may_be_pin(amount: str, currency: Currency) -> bool:
@@ -144,7 +120,7 @@ def take(at: MenuState, order: Order, text: str) -> Asking[None]:
 def view(at: MenuState, order: Order) -> Asking[View]:
     words = at.words
     if at.is_stoppable:
-        answer = at.paid or (yield AskPaymentState(order, at.paid_step))
+        answer = at.paid or (yield asks.AskPaymentState(order, at.paid_step))
         if answer.status != STOPPABLE:
             at.ending = _ending(at, order, answer)
             return last_view(at.ending.text, at.ending.outcome)
@@ -155,19 +131,18 @@ def view(at: MenuState, order: Order) -> Asking[View]:
     if at.tries_left is None:
         return (yield from quoting.view(at, order))
     # a request made through the API allows one PIN attempt
-    if order.request and (yield AskQuote(order, len(at.path))).status in _REQUEST_IS_OVER:
+    if order.request and (yield asks.AskQuote(order, len(at.path))).status in _REQUEST_IS_OVER:
         ended = refused(words, Answer("request_expired"))
         return last_view(f"{words.wrong_pin(at.tries_left)} {ended}", "pin_wrong")
     # If the offer is no longer stored, the digits may have been a corrected amount. So say what the next PIN will pay.
-    what = (
-        "" if at.offer or not order.payee else payment_texts.about(words, payment_texts.NOT_PAID_YET, order, Answer(""))
-    )
+    is_shown = at.offer or not order.payee
+    what = "" if is_shown else payment_texts.about(words, payment_texts.NOT_PAID_YET, order, Answer(""))
     return at.view(words.wrong_pin(at.tries_left), what, words(texts.PIN), outcome="pin_wrong")
 
 
 def stopped(at: MenuState, answer: Answer) -> InputResult:
     words = at.words
-    if answer.status in (UNKNOWN, NOT_APPLIED):
+    if answer.status in answers.UNANSWERED:
         return at.end(texts.STOP_UNKNOWN, answer.status)
     if answer.status != "ok":
         text = refused(words, answer)
@@ -206,13 +181,14 @@ def _take_after_pin(at: MenuState, order: Order, text: str) -> Asking[None]:
     elif challenge_accepts(at.question, text):
         yield from at.settle(text, _answer(at, order, text))
     else:
-        at.reject(challenge_complaint(at.question))
+        is_yes_or_no = _QUESTIONS.get(at.question, _UNKNOWN_QUESTION)[1] == _YES_OR_NO
+        at.reject(texts.NOT_A_CHOICE if is_yes_or_no else N_("Enter 3 digits."))
 
 
 def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
     if quoting.has_cents_in_cash(at, order):
         return _ending(at, order, Answer(NO_CASH))
-    answer = yield AskPay(order, pin, at.step, at.screen, at.offer, at.is_newest)
+    answer = yield asks.AskPay(order, pin, at.step, at.screen, at.offer, at.is_newest)
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9), answer.warning)
     if at.offer is None and (yield from quoting.may_go_on(at, answer.status)):
@@ -227,7 +203,7 @@ def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
         return InputResult(refused(at.words, answer), at.filled_in)
     if _is_of_last_field(at, answer.status) and (at.offer is not None or not at.is_newest):
         text = f"{at.words(texts.NOT_PAID)} {refused(at.words, answer, order)}"
-        return InputResult(text, at.filled_in[:-1], digest=(yield AskDigest(pin)).digest)
+        return InputResult(text, at.filled_in[:-1], digest=(yield asks.AskDigest(pin)).digest)
     return _made(at, order, answer)
 
 
@@ -236,7 +212,7 @@ def _is_of_last_field(at: MenuState, status: str) -> bool:
 
 
 def _answer(at: MenuState, order: Order, text: str) -> Asking[Mark]:
-    return _made(at, order, (yield AskAnswerChallenge(order, text, at.paid_step, at.screen, at.offer)))
+    return _made(at, order, (yield asks.AskAnswerChallenge(order, text, at.paid_step, at.screen, at.offer)))
 
 
 def _made(at: MenuState, order: Order, answer: Answer) -> Mark:
@@ -247,11 +223,11 @@ def _made(at: MenuState, order: Order, answer: Answer) -> Mark:
 
 
 def _stop(at: MenuState, order: Order) -> Asking[Mark]:
-    return stopped(at, replace((yield AskStop(order, at.paid_step)), payee_number=order.payee))
+    return stopped(at, replace((yield asks.AskStop(order, at.paid_step)), payee_number=order.payee))
 
 
 def _dispute(at: MenuState, receipt: str) -> Asking[Mark]:
-    answer = yield AskDispute(receipt)
+    answer = yield asks.AskDispute(receipt)
     return at.end(_DISPUTED, day=at.words.day(answer.until_ns)) if answer.status == "ok" else at.failed(answer)
 
 
@@ -259,7 +235,7 @@ def _ending(at: MenuState, order: Order, answer: Answer) -> InputResult:
     words, status = at.words, answer.status
     if status == SESSION_LOST:
         return at.lost()
-    if status in (UNKNOWN, NOT_APPLIED):  # an earlier request with the same ID may have paid
+    if status in answers.UNANSWERED:  # an earlier request with the same ID may have paid
         return at.end(texts.NOT_KNOWN if status == UNKNOWN else texts.NOT_TAKEN, status)
     if payment_texts.is_done(order, answer):
         text, status = payment_texts.done(words, order, answer), "ok"

@@ -7,57 +7,22 @@ from __future__ import annotations
 
 import re
 
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_UNSPECIFIED, PayRequest
+from kibubu.rails.v1.rails_pb2 import Token
+
 from kibubu_client.currencies import currency_of
 from kibubu_client.taxes import Taxes, taxes_text
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import NOT_DELIVERED, PROCESSING, Answer, PrepaidTokens
+from ussd_edge.menu.answers import SESSION_LOST, WAS_STOPPED, Answer
 from ussd_edge.menu.orders import OUTGOING, Kind, Order
-from ussd_edge.menu.refusals import not_paid, refused
+from ussd_edge.menu.refusals import SAY_IF_MONEY_MOVED, not_paid, refused
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import NAME_SEPTETS_MAX, Words
 from ussd_edge.septets import abridged, shortened, to_gsm
 
 _NOT_OF_A_NAME = re.compile(r"[^\w'&-]|_")
-
-
-def partner_name(name: str) -> str:
-    """Return a name that a partner supplied, with only its words and numbers.
-
-    Without line breaks and punctuation it cannot imitate a menu key, a link, a dial code or a sentence of ours. The
-    result is empty if phones cannot show the name.
-    """
-    gsm = to_gsm(" ".join(name.split()))
-    if gsm.count("?") > name.count("?"):
-        return ""
-    return shortened(" ".join(_NOT_OF_A_NAME.sub(" ", gsm).split()), NAME_SEPTETS_MAX)
-
-
-def recipient_text(words: Words, order: Order, answer: Answer, *, with_number: bool = False) -> str:
-    """Return the recipient's name, or the number if there is no name. An account number is never shown as a phone's."""
-    name, number = partner_name(answer.payee_name), answer.payee_number or order.payee
-    if name == number:
-        name = ""
-    number = words.number(number) if order.kind is Kind.SEND_TO_WALLET else to_gsm(number)
-    return f"{name} {number}".strip() if with_number else name or number
-
-
-def arrival_text(words: Words, order: Order, quote: Answer) -> str:
-    """Return how much arrives, and the exchange rate for another currency, or "" if the whole amount arrives."""
-    home, currency = words.currency, currency_of(quote.currency or words.currency.letters)
-    if not quote.gets_minor or (currency == home and quote.gets_minor == order.amount_minor):
-        return ""
-    sentence = N_("They get {gets} (rate {rate}).") if quote.rate else N_("They get {gets}.")
-    return words.say(sentence, gets=currency.text(quote.gets_minor), rate=quote.rate)
-
-
-def tokens(words: Words, purchase: PrepaidTokens) -> str:
-    """Return a purchase's tokens, each on a line of its own so that no page break divides one."""
-    heading = f"{to_gsm(purchase.institution_name)} {to_gsm(purchase.account)}"
-    lines = [heading, *([words(N_("Enter them in this order:"))] if len(purchase.tokens) > 1 else [])]
-    return "\n".join([*lines, *map(to_gsm, purchase.tokens), to_gsm(purchase.units)]).strip()
-
-
+_TO_MERCHANTS = (PAYMENT_KIND_UNSPECIFIED, Kind.PAY_TILL, Kind.PAY_BILL)
 NAME_ABROAD_SEPTETS_MAX, RATE_SEPTETS_MAX = 14, 8
 NOT_PAID_TO = N_("{amount} for {name} was not paid.")
 NOT_PAID_YET = N_("Not paid yet: {amount} to {name}.")
@@ -126,16 +91,51 @@ _SAME_AGAIN = N_("You made this payment at {time}. Pay again?")
 _VOUCHER_MADE = N_("Voucher of {amount} sent to {name}. Its withdrawal code is under {voucher_menu}.")
 _TAKE_BACK = N_("Cancel the voucher of {amount} for {name}?")
 _TAKEN_BACK = N_("You cancelled the voucher of {amount} for {name}.")
-_SPEAK_FOR_THEMSELVES = (
-    "held_for_review",
-    PROCESSING,
-    NOT_DELIVERED,
-    "request_already_paid",
-    "voucher_already_redeemed",
-    "was_stopped",
-    "refused_by_fraud_check",
-    "same_payment_was_just_made",
-)
+# The refusals of these statuses already say whether money moved.
+_OWN_RECAP = (SAY_IF_MONEY_MOVED - {SESSION_LOST}) | {WAS_STOPPED}
+
+
+def shown_reference(request: PayRequest) -> str:
+    """Return the account or order number of a request. A withdrawal or a transfer to a person has no reference."""
+    reference = request.whole_reference or request.reference if request.kind in _TO_MERCHANTS else ""
+    return abridged(reference.strip(), REQUEST_REFERENCE_SEPTETS_MAX)
+
+
+def partner_name(name: str) -> str:
+    """Return a name that a partner supplied, with only its words and numbers.
+
+    Without line breaks and punctuation it cannot imitate a menu key, a link, a dial code or a sentence of ours. The
+    result is empty if phones cannot show the name.
+    """
+    gsm = to_gsm(" ".join(name.split()))
+    if gsm.count("?") > name.count("?"):
+        return ""
+    return shortened(" ".join(_NOT_OF_A_NAME.sub(" ", gsm).split()), NAME_SEPTETS_MAX)
+
+
+def recipient_text(words: Words, order: Order, answer: Answer, *, with_number: bool = False) -> str:
+    """Return the recipient's name, or the number if there is no name. An account number is never shown as a phone's."""
+    name, number = partner_name(answer.payee_name), answer.payee_number or order.payee
+    if name == number:
+        name = ""
+    number = words.number(number) if order.kind is Kind.SEND_TO_WALLET else to_gsm(number)
+    return f"{name} {number}".strip() if with_number else name or number
+
+
+def arrival_text(words: Words, order: Order, quote: Answer) -> str:
+    """Return how much arrives, and the exchange rate for another currency, or "" if the whole amount arrives."""
+    home, currency = words.currency, currency_of(quote.currency or words.currency.letters)
+    if not quote.gets_minor or (currency == home and quote.gets_minor == order.amount_minor):
+        return ""
+    sentence = N_("They get {gets} (rate {rate}).") if quote.rate else N_("They get {gets}.")
+    return words.say(sentence, gets=currency.text(quote.gets_minor), rate=quote.rate)
+
+
+def tokens(words: Words, purchase: Token) -> str:
+    """Return a purchase's tokens, each on a line of its own so that no page break divides one."""
+    heading = f"{to_gsm(purchase.institution_name)} {to_gsm(purchase.account)}"
+    lines = [heading, *([words(N_("Enter them in this order:"))] if len(purchase.tokens) > 1 else [])]
+    return "\n".join([*lines, *map(to_gsm, purchase.tokens), to_gsm(purchase.units)]).strip()
 
 
 def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = False) -> str:
@@ -231,7 +231,7 @@ def recap_of(words: Words, order: Order, answer: Answer) -> str:
         return about(words, _VOUCHER_MADE, order, answer)
     if answer.status == "reversal_is_reserved":
         return asked_back(words, order, answer)
-    if answer.status in _SPEAK_FOR_THEMSELVES:
+    if answer.status in _OWN_RECAP:
         return refused(words, answer, order)
     if answer.status != "ok":
         reason = not_paid(words, Answer(answer.status), order)

@@ -9,18 +9,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from kibubu_client import phones
-from ussd_edge.menu import fields, journeys, menus, payment_texts, texts
-from ussd_edge.menu.answers import NO_CASH, NOT_APPLIED, NOT_MADE, SESSION_LOST, UNKNOWN, Answer, Institution, Offer
-from ussd_edge.menu.asks import (
-    AskDroppedPayment,
-    AskFirstQuote,
-    AskIdentity,
-    Asking,
-    AskOffer,
-    AskQuote,
-    AskRails,
-    AskReturnable,
-)
+from ussd_edge.menu import asks, fields, journeys, menus, payment_texts, texts
+from ussd_edge.menu.answers import NO_CASH, NOT_MADE, SESSION_LOST, UNANSWERED, Answer, Institution, Offer
+from ussd_edge.menu.asks import Asking, AskOffer, AskQuote
 from ussd_edge.menu.journeys import Journey
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View
@@ -55,7 +46,7 @@ def shown_order(at: MenuState) -> Asking[Order | None]:
     """Return the order that the last screen showed, and load that screen's offer."""
     order = at.order()
     offer = None if order is None else (yield from at.recall(order))
-    if offer is None or not offer.goes_on:
+    if offer is None or not offer.redirect:
         return order
     _go_on(at, offer)
     return (yield from shown_order(at))
@@ -82,7 +73,7 @@ def may_go_on(at: MenuState, status: str) -> Asking[bool]:
 
 
 def _provider_of_payee(at: MenuState) -> Asking[Institution | None]:
-    return (yield AskRails()).rails.wallet_of(phones.normalised(at.place.given[0], at.words.currency.letters))
+    return (yield asks.AskRails()).rails.wallet_of(phones.normalised(at.place.given[0], at.words.currency.letters))
 
 
 def _to_provider(at: MenuState, provider: Institution) -> tuple[str, ...]:
@@ -105,9 +96,9 @@ def view(at: MenuState, order: Order) -> Asking[View]:
     question = _question(at, order, quote) if is_payable else None
     offer = yield from (to_pay(at, order, quote, question) if is_payable else to_correct(at, order, quote))
     kept = None if offer is None else (yield AskOffer(at.screen, order, offer)).offer
-    if kept is None and offer is not None and not offer.goes_on:
+    if kept is None and offer is not None and not offer.redirect:
         kept = offer  # the session store is down, and is_input_readable reconstructs the offer
-    if kept is not None and kept.goes_on:
+    if kept is not None and kept.redirect:
         _go_on(at, kept)
         return (yield from view(at, at.order() or order))
     if kept is not None and kept.refusal:
@@ -122,7 +113,7 @@ def _question(at: MenuState, order: Order, quote: Answer) -> View:
 
 
 def _go_on(at: MenuState, offer: Offer) -> None:
-    at.accepted, at.place, at.offer = offer.goes_on, at.words.layout.place_of(offer.goes_on), None
+    at.accepted, at.place, at.offer = offer.redirect, at.words.layout.place_of(offer.redirect), None
 
 
 def _correcting(at: MenuState, offer: Offer) -> View:
@@ -158,7 +149,7 @@ def to_pay(at: MenuState, order: Order, quote: Answer, question: View | None = N
 def _with_dispute(at: MenuState, order: Order, offer: Offer, line: str) -> Asking[Offer | None]:
     """Return the offer with the other party's claim and the key that disputes it, or None if there is no claim."""
     words = at.words
-    for one in (yield AskReturnable()).waiting:
+    for one in (yield asks.AskReturnable()).waiting:
         if one.is_requested and one.until_ns and order.original in (one.receipt, str(one.number)):
             asked = Answer("ok", payee_name=one.name, payee_number=one.other_number, amount_minor=one.amount_minor)
             claim = payment_texts.about(words, _ASKED_BACK, order, asked, day=words.day(one.until_ns))
@@ -171,7 +162,7 @@ def to_correct(at: MenuState, order: Order, quote: Answer) -> Asking[Offer | Non
     """Return the offer that lets the customer correct a refused order, or None if no input would help."""
     status, form = quote.status, at.place.form
     if (provider := (yield from partner_abroad(at, status))) is not None:
-        return Offer(goes_on=_to_provider(at, provider))
+        return Offer(redirect=_to_provider(at, provider))
     if status == "payer_frozen" and order.kind is Kind.REVERSAL:  # A frozen recipient cannot accept, but can dispute.
         return (yield from _with_dispute(at, order, Offer(refusal=status), refused(at.words, quote)))
     if status not in OF_AMOUNT and status not in _OF_FIRST_FIELD:
@@ -186,7 +177,7 @@ def to_correct(at: MenuState, order: Order, quote: Answer) -> Asking[Offer | Non
     if order.institution:  # the number follows the list of institutions
         return replace(offer, field_index=1)
     if may_go_abroad(at, status):
-        return Offer(goes_on=(*at.words.layout.path_to(journeys.SEND_ABROAD), *at.place.given))
+        return Offer(redirect=(*at.words.layout.path_to(journeys.SEND_ABROAD), *at.place.given))
     if status == "payee_is_registered":
         return _or_instead(at, offer, journeys.SEND, order.payee)
     if status == "payee_not_found" and order.kind is Kind.SEND_MONEY:
@@ -223,7 +214,7 @@ def _or_other_kind(at: MenuState, offer: Offer, order: Order) -> Asking[Offer]:
         journey_of = journeys.OF_KIND
     else:
         return offer
-    for kind, number in (yield AskIdentity(order.payee)).payable_as:
+    for kind, number in (yield asks.AskIdentity(order.payee)).payable_as:
         # A customer who wants cash at a counter is never led to send money to a private phone.
         if kind in journey_of and (order.kind, kind) != (Kind.CASH_OUT, Kind.SEND_MONEY):
             text = at.words.say(_IS_OF_KIND[kind], number=at.words.number(order.payee))
@@ -240,16 +231,13 @@ def _or_instead(at: MenuState, offer: Offer, journey: Journey, payee: str, line:
     return replace(offer, text=text, choices={INSTEAD: (*at.words.layout.path_to(journey), payee, *rest)})
 
 
-# This part reconstructs the offer of a payment's confirmation screen when the session store does not have it.
-#
-# That happens if another edge showed the screen, the store is down, or the whole path came in one request. The ledger
-# records whether it refused that screen's quote, and which inputs were tried as a PIN.
-
-_UNANSWERED = (NOT_APPLIED, UNKNOWN)
-
-
 def is_input_readable(at: MenuState, order: Order, text: str) -> Asking[bool]:
-    """Return whether the input can be interpreted safely. Sets `at.offer`, unless the screen only asked for a PIN."""
+    """Return whether the input can be interpreted safely. Sets `at.offer`, unless the screen only asked for a PIN.
+
+    The session store lacks the offer if another edge showed the screen, the store is down, or the whole path came in
+    one request. It is then reconstructed from the ledger, which records whether it refused that screen's quote, and
+    which inputs were tried as a PIN.
+    """
     if at.is_stoppable or at.question is not None:
         return True
     if at.offer is None and (at.has_turned or at.may_be_resumed):
@@ -258,10 +246,10 @@ def is_input_readable(at: MenuState, order: Order, text: str) -> Asking[bool]:
         return True
     is_pin, quote = fields.PIN.accepts(text, at.words.currency), Answer(NOT_MADE)
     if at.offer is None:
-        quote = yield AskFirstQuote(order, at.screen)
+        quote = yield asks.AskFirstQuote(order, at.screen)
         if quote.status == SESSION_LOST:
             return False
-        if quote.status in _UNANSWERED:
+        if quote.status in UNANSWERED:
             return is_pin and at.is_newest  # a corrected amount would count as a wrong PIN, and pay nothing
         if (yield from may_go_on(at, quote.status)):
             return False  # the exchange rate is only in the session store
@@ -280,12 +268,12 @@ def _earlier_pin(at: MenuState, order: Order, first: Answer) -> Asking[bool]:
     """
     if at.offer is not None and (at.offer.refusal or not _defers_pin(at.offer)):
         return True
-    tried = yield AskDroppedPayment(order, at.step)
+    tried = yield asks.AskDroppedPayment(order, at.step)
     if tried.status == NOT_MADE:
         at.offer = at.offer or (yield from _rebuilt_offer(at, order, first))
     elif at.offer is not None:
         at.offer = replace(at.offer, choices={}, pin_page=0)
-    return tried.status not in _UNANSWERED
+    return tried.status not in UNANSWERED
 
 
 def _rebuilt_offer(at: MenuState, order: Order, first: Answer) -> Asking[Offer | None]:

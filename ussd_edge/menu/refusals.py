@@ -136,7 +136,7 @@ REFUSED = {
     "nothing_to_cancel": N_("There is nothing to cancel."),
 }
 # In these journeys the caller is the payee, so "your account" is the payee's. The payer's state is not disclosed.
-_WHEN_REDEEMING = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
+WHEN_REDEEMING = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
 _WHEN_ASKING_BACK = {
     "payee_frozen": "payer_frozen",
     "payer_frozen": "original_is_not_reversible",
@@ -155,7 +155,7 @@ _REFUSED_OTHERWISE = N_("The request failed. Nothing was paid.")
 _ALLOWANCE = N_("New SIM or PIN: until {until}, only {left} is left for cash and new payees.")
 _WAITS = N_("For your safety, we will send this payment on {until}. To cancel it, choose {stop_menu}.")
 _TOO_LITTLE = N_("Insufficient balance. You need {cost} with the fee and have {has}.")
-_SAY_IF_MONEY_MOVED = frozenset({
+SAY_IF_MONEY_MOVED = frozenset({
     SESSION_LOST, "held_for_review", "reversal_is_reserved", "refused_by_fraud_check", "request_already_paid",
     "voucher_already_redeemed", "same_payment_was_just_made", PROCESSING, NOT_DELIVERED,
 })  # fmt: skip
@@ -178,7 +178,7 @@ def refused(words: Words, answer: Answer, order: Order | None = None) -> str:
 
 def not_paid(words: Words, answer: Answer, order: Order) -> str:
     """Return the refusal of a payment after its PIN. It always says whether money moved."""
-    says_so = answer.status in _SAY_IF_MONEY_MOVED or texts.NOT_PAID in _sentence(answer, order)
+    says_so = answer.status in SAY_IF_MONEY_MOVED or texts.NOT_PAID in _sentence(answer, order)
     return refused(words, answer, order) + ("" if says_so else f" {words(texts.NOT_PAID)}")
 
 
@@ -197,8 +197,8 @@ def _sentence(answer: Answer, order: Order | None) -> str:
             return _OF_OUTGOING[status]
         if order.kind is Kind.BUY_AIRTIME and status == "provider_refused":
             return _OF_OUTGOING[status]
-        if order.kind is Kind.REDEEM_VOUCHER and status in _WHEN_REDEEMING:
-            return REFUSED[_WHEN_REDEEMING[status]]
+        if order.kind is Kind.REDEEM_VOUCHER and status in WHEN_REDEEMING:
+            return REFUSED[WHEN_REDEEMING[status]]
         if status == "amount_outside_tariff":
             is_too_little = order.amount_minor < answer.limit_minor
             status = "amount_under_tier_minimum" if is_too_little else "amount_over_tier_maximum"

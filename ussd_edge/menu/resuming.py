@@ -7,14 +7,14 @@ payment, checks it again or stops it.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import takewhile
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from ussd_edge.limits import INPUTS_MAX, RESUME_S_MAX, UNSURE_S_MAX
 from ussd_edge.menu import journeys, menus, paying, payment_texts, quoting, texts
-from ussd_edge.menu.answers import CHALLENGED, NOT_APPLIED, NOT_MADE, STOPPABLE, UNKNOWN, Answer
+from ussd_edge.menu.answers import CHALLENGED, NOT_APPLIED, NOT_MADE, STOPPABLE, UNANSWERED, Answer
 from ussd_edge.menu.asks import AskDroppedPayment, Asking, AskProfile, AskQuote, AskReturnable
 from ussd_edge.menu.journeys import Journey
 from ussd_edge.menu.marks import Challenged, Input, Mark, Stoppable, WrongPin, text_of
@@ -36,8 +36,7 @@ _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the resumed session contin
 }
 
 
-@dataclass(frozen=True, slots=True)
-class DroppedState:
+class DroppedState(Struct, frozen=True):
     """The state of a dropped session according to the ledger.
 
     `recap` is shown above the menu. If `looks` is true, GO_ON looks the payment up again instead of continuing after
@@ -66,7 +65,7 @@ def look_up(
         return DroppedState(inputs, _with_key(words, recap, texts.CONTINUE))
     answer = yield AskDroppedPayment(order, at.paid_step if at.is_stoppable or at.question is not None else len(inputs))
     may_still_come = answer.status in (NOT_MADE, CHALLENGED) and tried_s is not None and tried_s < UNSURE_S_MAX
-    if answer.status in (UNKNOWN, NOT_APPLIED) or (may_still_come and (answer.status == NOT_MADE or at.question)):
+    if answer.status in UNANSWERED or (may_still_come and (answer.status == NOT_MADE or at.question)):
         recap = _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order, (yield from _quote(order)))
         return DroppedState(inputs, _with_key(words, recap, _LOOK_AGAIN), looks=True)
     if answer.status in _MARKS:

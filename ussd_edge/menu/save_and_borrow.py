@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kibubu.overdraft.v1.overdraft_pb2 import Overdraft
+from kibubu.savings.v1.savings_pb2 import GetSavingsTermsResponse, Savings
+
 from kibubu_client.amounts import typed_minor
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu import menus, refusals, texts
-from ussd_edge.menu.answers import Answer, Overdraft, Savings, SavingsTerms
+from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.asks import Asking, AskManageSavings, AskOverdraft, AskOverdraftTerms, AskSavingsTerms
 from ussd_edge.menu.journeys import OVERDRAFT_OPT_IN, OVERDRAFT_OPT_OUT, SHOW_OVERDRAFT, Journey, Menu
 from ussd_edge.menu.marks import InputResult, Mark
@@ -54,16 +57,17 @@ def savings_view(at: MenuState) -> Asking[View]:
 
 def lock_days(_: MenuState) -> Asking[list[int]]:
     terms = (yield AskSavingsTerms()).savings_terms
-    return [days for days, _ in terms.locks] if terms else []
+    return [one.days for one in terms.locks] if terms else []
 
 
-def _of_lock(at: MenuState, terms: SavingsTerms) -> View | dict[str, str]:
+def _of_lock(at: MenuState, terms: GetSavingsTermsResponse) -> View | dict[str, str]:
     """Return the screen for the next field, or the values of the question once all fields are given."""
-    words, given, rates = at.words, at.place.given, dict(terms.locks)
+    words, given, rates = at.words, at.place.given, {one.days: one.rate_bps for one in terms.locks}
     if not rates:
         return last_view(words(refusals.REFUSED["tariff_missing"]), "tariff_missing")
     if not given:
-        lines = (words.say(N_("{days} days: {rate}"), days=days, rate=_percent(rate)) for days, rate in terms.locks)
+        line = N_("{days} days: {rate}")
+        lines = (words.say(line, days=one.days, rate=_percent(one.rate_bps)) for one in terms.locks)
         return at.view(*lines, prompt=words(j.LOCK_DAYS.prompt))
     if int(given[0]) not in rates:
         return last_view(words(_NO_SUCH_TERM), "tariff_missing")
@@ -73,10 +77,10 @@ def _of_lock(at: MenuState, terms: SavingsTerms) -> View | dict[str, str]:
     return {"days": given[0], "rate": _percent(rates[int(given[0])]), "amount": amount}
 
 
-def _rates(words: Words, terms: SavingsTerms) -> list[str]:
+def _rates(words: Words, terms: GetSavingsTermsResponse) -> list[str]:
     line, plain = N_("{rate} a year on the part above {amount}"), words.currency.plain
-    lines = [words.say(line, rate=_percent(rate_bps), amount=plain(minor)) for minor, rate_bps in terms.bands]
-    return [*lines, words.say(N_("Tax on interest: {rate}"), rate=_percent(terms.tax_bps))]
+    lines = [words.say(line, rate=_percent(one.rate_bps), amount=plain(one.from_minor)) for one in terms.bands]
+    return [*lines, words.say(N_("Tax on interest: {rate}"), rate=_percent(terms.withholding_tax_bps))]
 
 
 def _percent(rate_bps: int) -> str:
@@ -98,35 +102,29 @@ def manage_savings(at: MenuState, pin: str) -> Asking[Mark]:
 
 
 def _refused(at: MenuState, answer: Answer) -> Mark:
-    sentence = {
-        "payee_not_found": _NOTHING_LOCKED if at.place.node is j.UNLOCK_SAVINGS else refusals.NO_SAVINGS,
-        "request_already_paid": N_("You already have locked savings."),
-    }.get(answer.status)
-    return (
-        at.end(sentence, answer.status)
-        if sentence
-        else at.failed(answer, changes=at.place.node is not j.SAVINGS_BALANCE)
-    )
+    if answer.status == "payee_not_found":
+        return at.end(_NOTHING_LOCKED if at.place.node is j.UNLOCK_SAVINGS else refusals.NO_SAVINGS, answer.status)
+    if answer.status == "request_already_paid":
+        return at.end(N_("You already have locked savings."), answer.status)
+    return at.failed(answer, changes=at.place.node is not j.SAVINGS_BALANCE)
 
 
 def _balances(words: Words, savings: Savings) -> list[str]:
     text, plain = words.currency.text, words.currency.plain
-    if not savings.is_open:
+    if not savings.savings_account:
         return [words(refusals.NO_SAVINGS)]
-    lines = [words.say(N_("Savings: {amount}."), amount=text(savings.balance_minor))]
+    lines = [words.say(N_("Savings: {amount}."), amount=text(savings.balance_minor - savings.reserved_minor))]
     if savings.release_time_ns:
-        values = {"amount": plain(savings.locked_minor), "target": plain(savings.target_minor)}
+        locked_minor = savings.locked_minor - savings.locked_reserved_minor
+        values = {"amount": plain(locked_minor), "target": plain(savings.target_minor)}
         day = words.date(savings.release_time_ns)
         lines.append(words.say(N_("Locked: {amount} of {target}, until {day}."), day=day, **values))
-    if savings.reserved_minor:
-        lines.append(words.say(N_("Another {amount} is on hold."), amount=plain(savings.reserved_minor)))
+    if reserved_minor := savings.reserved_minor + savings.locked_reserved_minor:
+        lines.append(words.say(N_("Another {amount} is on hold."), amount=plain(reserved_minor)))
     return [*lines, words(N_("You have declined interest."))] if savings.declines_interest else lines
 
 
-# This part implements the journeys that show an overdraft, and opt in to it and out of it.
-#
 # A draw has no journey of its own: the confirmation of a payment shows it (payment_texts.py).
-
 OVERDRAFT_JOURNEYS = (SHOW_OVERDRAFT, OVERDRAFT_OPT_IN, OVERDRAFT_OPT_OUT)
 _OVERDRAFT_TERMS = N_(
     "{name} gets your name and number. Loans: {days} days, fees up to {cap}. Money you receive repays them."
@@ -167,5 +165,6 @@ def _described_overdraft(words: Words, own: Overdraft) -> str:
         state = words(N_("Overdraft is off."))
     if not own.owed_minor:
         return state
-    debt = words.say(_OVERDUE if own.is_overdue else _OWED, amount=plain(own.owed_minor), day=words.day(own.due_ns - 1))
+    day = words.day(own.due_time_ns - 1)  # the debt is overdue from that midnight
+    debt = words.say(_OVERDUE if own.is_overdue else _OWED, amount=plain(own.owed_minor), day=day)
     return f"{debt} {state}"

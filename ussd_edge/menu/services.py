@@ -11,6 +11,7 @@ from kibubu_client.amounts import typed_minor
 from kibubu_client.phones import normalised
 from ussd_edge.menu import (
     account_texts,
+    asks,
     consents,
     fraud_reports,
     identity,
@@ -22,27 +23,13 @@ from ussd_edge.menu import (
 )
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import NOT_APPLIED, Answer
-from ussd_edge.menu.asks import (
-    Ask,
-    AskBalance,
-    AskBlock,
-    AskCheckCustomer,
-    AskDeclineRequest,
-    AskForgetBiller,
-    AskForPayment,
-    Asking,
-    AskOwnLimit,
-    AskPay,
-    AskProfile,
-    AskStopNumbered,
-    AskTokens,
-)
+from ussd_edge.menu.asks import Ask, Asking
 from ussd_edge.menu.fields import payee_of
 from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.marks import InputResult, Mark, WrongPin
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import View
-from ussd_edge.menu.refusals import REFUSED, refused
+from ussd_edge.menu.refusals import REFUSED, WHEN_REDEEMING, refused
 from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import BUSY_READING, LANGUAGES, LOCKED, N_, NO_TOKENS
 from ussd_edge.menu.words import Words
@@ -53,22 +40,6 @@ _COLLECTED = N_("The voucher of {amount} is now in your account. {receipt}")
 _FOR_ANOTHER_NUMBER = ("payer_is_no_agent", "payee_not_found", "pin_malformed")
 _WRONG_CODE = N_("Wrong withdrawal code. Ask the sender for it.")
 _OVER_LIMIT = N_("This would exceed your balance limit. Collect it in cash from an agent.")
-_OF_OWN_ACCOUNT = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
-
-
-def _collect_voucher(at: MenuState, secret: str) -> Asking[Mark]:
-    """Redeem the voucher. No PIN is needed, because the money can only go to this phone's own account."""
-    order = Order(Kind.REDEEM_VOUCHER, "", 0, original=at.place.given[0].upper(), secret=secret)
-    answer = yield AskPay(order, "", at.step, at.screen, None)
-    if answer.status == "ok":
-        return at.done(_COLLECTED, amount=at.words.currency.text(answer.amount_minor), receipt=answer.receipt)
-    if answer.status == "voucher_secret_wrong":
-        return InputResult(at.words(_WRONG_CODE), at.accepted)
-    if answer.status in ("voucher_not_found", *_FOR_ANOTHER_NUMBER):
-        return InputResult(at.words(REFUSED["voucher_not_found"]), at.accepted[:-1])
-    if answer.status == "payee_balance_limit_exceeded":
-        return at.end(_OVER_LIMIT, answer.status)
-    return at.failed(Answer(_OF_OWN_ACCOUNT.get(answer.status, answer.status)))
 
 
 STATEMENT_LINES = 5
@@ -92,7 +63,7 @@ def view(at: MenuState) -> Asking[View]:
         names = (f"{key} {to_gsm(LANGUAGES[code])}" for key, code in enumerate(words.layout.languages, 1))
         return at.view(words(N_("Choose a language")), *names)
     if place.node is j.HELP:
-        if (yield AskProfile()).profile.has_account:
+        if (yield asks.AskProfile()).profile.has_account:
             return at.view(words.say(_HELP))
         return at.view(words(_HELP_TO_JOIN), words.say("{care}") if words.customer_care else "")
     if place.node is j.TOKENS:
@@ -116,7 +87,7 @@ def view(at: MenuState) -> Asking[View]:
 
 
 def _tokens(at: MenuState, receipt: str) -> Asking[View]:
-    answer = yield AskTokens()
+    answer = yield asks.AskTokens()
     for purchase in answer.purchases:
         if purchase.receipt == receipt:
             return last_view(payment_texts.tokens(at.words, purchase), "ok")
@@ -125,23 +96,18 @@ def _tokens(at: MenuState, receipt: str) -> Asking[View]:
 
 def do(at: MenuState, typed: str) -> Asking[Mark]:
     mark = yield from _SERVICES[at.place.node](at, typed)
-    if (
-        isinstance(mark, InputResult)
-        and mark.outcome in identity.MUST_CHANGE_PIN
-        and at.place.node not in _FOR_ANY_ACCOUNT
-    ):
+    must_change_pin = isinstance(mark, InputResult) and mark.outcome in identity.MUST_CHANGE_PIN
+    if must_change_pin and at.place.node not in _FOR_ANY_ACCOUNT:
         return (yield from identity.change_pin_here(at, typed)) or mark
     return mark
 
 
 def _reading(tell: Callable[[Words, Answer], str], recent: int = 0, *, with_vouchers: bool = False) -> Service:
     def read(at: MenuState, pin: str) -> Asking[Mark]:
-        answer = yield AskBalance(pin, at.step, recent, with_vouchers)
-        return (
-            InputResult(tell(at.words, answer), outcome="ok")
-            if answer.status == "ok"
-            else at.failed(answer, changes=False)
-        )
+        answer = yield asks.AskBalance(pin, at.step, recent, with_vouchers)
+        if answer.status != "ok":
+            return at.failed(answer, changes=False)
+        return InputResult(tell(at.words, answer), outcome="ok")
 
     return read
 
@@ -149,22 +115,37 @@ def _reading(tell: Callable[[Words, Answer], str], recent: int = 0, *, with_vouc
 def _done(at: MenuState, ask: Ask, sentence: str) -> Asking[Mark]:
     answer = yield ask
     # refers to the typed number, not to the caller's
-    if answer.status == "payer_not_found" and isinstance(ask, AskBlock | AskForPayment):
+    if answer.status == "payer_not_found" and isinstance(ask, asks.AskBlock | asks.AskForPayment):
         return InputResult(refused(at.words, answer), at.accepted[: -len(at.place.given)])
-    if answer.status == NOT_APPLIED and isinstance(ask, AskBlock):
+    if answer.status == NOT_APPLIED and isinstance(ask, asks.AskBlock):
         return at.end(N_("The account is NOT blocked. The service is busy. Try again now. {care}"), NOT_APPLIED)
     if answer.status != "ok":
         return at.failed(answer)
     # the other actions are safe to repeat, so they need no recap
-    return at.done(sentence) if isinstance(ask, AskForPayment) else at.end(sentence)
+    return at.done(sentence) if isinstance(ask, asks.AskForPayment) else at.end(sentence)
+
+
+def _collect_voucher(at: MenuState, secret: str) -> Asking[Mark]:
+    """Redeem the voucher. No PIN is needed, because the money can only go to this phone's own account."""
+    order = Order(Kind.REDEEM_VOUCHER, "", 0, original=at.place.given[0].upper(), secret=secret)
+    answer = yield asks.AskPay(order, "", at.step, at.screen, None)
+    if answer.status == "ok":
+        return at.done(_COLLECTED, amount=at.words.currency.text(answer.amount_minor), receipt=answer.receipt)
+    if answer.status == "voucher_secret_wrong":
+        return InputResult(at.words(_WRONG_CODE), at.accepted)
+    if answer.status in ("voucher_not_found", *_FOR_ANOTHER_NUMBER):
+        return InputResult(at.words(REFUSED["voucher_not_found"]), at.accepted[:-1])
+    if answer.status == "payee_balance_limit_exceeded":
+        return at.end(_OVER_LIMIT, answer.status)
+    return at.failed(Answer(WHEN_REDEEMING.get(answer.status, answer.status)))
 
 
 def _refuse(at: MenuState, _: str) -> Asking[Mark]:
-    return _done(at, AskDeclineRequest(int(at.place.given[0])), N_("Request declined. Nothing was paid."))
+    return _done(at, asks.AskDeclineRequest(int(at.place.given[0])), N_("Request declined. Nothing was paid."))
 
 
 def _lock(at: MenuState, pin: str) -> Asking[Mark]:
-    ask = AskBlock(payee_of(at.place.given[0], at.words.currency), pin, at.step)
+    ask = asks.AskBlock(payee_of(at.place.given[0], at.words.currency), pin, at.step)
     mark = yield from _done(at, ask, LOCKED)
     is_other = normalised(ask.number, at.words.currency.letters) != at.phone.number  # A blocked phone has no menu.
     is_blocked = isinstance(mark, InputResult) and mark.outcome == "ok"
@@ -177,20 +158,20 @@ def _ask_for_payment(at: MenuState, pin: str) -> Asking[Mark]:
     (number, amount), currency = at.place.given, at.words.currency
     # Only a wrong PIN changes the request's ID. After an unknown outcome, an invalid input may precede the right PIN.
     step = at.screen + sum(isinstance(one, WrongPin) for one in at.path[at.screen :])
-    ask = AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), step)
+    ask = asks.AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), step)
     return _done(at, ask, N_("Payment request sent to the customer."))
 
 
 def _check_id(at: MenuState, pin: str) -> Asking[Mark]:
     number, id_number = at.place.given
-    ask = AskCheckCustomer(payee_of(number, at.words.currency), id_number, pin, at.step)
+    ask = asks.AskCheckCustomer(payee_of(number, at.words.currency), id_number, pin, at.step)
     return _done(at, ask, N_("The ID matches. Ask the customer to withdraw again now. Give no cash until we confirm."))
 
 
 def _own_limit(at: MenuState, pin: str) -> Asking[Mark]:
     words, given = at.words, at.place.given
     wanted_minor = None if at.place.node is j.SHOW_LIMIT else typed_minor(given[0], words.currency) if given else 0
-    answer = yield AskOwnLimit(wanted_minor, pin, at.step)
+    answer = yield asks.AskOwnLimit(wanted_minor, pin, at.step)
     if answer.status != "ok":
         return at.failed(answer, changes=wanted_minor is not None)
     now, later = (
@@ -202,11 +183,11 @@ def _own_limit(at: MenuState, pin: str) -> Asking[Mark]:
 
 def _forget_biller(at: MenuState, _: str) -> Asking[Mark]:
     paybill, _, reference = at.place.given[0].partition(" ")
-    return _done(at, AskForgetBiller(paybill, reference), N_("The saved bill was removed."))
+    return _done(at, asks.AskForgetBiller(paybill, reference), N_("The saved bill was removed."))
 
 
 def _stop(at: MenuState, number: str) -> Asking[Mark]:
-    answer = yield AskStopNumbered(int(number))
+    answer = yield asks.AskStopNumbered(int(number))
     if answer.status == "original_not_found":
         return InputResult(at.words(at.place.field.complaint), at.accepted)
     return paying.stopped(at, answer)

@@ -38,9 +38,8 @@ from ussd_edge.menu import (
     standing_orders,
     texts,
 )
-from ussd_edge.menu import journeys as orders
 from ussd_edge.menu.answers import Offer
-from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskPaymentRequests, AskProfile
+from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskProfile
 from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.marks import Input, InputResult, Mark, WrongPin, text_of
@@ -49,49 +48,16 @@ from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.state import BACK, GO_ON, HOME, MenuState, Phone, initial_state, last_view
 from ussd_edge.menu.texts import N_
 
-
-def _requests(_: MenuState) -> Asking[list[int]]:
-    return [one.number for one in (yield AskPaymentRequests()).waiting]
-
-
 # The numbers that each journey's first screen lists. If there are none, the journey's next screen says why.
 _LISTED: Mapping[Journey | Menu, Callable[[MenuState], Asking[list[int]]]] = {
     journeys.START_LOCK: save_and_borrow.lock_days,
-    journeys.REFUSE_A_REQUEST: _requests,
+    journeys.REFUSE_A_REQUEST: listings.request_numbers,
     **dict.fromkeys(consents.JOURNEYS, consents.numbers),
-    **dict.fromkeys((orders.RESUME_ORDER, orders.PAUSE_ORDER, orders.CANCEL_ORDER), standing_orders.numbers),
+    **dict.fromkeys((journeys.RESUME_ORDER, journeys.PAUSE_ORDER, journeys.CANCEL_ORDER), standing_orders.numbers),
 }
 CHECKED_FIELDS = frozenset(
-    {orders.FIRST_DAY, fields.VICTIM, *(one.fields[0] for one in _LISTED if isinstance(one, Journey))}
+    {journeys.FIRST_DAY, fields.VICTIM, *(one.fields[0] for one in _LISTED if isinstance(one, Journey))}
 )
-
-
-def _take_choice(at: MenuState, text: str) -> Asking[None]:
-    """Handle a well-formed input for one of CHECKED_FIELDS."""
-    accepted = (*at.accepted, text)
-    if at.place.node in _LISTED:
-        yield from at.settle(text, _chosen(at, text))
-    elif at.place.field is orders.FIRST_DAY:
-        yield from at.settle(text, standing_orders.check(at, text))
-    elif at.place.field is fields.VICTIM and text == fields.USUAL:
-        yield from at.settle(text, fraud_reports.choose_own_number(at))
-    else:
-        at.go(accepted)  # a payment's quote or the report checks it
-    if at.accepted == accepted:
-        at.path[-1] = text  # a mark would make the path look as if it had reached a PIN
-
-
-def _chosen(at: MenuState, text: str) -> Asking[Mark]:
-    """Decide on a choice. If later inputs exist, the first decision is lost and the list may have changed since."""
-    accepted, currency = (*at.accepted, text), at.words.currency
-    then = at.words.layout.place_of(accepted)
-    if then.is_last and any(then.field.accepts(one, currency) for one in at.ahead[:1]):
-        return InputResult(accepted=accepted)  # the action itself may have removed the number from the list
-    listed = yield from _LISTED[at.place.node](at)
-    if listed and int(text) not in listed:
-        return InputResult(at.words(texts.NOT_A_CHOICE), at.accepted)
-    may_be_replaced = then.is_last and any(one in map(str, listed) for one in at.ahead)
-    return at.lost() if may_be_replaced else InputResult(accepted=accepted)
 
 
 _ZERO_AND_PIN = re.compile("0[0-9]{4}")
@@ -266,7 +232,7 @@ def _turns_page(at: MenuState) -> Asking[bool]:
     """Return whether `98` turns the page here. It may instead be an amount, an account number or a request's number."""
     expected = _expected(at)
     if expected is fields.REQUEST:
-        return all(one.number != int(NEXT) for one in (yield AskPaymentRequests()).waiting)
+        return int(NEXT) not in (yield from listings.request_numbers(at))
     return not expected.accepts(NEXT, at.words.currency)
 
 
@@ -291,6 +257,34 @@ def _take(at: MenuState, text: str) -> Asking[None]:
         yield from _take_choice(at, read)
     else:
         at.go((*at.accepted, read))
+
+
+def _take_choice(at: MenuState, text: str) -> Asking[None]:
+    """Handle a well-formed input for one of CHECKED_FIELDS."""
+    accepted = (*at.accepted, text)
+    if at.place.node in _LISTED:
+        yield from at.settle(text, _chosen(at, text))
+    elif at.place.field is journeys.FIRST_DAY:
+        yield from at.settle(text, standing_orders.check(at, text))
+    elif at.place.field is fields.VICTIM and text == fields.USUAL:
+        yield from at.settle(text, fraud_reports.choose_own_number(at))
+    else:
+        at.go(accepted)  # a payment's quote or the report checks it
+    if at.accepted == accepted:
+        at.path[-1] = text  # a mark would make the path look as if it had reached a PIN
+
+
+def _chosen(at: MenuState, text: str) -> Asking[Mark]:
+    """Decide on a choice. If later inputs exist, the first decision is lost and the list may have changed since."""
+    accepted, currency = (*at.accepted, text), at.words.currency
+    then = at.words.layout.place_of(accepted)
+    if then.is_last and any(then.field.accepts(one, currency) for one in at.ahead[:1]):
+        return InputResult(accepted=accepted)  # the action itself may have removed the number from the list
+    listed = yield from _LISTED[at.place.node](at)
+    if listed and int(text) not in listed:
+        return InputResult(at.words(texts.NOT_A_CHOICE), at.accepted)
+    may_be_replaced = then.is_last and any(one in map(str, listed) for one in at.ahead)
+    return at.lost() if may_be_replaced else InputResult(accepted=accepted)
 
 
 def _take_other(at: MenuState, text: str) -> Asking[None]:

@@ -6,19 +6,15 @@ the PIN only for that digest.
 
 from __future__ import annotations
 
+from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
+
 from kibubu_client.amounts import typed_minor
 from kibubu_client.country_clock import date_of_day
-from ussd_edge.menu import fields, menus, quoting, texts
+from kibubu_client.taxes import taxes_of
+from ussd_edge.menu import asks, fields, menus, quoting, texts
 from ussd_edge.menu import journeys as j
-from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer, StandingOrder
-from ussd_edge.menu.asks import (
-    AskChangeStandingOrder,
-    AskCreateStandingOrder,
-    Asking,
-    AskOffer,
-    AskQuoteStandingOrder,
-    AskStandingOrders,
-)
+from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer
+from ussd_edge.menu.asks import Asking
 from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.marks import InputResult, Mark
@@ -33,16 +29,16 @@ from ussd_edge.septets import to_gsm
 
 JOURNEYS = j.STANDING_ORDERS_MENU.items
 MY_SAVINGS = N_("my savings")
-PAUSED, CANCELLED = N_("Standing order {number} is paused."), N_("Standing order {number} is cancelled.")
-_SAVE_KIND = 22
+_IS_PAUSED, _IS_CANCELLED = N_("Standing order {number} is paused."), N_("Standing order {number} is cancelled.")
 _KINDS: dict[Journey | Menu, int] = {
     j.ORDER_TO_PERSON: Kind.SEND_MONEY, j.ORDER_TO_TILL: Kind.PAY_TILL, j.ORDER_TO_BILL: Kind.PAY_BILL,
-    j.ORDER_TO_SAVINGS: _SAVE_KIND,
+    j.ORDER_TO_SAVINGS: Kind.SAVE,
 }  # fmt: skip
 _FREQUENCIES = {"1": (N_("Daily"), 1, 0), "2": (N_("Weekly"), 7, 0), "3": (N_("Monthly"), 0, 1)}  # days and months
-_STATES = {"requested": N_("(new)"), "paused": N_("(paused)"), "needs_pin": N_("(paused)")}
-_LISTED: dict[Journey | Menu, tuple[str, ...]] = {
-    j.RESUME_ORDER: tuple(_STATES), j.PAUSE_ORDER: ("active",), j.CANCEL_ORDER: ("active", *_STATES),
+_ACTIVE, _PAUSED, _CANCELLED = pb.ORDER_STATE_ACTIVE, pb.ORDER_STATE_PAUSED, pb.ORDER_STATE_CANCELLED
+_STATES = {pb.ORDER_STATE_REQUESTED: N_("(new)"), _PAUSED: N_("(paused)"), pb.ORDER_STATE_NEEDS_PIN: N_("(paused)")}
+_LISTED: dict[Journey | Menu, tuple[int, ...]] = {
+    j.RESUME_ORDER: tuple(_STATES), j.PAUSE_ORDER: (_ACTIVE,), j.CANCEL_ORDER: (_ACTIVE, *_STATES),
 }  # fmt: skip
 _OF_PAYEE = ("payee_not_found", "payee_is_no_customer", "payer_is_payee", "payee_closed", "payee_frozen")
 _NONE = N_("You have no such standing order.")
@@ -66,7 +62,7 @@ def view(at: MenuState) -> Asking[View]:
         return at.view(words(j.FREQUENCY.prompt), *(f"{key} {words(one[0])}" for key, one in _FREQUENCIES.items()))
     if not place.is_last:
         return at.asking(place.field, at.notice)
-    answer = yield AskQuoteStandingOrder(_typed(at))
+    answer = yield asks.AskQuoteStandingOrder(_typed(at))
     if answer.status == "ok":
         return (yield from _confirmation(at, answer.standing_orders[0]))
     is_without_savings = answer.status == "payee_not_found" and place.node is j.ORDER_TO_SAVINGS
@@ -75,13 +71,13 @@ def view(at: MenuState) -> Asking[View]:
 
 
 def numbers(at: MenuState) -> Asking[list[int]]:
-    answer = yield AskStandingOrders()
+    answer = yield asks.AskStandingOrders()
     return [one.number for one in answer.standing_orders if one.state in _LISTED[at.place.node]]
 
 
 def check(at: MenuState, day: str) -> Asking[Mark]:
     """Accept a new order's last field, or go back to the payee or the amount if the ledger refuses it."""
-    answer, start = (yield AskQuoteStandingOrder(_typed(at, day))), len(at.accepted) - len(at.place.given)
+    answer, start = (yield asks.AskQuoteStandingOrder(_typed(at, day))), len(at.accepted) - len(at.place.given)
     if answer.status in quoting.OF_AMOUNT:
         return InputResult(_refusal(at.words, answer), at.accepted[: start + at.place.form.index(fields.AMOUNT)])
     if answer.status in _OF_PAYEE and at.place.node is not j.ORDER_TO_SAVINGS:
@@ -93,18 +89,19 @@ def _refusal(words: Words, answer: Answer) -> str:
     return words(_REFUSALS[answer.status]) if answer.status in _REFUSALS else refused(words, answer)
 
 
-def _typed(at: MenuState, *newest: str) -> StandingOrder:
+def _typed(at: MenuState, *newest: str) -> pb.Terms:
     *payee, amount, frequency, day = *at.place.given, *newest
     number, reference, *_ = *payee, "", ""
     _, days, months = _FREQUENCIES[frequency]
-    return StandingOrder(
-        _KINDS[at.place.node], number.replace(" ", ""), reference, typed_minor(amount, at.words.currency), days, months,
-        int(day),
+    currency = at.words.currency
+    return pb.Terms(
+        kind=_KINDS[at.place.node], payee=number.replace(" ", ""), reference=reference, currency=currency.letters,
+        amount_minor=typed_minor(amount, currency), every_days=days, every_months=months, day_of_month=int(day),
     )  # fmt: skip
 
 
 def _of_existing(at: MenuState) -> Asking[View]:
-    words, place, answer = at.words, at.place, (yield AskStandingOrders())
+    words, place, answer = at.words, at.place, (yield asks.AskStandingOrders())
     if answer.status != "ok":
         return last_view(words(texts.BUSY_READING), answer.status)
     listed = [one for one in answer.standing_orders if one.state in _LISTED[place.node]]
@@ -119,40 +116,42 @@ def _of_existing(at: MenuState) -> Asking[View]:
     return at.view(described(words, chosen), words(question), words(place.field.prompt))
 
 
-def _line(words: Words, order: StandingOrder) -> str:
-    name = words.name(order.payee_name, order.payee, LISTED_NAME_SEPTETS_MAX) if order.payee else words(MY_SAVINGS)
+def _line(words: Words, order: pb.StandingOrder) -> str:
+    terms = order.terms
+    name = words.name(order.payee_name, terms.payee, LISTED_NAME_SEPTETS_MAX) if terms.payee else words(MY_SAVINGS)
     state = words(_STATES[order.state]) if order.state in _STATES else ""
-    return f"{order.number}: {name} {words.currency.plain(order.amount_minor)} {state}".rstrip()
+    return f"{order.number}: {name} {words.currency.plain(terms.amount_minor)} {state}".rstrip()
 
 
-def described(words: Words, order: StandingOrder) -> str:
+def described(words: Words, order: pb.StandingOrder) -> str:
     """Return everything that the customer's PIN approves."""
-    name = words.name_and_number(order.payee_name, order.payee) if order.payee else words(MY_SAVINGS)
+    terms = order.terms
+    name = words.name_and_number(order.payee_name, terms.payee) if terms.payee else words(MY_SAVINGS)
     values = {
-        "name": f"{name} ({to_gsm(order.reference)})" if order.reference else name,
-        "amount": words.currency.text(order.amount_minor),
+        "name": f"{name} ({to_gsm(terms.reference)})" if terms.reference else name,
+        "amount": words.currency.text(terms.amount_minor),
         "fee": words.currency.text(order.fee_minor),
         "start": f"{date_of_day(order.next_day):%d/%m/%Y}",
-        "end": f"{date_of_day(order.last_day):%d/%m/%Y}",
-        "interval": order.every_months,
-        "day": order.day_of_month,
+        "end": f"{date_of_day(terms.last_day):%d/%m/%Y}",
+        "interval": terms.every_months,
+        "day": terms.day_of_month,
     }
-    sentences = [N_("Pay {name} {amount}, fee {fee}."), _how_often(order)]
-    if order.every_months and order.day_of_month != date_of_day(order.next_day).day:
+    sentences = [N_("Pay {name} {amount}, fee {fee}."), _how_often(terms)]
+    if terms.every_months and terms.day_of_month != date_of_day(order.next_day).day:
         sentences.append(N_("Usually on day {day}."))
-    if order.last_day:
+    if terms.last_day:
         sentences.append(N_("Until {end}."))
     parts = [words.say(one, **values) for one in sentences]
     if order.taxes:
-        parts.insert(1, included(words, order.taxes))
+        parts.insert(1, included(words, taxes_of(order.taxes)))
     return " ".join(parts)
 
 
-def _how_often(order: StandingOrder) -> str:
-    if order.every_months:
-        return N_("Monthly from {start}.") if order.every_months == 1 else N_("Every {interval} months from {start}.")
-    if order.every_days:
-        return N_("Daily from {start}.") if order.every_days == 1 else N_("Weekly from {start}.")
+def _how_often(terms: pb.Terms) -> str:
+    if terms.every_months:
+        return N_("Monthly from {start}.") if terms.every_months == 1 else N_("Every {interval} months from {start}.")
+    if terms.every_days:
+        return N_("Daily from {start}.") if terms.every_days == 1 else N_("Weekly from {start}.")
     return N_("Once, on {start}.")
 
 
@@ -160,9 +159,9 @@ def _about(at: MenuState) -> str:
     return "\n".join(("standing order", *at.accepted))
 
 
-def _confirmation(at: MenuState, order: StandingOrder) -> Asking[View]:
+def _confirmation(at: MenuState, order: pb.StandingOrder) -> Asking[View]:
     offer = Offer(described(at.words, order), quote_digest=order.quote_digest)
-    if (shown := (yield AskOffer(at.screen, _about(at), offer)).offer) is None:
+    if (shown := (yield asks.AskOffer(at.screen, _about(at), offer)).offer) is None:
         return last_view(at.words(texts.BUSY_READING), NOT_APPLIED)
     return at.view(shown.text, prompt=at.words(at.place.field.prompt))
 
@@ -171,16 +170,17 @@ def do(at: MenuState, typed: str) -> Asking[Mark]:
     """Carry out the journey's last input, which is the PIN or a yes."""
     node, first = at.place.node, at.place.given[0]
     if node in (j.PAUSE_ORDER, j.CANCEL_ORDER):
-        answer = yield AskChangeStandingOrder(int(first), "paused" if node is j.PAUSE_ORDER else "cancelled")
+        answer = yield asks.AskChangeStandingOrder(int(first), _PAUSED if node is j.PAUSE_ORDER else _CANCELLED)
     elif (offer := (yield from at.recall(_about(at)))) is None:
         return at.lost()
     elif node is j.RESUME_ORDER:
-        answer = yield AskChangeStandingOrder(int(first), "active", typed, at.screen, offer.quote_digest)
+        answer = yield asks.AskChangeStandingOrder(int(first), _ACTIVE, typed, at.screen, offer.quote_digest)
     else:
-        answer = yield AskCreateStandingOrder(_typed(at), typed, at.screen, offer.quote_digest)
+        answer = yield asks.AskCreateStandingOrder(_typed(at), typed, at.screen, offer.quote_digest)
     if answer.status != "ok":
         return at.end(_REFUSALS[answer.status], answer.status) if answer.status in _REFUSALS else at.failed(answer)
     order = answer.standing_orders[0]
-    if order.state == "active":
+    if order.state == _ACTIVE:
         return at.done(N_("Standing order {number} is active. You will get an SMS."), number=order.number)
-    return at.end(CANCELLED if order.state in ("cancelled", "ended") else PAUSED, number=order.number)
+    is_over = order.state in (_CANCELLED, pb.ORDER_STATE_ENDED)
+    return at.end(_IS_CANCELLED if is_over else _IS_PAUSED, number=order.number)

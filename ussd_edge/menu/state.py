@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Offer
+from ussd_edge.menu.answers import SESSION_LOST, UNANSWERED, UNKNOWN, Answer, Offer
 from ussd_edge.menu.asks import Asking, AskInputResult, AskOffer
 from ussd_edge.menu.fields import Field
 from ussd_edge.menu.journeys import Caller, Place
@@ -180,7 +180,7 @@ class MenuState(Struct, gc=False):
         """
         if answer.status == "pin_wrong":
             return WrongPin(min(answer.tries_left, 9))
-        if answer.status in (UNKNOWN, NOT_APPLIED):
+        if answer.status in UNANSWERED:
             is_open = changes and answer.status == UNKNOWN
             return self.end(texts.NOT_KNOWN_YET if is_open else texts.BUSY_READING, answer.status)
         return InputResult(refused(self.words, answer), outcome=answer.status)

@@ -9,20 +9,9 @@ from typing import Annotated
 from msgspec import Meta
 from smpplib import consts
 
+from kibubu_shared.process import settings
 from kibubu_shared.process.config import Table, reading
-from kibubu_shared.process.settings import (
-    Address,
-    Listen,
-    Log,
-    OperatorTable,
-    OptionalPath,
-    Text,
-    Traces,
-    between,
-    host_and_port,
-    one_of,
-    secret_in,
-)
+from kibubu_shared.process.settings import Address, Listen, Log, OperatorTable, OptionalPath, Text, Traces, between
 from ussd_edge.smpp.link import SEPARATE, LinkTable, tls_context
 from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, PSSR_RESPONSE, SESSION_TAGS, LinkSettings
 
@@ -45,7 +34,7 @@ class Centre(LinkTable, frozen=True):
     password_file: Annotated[OptionalPath, "The file with the SMPP password."] = None
     system_type: Annotated[Text, "The system type, such as USSD, if the centre requires one."] = ""
     session_field: Annotated[
-        str, one_of(SESSION_FIELDS), "The SMPP field in which the centre identifies a session."
+        str, settings.one_of(SESSION_FIELDS), "The SMPP field in which the centre identifies a session."
     ] = SESSION_FIELDS[0]
     end_op: Annotated[
         int, between(1, 255), "The USSD operation code that ends a session. Use 23 for centres that write 17 in hex."
@@ -78,20 +67,20 @@ def load_config(path: Path) -> BridgeConfig:
     with reading(path, BridgeFile) as file:
         file.operator.apply()
         return BridgeConfig(
-            metrics_address=host_and_port(file.listen.metrics),
+            metrics_address=settings.host_and_port(file.listen.metrics),
             edge_url=file.edge.url,
-            secret=secret_in(file.edge.secret_file, "edge.secret_file").decode(),
+            secret=settings.secret_in(file.edge.secret_file, "edge.secret_file").decode(),
             link=_link(file.centre),
         )
 
 
 def _link(centre: Centre) -> LinkSettings:
-    host, port = host_and_port(centre.address)
+    host, port = settings.host_and_port(centre.address)
     return LinkSettings(
         host=host,
         port=port,
         system_id=centre.system_id,
-        password=secret_in(centre.password_file, "centre.password_file").decode(),
+        password=settings.secret_in(centre.password_file, "centre.password_file").decode(),
         system_type=centre.system_type,
         session_field="" if centre.session_field == "none" else centre.session_field,
         end_op=centre.end_op,

@@ -18,14 +18,21 @@ from dataclasses import dataclass, field
 from msgspec import Struct
 from smpplib import consts, smpp
 
-# This part parses the body of a deliver_sm (SMPP 3.4, 4.6.1).
-#
-# A receiver must ignore optional parameters that it does not expect (3.3). smpplib's parser fails on standard
-# parameters that its own table for deliver_sm lacks, so it is not used here.
-
 RECEIPTED_MESSAGE_ID, MESSAGE_PAYLOAD, MESSAGE_STATE, USSD_SERVICE_OP = 0x001E, 0x0424, 0x0427, 0x0501
 _HAS_USER_DATA_HEADER = 0x40  # a bit of esm_class
 _TAG_AND_LENGTH = struct.Struct(">HH")
+
+
+ENQUIRE_S = 30.0
+TIMEOUT_S = 10.0
+ENQUIRIES_UNANSWERED_MAX = 2
+PDU_BYTES_MAX = 1 << 17  # message_payload alone may have 64 KiB
+UNSENT_BYTES_MAX = 1 << 20  # a larger backlog means that the centre has stopped reading
+_SEQUENCE_MAX = 0x7FFF_FFFF
+_HEADER = struct.Struct(">IIII")  # length, command, status, sequence
+_GENERIC_NACK, _DELIVER_SM, _UNBIND, _ENQUIRE_LINK, _ALERT_NOTIFICATION = 0x00, 0x05, 0x06, 0x15, 0x102
+_SUBMIT_SM, _RESPONSE = 0x04, 0x8000_0000
+_log = logging.getLogger("kibubu.smpp")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +69,11 @@ class _Octets:
 
 
 def parse_deliver_sm(body: bytes) -> DeliverSm:
-    """Return the fields of a deliver_sm. Raises ValueError if the body is truncated."""
+    """Return the fields of a deliver_sm (SMPP 3.4, 4.6.1). Raises ValueError if the body is truncated.
+
+    A receiver must ignore optional parameters that it does not expect (3.3). smpplib's parser fails on standard
+    parameters that its own table for deliver_sm lacks, so it is not used here.
+    """
     octets = _Octets(body)
     service_type = octets.text()
     octets.take(2)  # TON and NPI
@@ -81,18 +92,6 @@ def parse_deliver_sm(body: bytes) -> DeliverSm:
     if message and esm_class & _HAS_USER_DATA_HEADER:
         message = message[1 + message[0] :]
     return DeliverSm(service_type, source, destination, esm_class, data_coding, message, optional)
-
-
-ENQUIRE_S = 30.0
-TIMEOUT_S = 10.0
-ENQUIRIES_UNANSWERED_MAX = 2
-PDU_BYTES_MAX = 1 << 17  # message_payload alone may have 64 KiB
-UNSENT_BYTES_MAX = 1 << 20  # a larger backlog means that the centre has stopped reading
-_SEQUENCE_MAX = 0x7FFF_FFFF
-_HEADER = struct.Struct(">IIII")  # length, command, status, sequence
-_GENERIC_NACK, _DELIVER_SM, _UNBIND, _ENQUIRE_LINK, _ALERT_NOTIFICATION = 0x00, 0x05, 0x06, 0x15, 0x102
-_SUBMIT_SM, _RESPONSE = 0x04, 0x8000_0000
-_log = logging.getLogger("kibubu.smpp")
 
 
 class LinkError(Exception):

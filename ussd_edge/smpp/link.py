@@ -22,6 +22,8 @@ from ussd_edge.smpp.alphabets import ALPHABETS, GSM
 from ussd_edge.smpp.connection import TIMEOUT_S, Connection, DeliverSm, LinkError, SmppResponse
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0  # between bind attempts
+TRANSCEIVER, SEPARATE = "transceiver", "separate"
+_TON_MAX, _NPI_MAX = 6, 18
 _log = logging.getLogger("kibubu.smpp")
 
 
@@ -146,10 +148,6 @@ class SmppLink:
             for task in keeping:
                 task.cancel()
         _log.warning("the connection to the message centre was lost; binding again")
-
-
-TRANSCEIVER, SEPARATE = "transceiver", "separate"
-_TON_MAX, _NPI_MAX = 6, 18
 
 
 class LinkTable(Table, frozen=True, kw_only=True):

@@ -35,21 +35,12 @@ from kibubu_shared.process.settings import (
 )
 from ussd_edge.menu_config import MenuSettings
 from ussd_edge.smpp.link import SEPARATE, LinkTable, Login, tls_context
+from ussd_edge.sms import limits
 from ussd_edge.sms.formatting import GRAMMARS, SHORT, Style
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
 from ussd_edge.sms.interface import SmsGateway
-from ussd_edge.sms.limits import (
-    AGE_S_DEFAULT,
-    BINDS_MAX,
-    SENDERS_DEFAULT,
-    SENDERS_MAX,
-    SHARDS_MAX,
-    TEXTS_PER_SECOND_MAX,
-    WINDOW_DEFAULT,
-    WINDOW_MAX,
-)
 from ussd_edge.sms.settings import OutboxSettings
 
 _MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # its argument counts delivery reports
@@ -76,9 +67,9 @@ class SmppGateway(LinkTable, frozen=True, tag="smpp"):
     password_file: Annotated[FilePath, "The file with the SMPP password."]
     sender: Annotated[Text, "The sender name that phones show."]
     system_type: Annotated[Text, "The system type, such as SMS, if the centre requires one."] = ""
-    binds: Annotated[int, between(1, BINDS_MAX), "The number of connections for each shard."] = 1
-    window: Annotated[int, between(1, WINDOW_MAX), "The maximum unacknowledged messages on each connection."] = (
-        WINDOW_DEFAULT
+    binds: Annotated[int, between(1, limits.BINDS_MAX), "The number of connections for each shard."] = 1
+    window: Annotated[int, between(1, limits.WINDOW_MAX), "The maximum unacknowledged messages on each connection."] = (
+        limits.WINDOW_DEFAULT
     )
     delivery_reports: Annotated[bool, "Request a delivery report for each message."] = False
 
@@ -92,21 +83,23 @@ class SmsFile(MenuSettings, frozen=True):
     start: Annotated[Any, Meta(title=_START_RULE), "Where in the change feed a new `book_file` starts."] = "now"
     standby: Annotated[bool, "Set this on every outbox if you run several, for failover or for sharding."] = False
     shards: Annotated[
-        int, between(1, SHARDS_MAX), "The number of shards that the outboxes share. Use the same value on all of them."
+        int,
+        between(1, limits.SHARDS_MAX),
+        "The number of shards that the outboxes share. Use the same value on all of them.",
     ] = 1
-    senders: Annotated[int, between(1, SENDERS_MAX), "The maximum number of messages in flight for each shard."] = (
-        SENDERS_DEFAULT
-    )
+    senders: Annotated[
+        int, between(1, limits.SENDERS_MAX), "The maximum number of messages in flight for each shard."
+    ] = limits.SENDERS_DEFAULT
     texts_per_second_max: Annotated[
         int,
-        between(0, TEXTS_PER_SECOND_MAX),
+        between(0, limits.TEXTS_PER_SECOND_MAX),
         "The gateway's rate limit for all outboxes together. With 0, they slow down only when throttled.",
     ] = 0
     age_s_max: Annotated[
         int,
         between(60, 30 * 86_400),
         "Older messages are not sent, but are kept for a week. To send them, raise this value and restart.",
-    ] = AGE_S_DEFAULT
+    ] = limits.AGE_S_DEFAULT
     brand: Annotated[Text, "The service's name in messages, if it differs from `operator.brand`."] = ""
     utc_offset_minutes: Annotated[
         Annotated[int, _OFFSET] | None,

@@ -58,6 +58,5 @@ def ignore(_: object) -> None:
 class SmsGateway(Protocol):
     async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
         """Return when the gateway has accepted the message. Raises SmsFailedError or SmsRefusedError."""
-        ...
 
     async def close(self) -> None: ...

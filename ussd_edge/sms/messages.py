@@ -26,9 +26,7 @@ from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
 from ussd_edge.sms.sentences import INCOMING_KIND, Party, parties_of, parties_of_dispute
 from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
 
-# This part writes receipts in M-PESA's format, for bookkeeping programs that parse it. They read English only.
-#
-# The missing spaces and the irregular full stops are M-PESA's, and strict parsers require them.
+# In M-PESA's format, the missing spaces and the irregular full stops are deliberate. Strict parsers require them.
 
 _MPESA_BALANCE = "New {brand} balance is {balance}."
 _MPESA_SENT = "{receipt} Confirmed. {amount} sent to {name} {number} on {date} at {time}. " + _MPESA_BALANCE
@@ -67,24 +65,6 @@ _MPESA_REMARKS = {
 }
 
 
-def has_mpesa_words_for(side: Party) -> bool:
-    return side.sentence in _MPESA_RECEIPTS
-
-
-def mpesa_receipt(details: feed_pb2.PaymentEvent, side: Party, fields: Mapping[str, str], writer: SmsFormatter) -> str:
-    balance = writer.money(side.available_minor or 0)
-    parts = [writer.say(_MPESA_RECEIPTS[side.sentence], balance=balance, **fields)]
-    if side.is_payer or side.fee_minor:
-        parts.append(f"Transaction cost, {writer.money(side.fee_minor)}.")
-    if side.is_payer and details.HasField("payer_can_send_today_minor"):
-        left = currency_of(writer.currency).plain(details.payer_can_send_today_minor)
-        parts.append(f"Amount you can transact within the day is {left}.")
-    parts.append(writer.say(_MPESA_REMARKS.get(side.sentence, ""), **fields))
-    if side.taxes:  # They come last, because programs expect M-PESA's sentences in an unbroken row.
-        return with_taxes(writer, joined(*parts, f"Fee {writer.money(side.fee_minor)}."), side.taxes, "")
-    return joined(*parts)
-
-
 _Owes = Callable[[str, int | None], bool]  # takes the party and the account
 _ABROAD = payments_pb2.PAYMENT_KIND_REMITTANCE
 FOR_A_NUMBER = (payments_pb2.PAYMENT_KIND_BUY_AIRTIME, payments_pb2.PAYMENT_KIND_SEND_TO_UNREGISTERED)
@@ -107,11 +87,6 @@ _TO_A_PERSON = (
     payments_pb2.PAYMENT_KIND_SEND_MONEY, payments_pb2.PAYMENT_KIND_CASH_IN, payments_pb2.PAYMENT_KIND_MERCHANT_PAYOUT,
     _ABROAD,
 )  # fmt: skip
-
-
-def position_of(sms: Sms) -> int:
-    """Return the log position of the event that the message is about."""
-    return int(sms.id.partition(".")[0])
 
 
 def messages_of(event: feed_pb2.Event, writers: SmsFormatters, share: ShardAssignment = EVERYTHING) -> list[Sms]:
@@ -245,8 +220,8 @@ def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Party, writer
     fields = _fields(details, side, writer)
     fields.update(writer.moment(timestamp_ns))
     is_for_programs = writer.style.grammar == MPESA and writer.language == "en"
-    if is_for_programs and has_mpesa_words_for(side):
-        text = mpesa_receipt(details, side, fields, writer)
+    if is_for_programs and side.sentence in _MPESA_RECEIPTS:
+        text = _mpesa_receipt(details, side, fields, writer)
         return _with_savings(text, details, writer) if side.sentence == sentences.RETURNED else text
     news = joined(writer.say(side.sentence, **fields), *_what_next(details, side, writer))
     if side.sentence == sentences.RETURNED:
@@ -258,6 +233,20 @@ def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Party, writer
     if is_for_programs or is_within(full, ONE_SMS_SEPTETS_MAX) or length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
         return full
     return joined(news, *_ending(sentences.SHORT_ENDING, details, side, writer))  # a second part doubles the price
+
+
+def _mpesa_receipt(details: feed_pb2.PaymentEvent, side: Party, fields: Mapping[str, str], writer: SmsFormatter) -> str:
+    balance = writer.money(side.available_minor or 0)
+    parts = [writer.say(_MPESA_RECEIPTS[side.sentence], balance=balance, **fields)]
+    if side.is_payer or side.fee_minor:
+        parts.append(f"Transaction cost, {writer.money(side.fee_minor)}.")
+    if side.is_payer and details.HasField("payer_can_send_today_minor"):
+        left = currency_of(writer.currency).plain(details.payer_can_send_today_minor)
+        parts.append(f"Amount you can transact within the day is {left}.")
+    parts.append(writer.say(_MPESA_REMARKS.get(side.sentence, ""), **fields))
+    if side.taxes:  # They come last, because programs expect M-PESA's sentences in an unbroken row.
+        return with_taxes(writer, joined(*parts, f"Fee {writer.money(side.fee_minor)}."), side.taxes, "")
+    return joined(*parts)
 
 
 def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> dict[str, str]:

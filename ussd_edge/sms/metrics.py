@@ -21,11 +21,6 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from ussd_edge.sms.limits import TEXT_LOG_KEPT_S, TEXT_LOG_PLACES_MAX, WAITING_MAX
 from ussd_edge.sms.sending import Outcome
 
-# This part logs each recent message's ID, outcome and time for customer care, without its phone number or content.
-#
-# The log is served at /texts on the metrics port. It is separate from the outbox's state, so sending continues if it
-# fails.
-
 _SCHEMA = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = OFF;
@@ -39,7 +34,11 @@ _log = logging.getLogger("kibubu.sms")
 
 
 class SmsOutcomeLog:
-    """The log of SMS outcomes. It is thread-safe."""
+    """Logs each recent message's ID, outcome and time for customer care. It is thread-safe.
+
+    The log is served at /texts on the metrics port. It is separate from the outbox's state, so sending continues if it
+    fails.
+    """
 
     def __init__(self, time_ns: Callable[[], int] = time.time_ns) -> None:
         self._time_ns, self._lock = time_ns, threading.RLock()

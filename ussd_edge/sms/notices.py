@@ -15,17 +15,9 @@ from kibubu.rails.v1 import rails_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2
 
 from kibubu_client.country_clock import date_of_day
-from ussd_edge.menu.journeys import (
-    ALLOW_A_BUSINESS,
-    CANCEL_ORDER,
-    END_A_CONSENT,
-    PAY_A_REQUEST,
-    PIN_FORGOTTEN,
-    RESUME_ORDER,
-    standing_order_payee,
-)
+from ussd_edge.menu import journeys
+from ussd_edge.menu.payment_texts import shown_reference
 from ussd_edge.menu.texts import N_
-from ussd_edge.references import shown_reference
 from ussd_edge.sms.formatting import SmsFormatter, joined, readable
 from ussd_edge.sms.sentences import NOTIFIED_REFUSALS
 
@@ -95,7 +87,7 @@ def requested(request: payments_pb2.PayRequest, writer: SmsFormatter) -> str:
     asks = _ASKS_OF_KIND.get(request.kind, _ASKS_FOR if reference else _ASKS)
     return joined(
         writer.say(asks, name=name, amount=writer.money(request.amount_minor), reference=reference),
-        writer.dial(_TO_PAY, PAY_A_REQUEST, str(request.number)),
+        writer.dial(_TO_PAY, journeys.PAY_A_REQUEST, str(request.number)),
     )
 
 
@@ -103,11 +95,11 @@ def of_consent(consent: consents_pb2.PhoneConsent, writer: SmsFormatter) -> str:
     """Return the SMS about a consent. The terms would not fit, so it gives the code of the screen that shows them."""
     name, number = readable(consent.business_name) or consent.business_number, str(consent.number)
     if consent.state == consents_pb2.CONSENT_STATE_WAITING:
-        to_read = writer.dial(N_("To read it, dial {code}."), ALLOW_A_BUSINESS, number)
+        to_read = writer.dial(N_("To read it, dial {code}."), journeys.ALLOW_A_BUSINESS, number)
         return joined(writer.say(_ASKS_CONSENT, name=name), to_read)
     if consent.state == consents_pb2.CONSENT_STATE_CANCELLED:
         return writer.say(N_("Permission {number} for {name} is cancelled."), name=name, number=number)
-    to_cancel = writer.dial(_TO_CANCEL, END_A_CONSENT, number)
+    to_cancel = writer.dial(_TO_CANCEL, journeys.END_A_CONSENT, number)
     return joined(writer.say(_ALLOWED, name=name, number=number), to_cancel)
 
 
@@ -135,7 +127,7 @@ def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: SmsFormat
     return writer.say(
         _CHANGES[account.change],
         help=writer.where_to_get_help,
-        cancel=writer.dial(_TO_CANCEL, PIN_FORGOTTEN),
+        cancel=writer.dial(_TO_CANCEL, journeys.PIN_FORGOTTEN),
         **writer.moment(account.due_time_ns or timestamp_ns),
     )
 
@@ -216,11 +208,11 @@ _ORDER_ASKED = N_("{name} asks for a standing order of {amount}. Approve it only
 
 def of_standing_order(event: standing_orders_pb2.StandingOrderEvent, writer: SmsFormatter) -> str:
     order, terms, date = event.order, event.order.terms, date_of_day(event.order.next_day)
-    payee = standing_order_payee(terms.kind, terms.payee, terms.currency)
+    payee = journeys.standing_order_payee(terms.kind, terms.payee, terms.currency)
     name = (readable(order.payee_name) or payee) if payee else writer.say(N_("my savings"))
     number, amount = str(order.number), writer.money(terms.amount_minor)
     fields = {"number": number, "amount": amount, "name": name, "date": f"{date.day}/{date.month}/{date:%y}"}
-    to_resume = writer.dial(N_("Dial {code}."), RESUME_ORDER, number)
+    to_resume = writer.dial(N_("Dial {code}."), journeys.RESUME_ORDER, number)
     if event.occasion == standing_orders_pb2.OCCASION_NOT_PAID:
         if event.status_name in NOTIFIED_REFUSALS:  # The payment's own SMS reports these.
             return ""
@@ -230,7 +222,7 @@ def of_standing_order(event: standing_orders_pb2.StandingOrderEvent, writer: Sms
     if order.state == standing_orders_pb2.ORDER_STATE_NEEDS_PIN:
         return joined(writer.say(_DUE, **fields), writer.say(_NEEDS_PIN), to_resume)
     if order.state == standing_orders_pb2.ORDER_STATE_ACTIVE:
-        return joined(writer.say(_DUE, **fields), writer.dial(N_("To cancel, dial {code}."), CANCEL_ORDER, number))
+        return joined(writer.say(_DUE, **fields), writer.dial(_TO_CANCEL, journeys.CANCEL_ORDER, number))
     if order.state == standing_orders_pb2.ORDER_STATE_REQUESTED:
         return joined(writer.say(_ORDER_ASKED, **fields), to_resume)
     return writer.say(_PAUSED if order.state == standing_orders_pb2.ORDER_STATE_PAUSED else _CANCELLED, **fields)

@@ -12,22 +12,14 @@ from dataclasses import replace
 
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
+from ussd_edge.sms import limits
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.interface import SmsGateway
-from ussd_edge.sms.limits import (
-    IDLE_S_MAX,
-    IN_ORDER_ATTEMPTS,
-    RETRY_S_MAX,
-    RETRY_S_MIN,
-    SETTLE_S,
-    TOO_OLD_KEPT_S,
-    WAITING_MAX,
-)
-from ussd_edge.sms.messages import position_of
+from ussd_edge.sms.limits import IDLE_S_MAX, RETRY_S_MAX, RETRY_S_MIN, WAITING_MAX
 from ussd_edge.sms.metrics import Metrics, ShardGauges
 from ussd_edge.sms.sending import Outcome, Queue, QueuedSms, SendRate, attempt
 from ussd_edge.sms.settings import OutboxSettings
-from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
+from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment, place_of
 from ussd_edge.sms.source import Source, first_position
 from ussd_edge.sms.store import OutboxStore
 
@@ -75,7 +67,7 @@ class Outbox:
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
         for one, due_ms in self._store.all_waiting():
             # A message that blocks later ones to its phone is due at once, or they would overtake it.
-            left_s = (due_ms - now_ms) / 1_000 if one.attempts >= IN_ORDER_ATTEMPTS else 0.0
+            left_s = (due_ms - now_ms) / 1_000 if one.attempts >= limits.IN_ORDER_ATTEMPTS else 0.0
             # Cap the delay, in case the local clock was or is wrong.
             self._queue.add(one, now_s + min(max(left_s, 0.0), RETRY_S_MAX))
         self._oldest_ns = self._queue.oldest_ns
@@ -97,7 +89,7 @@ class Outbox:
 
     async def drain(self) -> None:
         while self._in_flight:
-            await asyncio.sleep(SETTLE_S)
+            await asyncio.sleep(limits.SETTLE_S)
 
     # --- reading the feed -----------------------------------------------------------------------------------------
 
@@ -144,7 +136,7 @@ class Outbox:
 
     @property
     def _forgotten_before_ns(self) -> int:
-        return self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS
+        return self._nodes.now_ns - self._age_ns_max - limits.TOO_OLD_KEPT_S * _SECOND_NS
 
     async def _first_place(self) -> tuple[int, int]:
         place = await first_position(self._client, self._settings)
@@ -177,7 +169,7 @@ class Outbox:
             self._changed.clear()
             if self._ended or self._parts_taken:
                 if len(self._ended) < self._in_flight:
-                    await asyncio.sleep(SETTLE_S)  # let more attempts finish, to store them together
+                    await asyncio.sleep(limits.SETTLE_S)  # let more attempts finish, to store them together
                 self._settle()
             next_due_s = self._begin_what_is_due()
             await asyncio.sleep(0)  # expired messages finish without awaiting, so yield to the feed reader
@@ -196,7 +188,7 @@ class Outbox:
                 return max(self._queue.next_due_s, self._pace.next_s) - now_s
             self._in_flight += 1
             is_erased = one.sms.id in self._erased_ids
-            if is_erased or (self._gone and any(position_of(one.sms) in gone for gone in self._gone)):
+            if is_erased or (self._gone and any(place_of(one.sms.id)[0] in gone for gone in self._gone)):
                 self._end(one, Outcome.GONE)
             elif one.sms.made_ns < oldest_sent_ns:
                 self._end(one, Outcome.TOO_OLD)

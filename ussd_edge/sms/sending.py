@@ -16,24 +16,17 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ussd_edge.sms.interface import (
-    OnPart,
-    Sms,
-    SmsFailedError,
-    SmsGateway,
-    SmsOutageError,
-    SmsRefusedError,
-    SmsTooFastError,
-)
-from ussd_edge.sms.limits import (
-    ACCOUNT_PAUSE_S_MAX,
-    ACCOUNT_PAUSE_S_MIN,
-    IN_ORDER_ATTEMPTS,
-    RETRY_S_MAX,
-    TEXTS_PER_SECOND_MIN,
-)
+from ussd_edge.sms import interface, limits
+from ussd_edge.sms.interface import OnPart, Sms, SmsGateway
+from ussd_edge.sms.limits import ACCOUNT_PAUSE_S_MIN, TEXTS_PER_SECOND_MIN
 
 _Place = tuple[float, int, str]  # due time, sequence number, SMS ID
+
+
+_SLOWER = 0.7
+_FASTER_BY_TEXT = 0.05  # in messages per second, which adds about 5 % each second
+_CATCH_UP_S = 0.05  # a timer that wakes late must not cost speed
+_log = logging.getLogger("kibubu.sms")
 
 
 @dataclass(slots=True)
@@ -87,10 +80,10 @@ class Queue:
         self._serve_next(one.sms.msisdn)
 
     def again(self, one: QueuedSms, due_s: float) -> None:
-        """Schedule a retry. Later messages to the phone wait only for the first IN_ORDER_ATTEMPTS attempts."""
+        """Schedule a retry. Later messages to the phone wait only for the first limits.IN_ORDER_ATTEMPTS attempts."""
         one.attempts += 1
         self._put(one, due_s)
-        if one.attempts >= IN_ORDER_ATTEMPTS:
+        if one.attempts >= limits.IN_ORDER_ATTEMPTS:
             self._serve_next(one.sms.msisdn)
 
     def put_back(self, one: QueuedSms, now_s: float) -> None:
@@ -118,17 +111,13 @@ class Queue:
             self._behind.pop(msisdn, None)
 
 
-# This part adapts the sending rate to the gateway.
-#
-# It sends at the configured limit until the gateway throttles, then pauses, resumes more slowly, and speeds up with
-# each accepted message. It reads no clock.
-
-_SLOWER = 0.7
-_FASTER_BY_TEXT = 0.05  # in messages per second, which adds about 5 % each second
-_CATCH_UP_S = 0.05  # a timer that wakes late must not cost speed
-
-
 class SendRate:
+    """Adapts the sending rate to the gateway.
+
+    It sends at the configured limit until the gateway throttles, then pauses, resumes more slowly, and speeds up with
+    each accepted message. It reads no clock.
+    """
+
     def __init__(self, per_second_max: float = math.inf) -> None:
         """`per_second_max` holds for any one second, including one that catches up after a late timer."""
         self._per_second_max = per_second_max / (1 + _CATCH_UP_S)
@@ -151,7 +140,7 @@ class SendRate:
     def too_fast(self, began_s: float, now_s: float, retry_after_s: float = 0.0) -> None:
         if self.pause(began_s, now_s):
             self._per_second = max(_SLOWER * min(self._per_second, len(self._last_second)), TEXTS_PER_SECOND_MIN)
-        self.next_s = max(self.next_s, now_s + min(retry_after_s, RETRY_S_MAX))
+        self.next_s = max(self.next_s, now_s + min(retry_after_s, limits.RETRY_S_MAX))
 
     def pause(self, began_s: float, now_s: float) -> bool:
         """Pause sending and return True, unless the failed attempt began before the last pause.
@@ -161,11 +150,8 @@ class SendRate:
         if began_s <= self._paused_at_s:
             return False
         self._paused_at_s, self.next_s = now_s, max(self.next_s, now_s + self._pause_s)
-        self._pause_s = min(2 * self._pause_s, ACCOUNT_PAUSE_S_MAX)
+        self._pause_s = min(2 * self._pause_s, limits.ACCOUNT_PAUSE_S_MAX)
         return True
-
-
-_log = logging.getLogger("kibubu.sms")
 
 
 class Outcome(enum.Enum):
@@ -189,17 +175,17 @@ async def attempt(
     began_s = monotonic()
     try:
         await gateway.send(one.sms, on_part)
-    except SmsRefusedError as error:
+    except interface.SmsRefusedError as error:
         _log.warning("SMS %s was rejected permanently: %s", one.sms.id, error)
         return Outcome.REFUSED
-    except SmsTooFastError as error:
+    except interface.SmsTooFastError as error:
         pace.too_fast(began_s, monotonic(), error.retry_after_s)
         return Outcome.THROTTLED
-    except SmsOutageError as error:
+    except interface.SmsOutageError as error:
         if pace.pause(began_s, monotonic()):
             _log.warning("the SMS gateway is unavailable, so sending is paused: %s", error)
         return Outcome.OUTAGE
-    except SmsFailedError as error:
+    except interface.SmsFailedError as error:
         _log.warning("SMS %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, error)
         return Outcome.FAILED
     except Exception as error:

@@ -152,6 +152,7 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
     _REPAYMENT_KIND: ("", ""),  # notices.py writes the receipt, which says what is still owed
 }
 _OTHERWISE = (SENT, RECEIVED)
+_NO_SMS_IF_REFUSED = (_BULK_KIND, INCOMING_KIND, _REPAYMENT_KIND)
 _VOUCHER_KIND, _REQUEST_KIND = 6, 15
 _AIRTIME_KIND, _REDEEMED_KIND, _REVERSAL_KIND = 4, 11, 12
 AGENT_IS_PAYER, AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
@@ -241,9 +242,7 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
         return SHOW_ID, CHECK_ID, None
     if details.state in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
         return _when_freed(details)
-    if details.state == feed_pb2.PAYMENT_STATE_DECIDED:
-        return "", "", None
-    if details.payment.kind in (_BULK_KIND, INCOMING_KIND, _REPAYMENT_KIND):
+    if details.state == feed_pb2.PAYMENT_STATE_DECIDED or details.payment.kind in _NO_SMS_IF_REFUSED:
         return "", "", None
     if int(details.payment.kind) in OF_SAVINGS and details.outcome.status_name != "refused_by_fraud_check":
         return "", "", None  # the money stays with the customer either way
@@ -269,8 +268,4 @@ def _when_freed(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
         return REVERSAL_ENDED, NOT_RETURNED, available_minor
     if details.is_reversed:
         return REVERSED, "", available_minor
-    return (
-        STOPPED if is_cancelled and details.outcome.stop_until_ns else NOT_COMPLETED,
-        "",
-        available_minor,
-    )
+    return STOPPED if is_cancelled and details.outcome.stop_until_ns else NOT_COMPLETED, "", available_minor

@@ -30,6 +30,9 @@ _COLUMNS = (
 )  # fmt: skip
 
 
+_END_OF_THE_LOG = 1 << 62  # never reached, so the node only reports its own position
+
+
 class Source:
     def __init__(self, client: Client, words_of: Mapping[str, Sentences], style: Style, share: ShardAssignment) -> None:
         self._client, self._writers, self.share = client, SmsFormatters(words_of, style), share
@@ -128,9 +131,6 @@ def _text(
 @cache
 def _sentences(news: str, ending: Ending, wanted: tuple[bool, ...]) -> tuple[str, ...]:
     return (news, *(sentence for sentence, is_wanted in zip(ending, wanted, strict=True) if is_wanted))
-
-
-_END_OF_THE_LOG = 1 << 62  # never reached, so the node only reports its own position
 
 
 async def first_position(client: Client, settings: OutboxSettings) -> int:

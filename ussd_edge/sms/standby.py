@@ -13,7 +13,7 @@ import math
 import os
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 
 import grpc
@@ -21,15 +21,9 @@ from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxP
 
 from kibubu_client import AheadOfLogError, Client, NotAppliedError, UnknownOutcomeError
 from ussd_edge.menu.texts import Sentences
+from ussd_edge.sms import limits
 from ussd_edge.sms.interface import Sms, SmsGateway
-from ussd_edge.sms.limits import (
-    DRAIN_S_MAX,
-    LEASE_CALL_S,
-    LEASE_USED_SHARE,
-    RENEW_EVERY_S,
-    UNREPORTED_ENTRIES_MAX,
-    WITHOUT_LEASES_S,
-)
+from ussd_edge.sms.limits import DRAIN_S_MAX, RENEW_EVERY_S
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox
 from ussd_edge.sms.settings import OutboxSettings
@@ -37,11 +31,11 @@ from ussd_edge.sms.shard_assignment import EarlierShard, Place, ShardAssignment,
 from ussd_edge.sms.source import Source, first_position
 from ussd_edge.sms.store import OutboxStore
 
-# This part requests and renews an outbox's lease from the leader, and tracks until when the outbox may send.
-#
-# The leader's side is node/outputs/feed/outbox_lease.py.
-
 _UPTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
+
+_NO_LEASES = "stands by: the leader's release does not support leases. If no outbox is sending, finish the upgrade"
+_log = logging.getLogger("kibubu.sms")
 
 
 def uptime_s() -> float:
@@ -52,7 +46,8 @@ def uptime_s() -> float:
 class Lease:
     """The lease of one shard.
 
-    All leases of an outbox have the same `holder_id`, by which the leader distributes them.
+    All leases of an outbox have the same `holder_id`, by which the leader distributes them. The leader's side is
+    node/outputs/feed/outbox_lease.py.
     """
 
     def __init__(
@@ -85,20 +80,16 @@ class Lease:
         request.shard.CopyFrom(self.shard)
         began_s, self.is_unknown_to_nodes = self._clock_s(), False
         try:
-            response = await self._client.hold_outbox_lease(request, LEASE_CALL_S)
+            response = await self._client.hold_outbox_lease(request, limits.LEASE_CALL_S)
         except (NotAppliedError, UnknownOutcomeError) as error:
             cause = error.__cause__  # the error's own type says "unknown" as soon as one node is down
             if isinstance(cause, grpc.aio.AioRpcError) and cause.code() is grpc.StatusCode.UNIMPLEMENTED:
                 self.is_unknown_to_nodes = True
                 if was_alone or self.is_valid():
-                    self._ends_s = began_s + WITHOUT_LEASES_S
+                    self._ends_s = began_s + limits.WITHOUT_LEASES_S
             return None
-        self._ends_s = began_s + LEASE_USED_SHARE * response.lease_ms / 1_000
+        self._ends_s = began_s + limits.LEASE_USED_SHARE * response.lease_ms / 1_000
         return response
-
-
-_NO_LEASES = "stands by: the leader's release does not support leases. If no outbox is sending, finish the upgrade"
-_log = logging.getLogger("kibubu.sms")
 
 
 class Standby:
@@ -185,7 +176,7 @@ class Standby:
         reported_changes, reported_position = -1, 0
         while True:
             changes, (position, _) = self._store.changes, self._store.cursor or (0, 0)
-            has_news = changes != reported_changes or position - reported_position > UNREPORTED_ENTRIES_MAX
+            has_news = changes != reported_changes or position - reported_position > limits.UNREPORTED_ENTRIES_MAX
             progress = self._progress() if has_news else None
             response = await self._lease.ask(HoldLeaseRequest(progress=progress))
             if response is not None and (not response.lease_ms or response.is_wanted_by_another):
@@ -229,7 +220,8 @@ class Standby:
             await gateway.close()
 
     async def _catch_up(self, taken: HoldLeaseResponse) -> ShardAssignment:
-        share = await share_of(self._client, self._lease.shard, taken.of_other_counts)
+        earlier = [await _earlier(self._client, other) for other in taken.of_other_counts]
+        share = ShardAssignment(self._lease.shard.index, self._lease.shard.count, earlier)
         if self._store.cursor is None and not taken.HasField("progress"):
             self._store.append(*share.first_place((self._start, 0)), [])
         await take_over(Source(self._client, self._words_of, self._settings.style, share), self._store, taken.progress)
@@ -246,16 +238,6 @@ class Standby:
             _log.info("this outbox %s%s", state, f" (shard {shard.index + 1} of {shard.count})" * (shard.count > 1))
 
 
-# Merges an outbox's state file with the progress that the nodes have stored.
-#
-# Either may be ahead. A message stays queued only if neither of them, nor a shard from an earlier shard count, has
-# finished it.
-
-
-async def share_of(client: Client, shard: Shard, of_other_counts: Sequence[Shard]) -> ShardAssignment:
-    return ShardAssignment(shard.index, shard.count, [await _earlier(client, other) for other in of_other_counts])
-
-
 async def _earlier(client: Client, shard: Shard) -> EarlierShard:
     while True:
         try:
@@ -268,6 +250,11 @@ async def _earlier(client: Client, shard: Shard) -> EarlierShard:
 
 
 async def take_over(source: Source, store: OutboxStore, progress: OutboxProgress) -> None:
+    """Merge an outbox's state file with the progress that the nodes have stored.
+
+    Either may be ahead. A message stays queued only if neither of them, nor a shard from an earlier shard count, has
+    finished it.
+    """
     own_place, their_place = store.cursor or (0, 0), (progress.next_position, progress.next_offset)
     waiting = set(progress.waiting_ids)
     store.settle([one for one in store.waiting_ids() if place_of(one) < their_place and one not in waiting], [])

@@ -73,6 +73,11 @@ class OutboxStore:
         for version, migration in enumerate(_MIGRATIONS[had:], had + 1):
             self._db.executescript(f"BEGIN IMMEDIATE; {migration} PRAGMA user_version = {version}; COMMIT;")
 
+    def _transaction(self) -> sqlite3.Connection:
+        """Begin a transaction, and return the context manager that commits it or rolls it back."""
+        self._db.execute("BEGIN IMMEDIATE")
+        return self._db
+
     def close(self) -> None:
         self._db.close()
 
@@ -86,8 +91,7 @@ class OutboxStore:
         """Store new messages together with the cursor up to which the feed was read."""
         rows = [(sms.id, sms.msisdn, sms.text, sms.made_ns, _listed(sms.accounts)) for sms in texts]
         self.changes += len(rows)
-        with self._db:
-            self._db.execute("BEGIN IMMEDIATE")
+        with self._transaction():
             self._db.executemany(_QUEUE, rows)
             self._db.execute("INSERT OR REPLACE INTO cursor VALUES (1, ?, ?)", (position, offset))
 
@@ -111,8 +115,7 @@ class OutboxStore:
 
     def rewind(self, position: int) -> int:
         """After a restore, delete the messages from this position on, and return how many of them were queued."""
-        with self._db:
-            self._db.execute("BEGIN IMMEDIATE")
+        with self._transaction():
             gone = self._db.execute("DELETE FROM waiting WHERE CAST(id AS INTEGER) >= ?", (position,))
             self._db.execute("DELETE FROM too_old WHERE CAST(id AS INTEGER) >= ?", (position,))
             self._db.execute("INSERT OR REPLACE INTO cursor VALUES (1, ?, 0)", (position,))
@@ -128,8 +131,7 @@ class OutboxStore:
     ) -> None:
         """Store results: `done` are deleted, `again` are retried at the given time, and `too_old` are kept unsent."""
         self.changes += len(done) + len(too_old)
-        with self._db:
-            self._db.execute("BEGIN IMMEDIATE")
+        with self._transaction():
             self._db.executemany(
                 f"INSERT INTO too_old ({_TEXT}) SELECT {_TEXT} FROM waiting WHERE id = ?", _each(too_old)
             )
@@ -144,8 +146,7 @@ class OutboxStore:
 
     def requeue_expired(self, since_ns: int, limit: int) -> list[QueuedSms]:
         """Queue and return the expired messages that are within a raised age limit."""
-        with self._db:
-            self._db.execute("BEGIN IMMEDIATE")
+        with self._transaction():
             rows = self._db.execute(
                 f"SELECT number, {_TEXT} FROM too_old WHERE made_ns >= ? ORDER BY number LIMIT ?", (since_ns, limit)
             ).fetchall()
@@ -160,8 +161,7 @@ class OutboxStore:
         Expired messages from before the given time go too, because earlier releases noted no accounts.
         """
         ids = []
-        with self._db:
-            self._db.execute("BEGIN IMMEDIATE")
+        with self._transaction():
             for wanted in ((_listed([account]),) for account in accounts):
                 ids += [row[0] for row in self._db.execute("SELECT id FROM waiting WHERE instr(accounts, ?)", wanted)]
                 for table in _WITH_TEXTS:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from kibubu.payments.v1.payments_pb2 import WaitingVoucher
 from msgspec.structs import replace
 
 from tests.ussd_edge.phone import CUSTOMER, KES, PIN, RECEIPT, Memory, screen
 from ussd_edge.catalogues import load_words
 from ussd_edge.limits import SCREEN_SEPTETS_MIN
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer, ListItem, StatementLine, Voucher
+from ussd_edge.menu.answers import Answer, ListItem, StatementLine
 from ussd_edge.menu.asks import Ask, AskBalance, AskPay
 from ussd_edge.menu.marks import Input
 from ussd_edge.menu.paging import View, pages
@@ -27,7 +28,8 @@ MOST, MOST_TYPED, NAME, NUMBER = 99_999_999_999, "999999999.99", "Wolfeschlegels
 FULLEST = Answer(
     "ok", NAME, 9_999_999_999, MOST, MOST // 2, 2, "8Q4ZK1N0WT", (StatementLine(0, -MOST, NAME, waits=True),) * 5, MOST,
     "012345", (ListItem(999, NAME, MOST, True, receipt=RECEIPT, until_ns=1),) * 10, gets_minor=MOST,
-    rate="0.000123456789", earlier_ns=1, commission_minor=MOST, vouchers=(Voucher(NUMBER, MOST, "012345"),) * 10,
+    rate="0.000123456789", earlier_ns=1, commission_minor=MOST,
+    vouchers=(WaitingVoucher(payee_msisdn=NUMBER, amount_minor=MOST, secret="012345"),) * 10,
 )  # fmt: skip
 TO_THE_PIN = [
     *((*keys.split(), NUMBER, MOST_TYPED) for keys in ("1", "2", "4 2", "7", "10 1", "10 2", "11 1", "11 3", "12")),

@@ -16,15 +16,8 @@ import aiohttp
 from yarl import URL
 
 from kibubu_shared.process.http_client import open_session
-from ussd_edge.sms.interface import (
-    OnPart,
-    Sms,
-    SmsFailedError,
-    SmsOutageError,
-    SmsRefusedError,
-    SmsTooFastError,
-    ignore,
-)
+from ussd_edge.sms import interface
+from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, SmsOutageError, ignore
 from ussd_edge.sms.limits import GATEWAY_TIMEOUT_S, REFUSED_IN_A_ROW_MAX, SENDERS_DEFAULT
 
 _TAKEN = frozenset({100, 101, 102})
@@ -73,7 +66,7 @@ class AfricasTalkingSms:
         if code == _INVALID_SENDER and not self._is_sender_known:
             raise SmsOutageError(f"status code {code}: the provider does not accept gateway.sender")
         if code in _NEVER or (code in _GIVEN_UP and self._is_one_of_few(sms.msisdn)):
-            raise SmsRefusedError(f"status code {code}")
+            raise interface.SmsRefusedError(f"status code {code}")
         if code not in _TAKEN:
             raise (SmsOutageError if code == _NO_CREDIT else SmsFailedError)(f"status code {code}")
         self._given_up_on.clear()
@@ -99,7 +92,7 @@ def _http_error(answer: aiohttp.ClientResponse) -> SmsFailedError:
     reason = f"HTTP {answer.status}"
     if answer.status == HTTPStatus.TOO_MANY_REQUESTS:
         seconds = answer.headers.get("Retry-After", "")
-        return SmsTooFastError(reason, float(seconds) if seconds.isdecimal() else 0.0)
+        return interface.SmsTooFastError(reason, float(seconds) if seconds.isdecimal() else 0.0)
     return SmsOutageError(reason) if answer.status in _HTTP_OUTAGES else SmsFailedError(reason)
 
 

@@ -18,23 +18,16 @@ from smpplib import consts, gsm
 from ussd_edge.smpp import alphabets
 from ussd_edge.smpp.connection import MESSAGE_STATE, RECEIPTED_MESSAGE_ID, DeliverSm, LinkError
 from ussd_edge.smpp.link import Login, NotBoundError, SmppLink
-from ussd_edge.sms.interface import (
-    OnPart,
-    Sms,
-    SmsFailedError,
-    SmsOutageError,
-    SmsRefusedError,
-    SmsTooFastError,
-    ignore,
-)
+from ussd_edge.sms import interface
+from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, SmsOutageError, ignore
 from ussd_edge.sms.limits import REPORTS_AWAITED_MAX, WINDOW_DEFAULT
 
 _NEVER = (
     consts.SMPP_ESME_RINVDSTADR, consts.SMPP_ESME_RINVDSTTON, consts.SMPP_ESME_RINVDSTNPI, consts.SMPP_ESME_RINVMSGLEN,
 )  # fmt: skip
 _ERRORS = {
-    **dict.fromkeys(_NEVER, SmsRefusedError),
-    consts.SMPP_ESME_RTHROTTLED: SmsTooFastError,
+    **dict.fromkeys(_NEVER, interface.SmsRefusedError),
+    consts.SMPP_ESME_RTHROTTLED: interface.SmsTooFastError,
     consts.SMPP_ESME_RINVBNDSTS: SmsOutageError,
 }
 _ADDRESS_OCTETS_MAX = 20
@@ -77,12 +70,7 @@ class SmppPool:
 
     def __init__(self, settings: SmppSettings, count_report: Callable[[str], None] = ignore) -> None:
         self._settings = settings
-        self._submit_sm = SubmitSm(
-            settings.sender,
-            delivery_reports=settings.delivery_reports,
-            ton=settings.source_ton,
-            npi=settings.source_npi,
-        )
+        self._submit_sm = SubmitSm(settings)
         self._reports = Reports(count_report)  # shared, because a report may arrive on any link
         self._binds = [
             _Bind(SmppLink(settings.login, self._reports.take), asyncio.Semaphore(settings.window))
@@ -129,10 +117,10 @@ class SubmitSm:
     each message.
     """
 
-    def __init__(self, sender: str, *, delivery_reports: bool, ton: int | None = None, npi: int = 0) -> None:
-        self._sender, self._delivery_reports = sender[:_ADDRESS_OCTETS_MAX], delivery_reports
-        usual_ton = consts.SMPP_TON_NWSPEC if sender.isdecimal() else consts.SMPP_TON_ALNUM
-        self._ton, self._npi = usual_ton if ton is None else ton, npi
+    def __init__(self, settings: SmppSettings) -> None:
+        self._sender, self._delivery_reports = settings.sender[:_ADDRESS_OCTETS_MAX], settings.delivery_reports
+        usual_ton = consts.SMPP_TON_NWSPEC if settings.sender.isdecimal() else consts.SMPP_TON_ALNUM
+        self._ton, self._npi = usual_ton if settings.source_ton is None else settings.source_ton, settings.source_npi
 
     def body(self, msisdn: str, part: bytes, coding: int, esm_class: int) -> bytes:
         """Return the body. The zeros are the empty service type, protocol, priority, schedule and validity period."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from smpplib import consts, smpp
 
-from ussd_edge.sms.gateways.smpp import SubmitSm
+from ussd_edge.smpp.link import Login
+from ussd_edge.sms.gateways.smpp import SmppSettings, SubmitSm
 
 
 @pytest.mark.parametrize(("sender", "ton"), [("KIBUBU", 5), ("234", 3), ("K" * 20, 5), ("K" * 21, 5)])
@@ -18,6 +19,5 @@ def test_they_are_the_same(sender: str, ton: int, coding: int, esm_class: int, r
         esm_class=esm_class, registered_delivery=reports,
     )  # fmt: skip
     pdu.sequence = 1
-    assert (
-        SubmitSm(sender, delivery_reports=reports).body("254712000001", part, coding, esm_class) == pdu.generate()[16:]
-    )
+    settings = SmppSettings(Login("centre", 2775, "kibubu", "secret"), sender, delivery_reports=reports)
+    assert SubmitSm(settings).body("254712000001", part, coding, esm_class) == pdu.generate()[16:]
