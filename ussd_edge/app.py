@@ -45,7 +45,7 @@ from ussd_edge.steps import Steps
 from ussd_edge.store import SessionStore, StoreDownError, records_in
 
 _BUCKETS_S = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, float("inf"))
-_NOBODYS_PAYMENT = hashlib.sha256(b"kibubu edge: is there a leader").digest()[:16]
+_MISSING_PAYMENT_ID = hashlib.sha256(b"kibubu edge: is there a leader").digest()[:16]
 STORE_PROBE_S = 5
 PREFIX = "/ussd/"
 _SIGNALS = (Phase.STATUS, Phase.END)
@@ -110,7 +110,7 @@ async def probe_ledger(client: Client) -> str:
     only a leader with a majority can answer.
     """
     try:
-        await client.lookup_payment(_NOBODYS_PAYMENT)
+        await client.lookup_payment(_MISSING_PAYMENT_ID)
     except InvalidRequestError as error:
         return f"the nodes refuse this edge: {error}"
     except KibubuError as error:
@@ -178,7 +178,7 @@ def _route_of(name: str, settings: GatewaySettings) -> _Route:
         replace(
             gateway,
             screen_septets_max=settings.screen_septets_max or gateway.screen_septets_max,
-            repeats_look_new=gateway.repeats_look_new and settings.repeats_requests,
+            repeats_are_ambiguous=gateway.repeats_are_ambiguous and settings.repeats_requests,
         ),
         None if settings.access == Access() else settings.access,
         RateLimit(settings.steps_per_second_max, 1.0, keys_max=1),

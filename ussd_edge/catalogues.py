@@ -74,19 +74,19 @@ class Languages:
     default: str  # the language of a phone whose choice is not known
     offered: Collection[str]
 
-    async def language_of(self, holder: PhoneReader) -> str:
+    async def language_of(self, reader: PhoneReader) -> str:
         try:
-            stored = await self.records.get(("language", holder.msisdn), str, LANGUAGE_S_MAX)
+            stored = await self.records.get(("language", reader.msisdn), str, LANGUAGE_S_MAX)
         except StoreDownError:
             stored = None
         if stored and stored in self.offered:
             return stored
         try:
-            chosen, seconds_max = await holder.language(), LANGUAGE_REMEMBERED_S_MAX
+            chosen, seconds_max = await reader.language(), LANGUAGE_REMEMBERED_S_MAX
         except KibubuError:
             chosen, seconds_max = "", LANGUAGE_UNKNOWN_S_MAX
         language = chosen if chosen in self.offered else self.default
-        await self._remember(holder.msisdn, language, seconds_max)
+        await self._remember(reader.msisdn, language, seconds_max)
         return language
 
     async def choose(self, msisdn: str, language: str) -> None:

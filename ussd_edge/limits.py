@@ -41,7 +41,7 @@ HANDSETS_MAX = 200_000  # how many phones the rate limiter tracks
 # configuration can override it.
 ANSWER_MS_MAX = 5_000
 ANSWER_MS_LEAST, ANSWER_MS_MOST = 1_000, 60_000
-KEEPING_S_MAX = 0.5  # the part of that time that is reserved for storing the session
+STORING_S_MAX = 0.5  # the part of that time that is reserved for storing the session
 LEDGER_DEADLINE_S = 4.0
 PAYMENT_INTERVAL_S = 0.02  # a busy edge sends its payments together this often, so that they share consensus rounds
 LANGUAGE_DEADLINE_S = STORE_LOSS_DEADLINE_S = 1.0

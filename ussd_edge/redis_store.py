@@ -232,7 +232,7 @@ class RedisStore:
         if not self._has_stamps:
             return None
         try:
-            return await self._call("EVAL", script, 2, key, f"kibubu:ussd:stamp:{{{key}}}", *arguments, is_patient=True)
+            return await self._call("EVAL", script, 2, key, f"kibubu:ussd:stamp:{{{key}}}", *arguments, waits=True)
         except StoreDownError as error:
             if not _is_not_allowed(error.__cause__):
                 raise
@@ -242,7 +242,7 @@ class RedisStore:
         self._has_stamps = False
         return None
 
-    async def _call(self, *command: str | int, is_patient: bool = False) -> Any:
+    async def _call(self, *command: str | int, waits: bool = False) -> Any:
         failures = 0
         while True:
             try:
@@ -255,11 +255,11 @@ class RedisStore:
                     await self._servers.forget()
                 if failures == 1 and isinstance(error, (exceptions.ConnectionError, exceptions.ReadOnlyError)):
                     continue  # the failover may be long over, and only this connection stale
-                if not (is_patient and self._may_pass(error)):
+                if not (waits and self._is_transient(error)):
                     raise StoreDownError(type(error).__name__) from error
             await asyncio.sleep(limits.STORE_PAUSE_S)
 
-    def _may_pass(self, error: Exception) -> bool:
+    def _is_transient(self, error: Exception) -> bool:
         if isinstance(error, exceptions.AuthenticationError) or _is_not_allowed(error):
             return False
         return self._servers.fails_over or isinstance(error, exceptions.ReadOnlyError)

@@ -18,13 +18,13 @@ from ussd_edge.menu.answers import NOT_APPLIED, PROCESSING, SESSION_LOST, UNKNOW
 from ussd_edge.menu.asks import AskDigest, AskInputResult, AskOffer, AskOfMemory
 from ussd_edge.menu.marks import InputResult, stoppable_s
 from ussd_edge.menu.paging import Screen
-from ussd_edge.sessions import EVER_MS, DroppedSession, Origin, StoredSession
+from ussd_edge.sessions import UNIQUE_ID_MS, DroppedSession, Origin, StoredSession
 from ussd_edge.step_ids import what_of
 from ussd_edge.store import Context, Records, StoreDownError
 
 # After these outcomes the stored session stays, so that the next dial can report the real result. That includes a
 # customer who reads "we still do not know" and leaves by Exit.
-_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
+_UNDECIDED_OUTCOMES = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,19 +51,19 @@ class ShownQuote:
 class ShownScreens:
     """Stores and loads what the screens of one session showed."""
 
-    __slots__ = ("_begun_ms", "_context", "_number", "_records")
+    __slots__ = ("_begun_ms", "_context", "_records", "_session")
 
     def __init__(self, records: Records, origin: Origin, msisdn: str) -> None:
         self._records, self._begun_ms = records, origin.begun_ms
-        self._number = ("promise", origin.gateway, origin.session_id, msisdn)
-        self._context: tuple[str, ...] = self._number
+        self._session = ("promise", origin.gateway, origin.session_id, msisdn)
+        self._context: tuple[str, ...] = self._session
         if origin.follows_ms:  # what an earlier session with this ID was shown does not bind this one
-            self._context = (*self._number, f"after {origin.follows_ms}")
+            self._context = (*self._session, f"after {origin.follows_ms}")
 
-    async def is_number_reused(self) -> bool:
+    async def is_session_id_reused(self) -> bool:
         """Return whether an earlier session of this phone made this check under the same session ID, within a day."""
-        if self._begun_ms != EVER_MS:
-            records, context = self._records, (*self._number, "first")
+        if self._begun_ms != UNIQUE_ID_MS:
+            records, context = self._records, (*self._session, "first")
             with contextlib.suppress(StoreDownError):
                 if not await records.add(context, str(self._begun_ms or records.clock_ms()), DAY_S):
                     return int(await records.get(context, str, DAY_S) or self._begun_ms) < self._begun_ms
@@ -73,8 +73,8 @@ class ShownScreens:
         """Store or load a screen's offer. If the store is down, the answer has no offer."""
         context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else what_of(ask.about))
         try:
-            if ask.keep is not None and await self._records.add(context, ask.keep, SHOWN_SCREEN_S_MAX):
-                return Answer("ok", offer=ask.keep)
+            if ask.to_store is not None and await self._records.add(context, ask.to_store, SHOWN_SCREEN_S_MAX):
+                return Answer("ok", offer=ask.to_store)
             return Answer("ok", offer=await self._records.get(context, Offer, SHOWN_SCREEN_S_MAX))
         except StoreDownError:
             return Answer("ok")
@@ -85,13 +85,13 @@ class ShownScreens:
         if isinstance(ask, AskDigest):
             return Answer("ok", digest=self._records.sealer.digest(*self._context, ask.pin))
         with contextlib.suppress(StoreDownError):
-            return Answer("ok", turn=await self._turn(ask))
+            return Answer("ok", result=await self._input_result(ask))
         return Answer("ok")
 
     async def quote(self, screen: int, what: str) -> ShownQuote | None:
         """Return the quote that this screen showed for the order, or None if it showed none or the store is down."""
         with contextlib.suppress(StoreDownError):
-            for context in self._places(screen, what):
+            for context in self._quote_keys(screen, what):
                 shown_quote = await self._records.get(context, ShownQuote, SHOWN_SCREEN_S_MAX)
                 if shown_quote is not None and shown_quote.what == what:
                     return shown_quote
@@ -102,27 +102,27 @@ class ShownScreens:
 
         Raises StoreDownError, because a quote that is not stored must not be shown.
         """
-        for context in self._places(screen, shown_quote.what):
+        for context in self._quote_keys(screen, shown_quote.what):
             if await self._records.add(context, shown_quote, SHOWN_SCREEN_S_MAX):
                 return shown_quote
             if (first := await self.quote(screen, shown_quote.what)) is not None:
                 return first
         raise StoreDownError("the stored quote cannot be read")
 
-    def _places(self, screen: int, what: str) -> tuple[Context, Context]:
+    def _quote_keys(self, screen: int, what: str) -> tuple[Context, Context]:
         """Return the two store keys of a quote.
 
         Edges of earlier releases use only the first. The second is used if a session ID recurs with another order.
         """
         return (*self._context, str(screen)), (*self._context, str(screen), "rate", what)
 
-    async def _turn(self, ask: AskInputResult) -> InputResult | None:
+    async def _input_result(self, ask: AskInputResult) -> InputResult | None:
         # The input may be a PIN, so the store key must not reveal it to somebody without the edge's key.
         context = (*self._context, "turn", self._records.sealer.digest(*self._context, str(ask.step), *ask.typed))
-        if ask.keep is None:
+        if ask.to_store is None:
             return await self._records.get(context, InputResult, SHOWN_SCREEN_S_MAX)
-        await self._records.put(context, ask.keep, SESSION_S_MAX)
-        return ask.keep
+        await self._records.put(context, ask.to_store, SESSION_S_MAX)
+        return ask.to_store
 
 
 class DroppedSessions:
@@ -137,21 +137,26 @@ class DroppedSessions:
 
     async def remember(self, msisdn: str, origin: Origin, screen: Screen) -> None:
         with contextlib.suppress(StoreDownError):
-            if (kept := self._kept(origin, screen)) is not None:
-                await self._records.put(("dropped", msisdn), kept, RESUME_S_MAX)
-            elif screen.outcome not in _OPEN_ENDS:
+            if (stored := self._to_store(origin, screen)) is not None:
+                await self._records.put(("dropped", msisdn), stored, RESUME_S_MAX)
+            elif screen.outcome not in _UNDECIDED_OUTCOMES:
                 await self._records.drop(("dropped", msisdn))
 
     async def before(self, msisdn: str, origin: Origin) -> DroppedSession | None:
         """Return the phone's session before the one with this origin, or None."""
         try:
-            kept = await self._records.get(("dropped", msisdn), StoredSession, RESUME_S_MAX)
+            stored = await self._records.get(("dropped", msisdn), StoredSession, RESUME_S_MAX)
         except StoreDownError:
             return None
-        if kept is None or (kept.origin.has_id_of(origin) and not origin.follows_ms):
+        if stored is None or (stored.origin.has_id_of(origin) and not origin.follows_ms):
             return None
         return DroppedSession(
-            kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.recap), kept.recap, kept.at_ms
+            stored.origin,
+            stored.inputs,
+            stored.at_ms if stored.tried else 0,
+            bool(stored.recap),
+            stored.recap,
+            stored.at_ms,
         )
 
     async def has_other_layout(self, msisdn: str) -> bool:
@@ -161,7 +166,7 @@ class DroppedSessions:
         except StoreDownError:
             return False
 
-    def _kept(self, origin: Origin, screen: Screen) -> StoredSession | None:
+    def _to_store(self, origin: Origin, screen: Screen) -> StoredSession | None:
         if screen.outcome == PROCESSING and screen.ends:  # the next dial asks the ledger whether it was delivered
             return StoredSession(origin, screen.path[:-1], self._clock_ms(), tried=True)
         if screen.recap:  # an edge of an earlier release ignores `recap` and uses the path

@@ -22,7 +22,7 @@ from msgspec import Struct
 from ussd_edge.menu import fields, paying, texts
 from ussd_edge.menu.marks import Input, InputResult, stoppable_s, text_of
 from ussd_edge.menu.paging import NEXT, Screen
-from ussd_edge.menu.state import BACK, GO_ON, HOME
+from ussd_edge.menu.state import BACK, CONTINUE, HOME
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import length
 from ussd_edge.sessions import Doubt, DroppedSession, LastInput, Origin, Sealer
@@ -47,25 +47,25 @@ class SessionPosition(Struct, frozen=True, gc=False):
     pin_dialled: bool = False  # the dialled code contained a PIN, so none of it is used
     is_unknown: bool = False  # nothing is stored for this session: it is new, or its record was lost
     is_repeated: bool = False  # the store failed over, so the newest input is ignored
-    is_resumed: bool = False  # the customer resumed this session with GO_ON
+    is_resumed: bool = False  # the customer resumed this session with CONTINUE
 
 
 def after_resume_choice(place: SessionPosition) -> SessionPosition:
     """Return the session after the first screen that recaps a dropped session.
 
-    GO_ON resumes the dropped session, and every other key begins a new one. Nothing changes while the customer turns
+    CONTINUE resumes the dropped session, and every other key begins a new one. Nothing changes while the customer turns
     pages or checks the payment again.
     """
     dropped = place.offered
     if dropped is None:
         return place
     for at, raw in enumerate(place.inputs):
-        if text_of(raw) == GO_ON and not dropped.looks:
-            stops = stoppable_s(dropped.inputs)  # then GO_ON itself is the resumed session's next input
+        if text_of(raw) == CONTINUE and not dropped.is_check_only:
+            stops = stoppable_s(dropped.inputs)  # then CONTINUE itself is the resumed session's next input
             return SessionPosition(
                 dropped.origin, dropped.inputs + place.inputs[at if stops else at + 1 :], is_resumed=True
             )
-        if text_of(raw) not in (NEXT, GO_ON):
+        if text_of(raw) not in (NEXT, CONTINUE):
             # All inputs keep their positions, so that a payment has the same ID even if the offer is lost.
             return SessionPosition(place.origin, place.inputs)
     return place
@@ -104,7 +104,7 @@ def is_late_copy(typed: str, screen: Screen, words: Words) -> bool:
 def doubt_after_skip(typed: str, screen: Screen, words: Words) -> Doubt:
     """Return the doubt after `typed` was ignored at this screen. There is none if it could not have led further."""
     if typed == BACK or screen.expected is fields.LANGUAGE:  # both lead out of the journey
-        return Doubt.ASTRAY
+        return Doubt.AMBIGUOUS
     is_value = not screen.expected.is_secret and screen.expected.accepts(typed, words.currency)
     return Doubt.SKIPPED if is_value or (typed not in (NEXT, HOME) and may_be_key(typed, screen)) else Doubt.NONE
 
@@ -113,12 +113,12 @@ def doubt_after_input(doubt: int, typed: str, screen: Screen, words: Words) -> D
     """Return the doubt after a new input at this screen, in a session that has skipped an input."""
     field = screen.expected
     if doubt == Doubt.PAUSED:
-        return Doubt.NONE if typed == GO_ON else Doubt.PAUSED
+        return Doubt.NONE if typed == CONTINUE else Doubt.PAUSED
     if typed == HOME or screen.ends:
         return Doubt.NONE
     # A customer who is ahead answers the confirmation, with a key or the PIN, where the amount is asked for.
     confirms = field is fields.AMOUNT and (len(typed) == 1 or paying.may_be_pin(typed, words.currency))
-    if doubt == Doubt.ASTRAY or typed == BACK or confirms:
+    if doubt == Doubt.AMBIGUOUS or typed == BACK or confirms:
         return Doubt.PAUSED
     if field.accepts(typed, words.currency):
         return Doubt.NONE if field.is_secret else Doubt.SKIPPED
@@ -127,7 +127,7 @@ def doubt_after_input(doubt: int, typed: str, screen: Screen, words: Words) -> D
 
 def pause_for_reading(screen: Screen, words: Words, wrong_pins: Sequence[str]) -> LastInput:
     """Replace the screen's text by the request to read it, and return a record that matches no input."""
-    screen.text = f"{words(texts.COUNTED_ONCE)}\n{GO_ON} {words(texts.CONTINUE)}"
+    screen.text = f"{words(texts.COUNTED_ONCE)}\n{CONTINUE} {words(texts.CONTINUE)}"
     return LastInput("", takes_zero=False, doubt=Doubt.PAUSED, wrong_pins=wrong_pins)
 
 

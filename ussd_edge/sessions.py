@@ -27,11 +27,13 @@ from ussd_edge.menu.marks import Challenged, Input, InputResult, Mark, StaleQuot
 
 KEY_BYTES = 32
 _NONCE_BYTES = 12
-EVER_MS = 1  # the `begun_ms` of a session whose ID is never reused, so that no start time is needed
+UNIQUE_ID_MS = 1  # the `begun_ms` of a session whose ID is never reused, so that no start time is needed
 # In a sealed path, a mark is a control character that no phone can type, followed by a number. Edges of different
 # releases share a store, so these forms are fixed.
 _WRONG_PIN, _STOPPABLE, _CHALLENGED, _STALE_QUOTE = "\x18", "\x19", "\x1a", "\x18q"
-_TURN = "\x18t"  # followed by JSON; an edge that does not know this mark ends the session, as for any overlong input
+_INPUT_RESULT = (
+    "\x18t"  # followed by JSON; an edge that does not know this mark ends the session, as for any overlong input
+)
 _MARKS: dict[str, Callable[[int], Mark]] = {
     _WRONG_PIN: WrongPin,
     _STOPPABLE: Stoppable,
@@ -48,7 +50,7 @@ class Origin(Struct, frozen=True, gc=False):
     """The identity from which a session's payment IDs are derived.
 
     A resumed session keeps the origin of its first dial, so that nothing is paid twice. `begun_ms` is the time of that
-    dial, which distinguishes sessions with the same ID. It is EVER_MS if the ID is unique, and 0 if the time is
+    dial, which distinguishes sessions with the same ID. It is UNIQUE_ID_MS if the ID is unique, and 0 if the time is
     unknown.
     """
 
@@ -66,14 +68,14 @@ class Origin(Struct, frozen=True, gc=False):
 class DroppedSession(Struct, frozen=True, gc=False):
     """An unfinished session that the phone may resume.
 
-    `tried_ms` is the time of a PIN whose outcome is unknown, or 0. If `looks` is true, the phone is offered to check
-    the payment again instead of resuming. `recap` is shown on the first screen.
+    `tried_ms` is the time of a PIN whose outcome is unknown, or 0. If `is_check_only` is true, the phone is offered to
+    check the payment again instead of resuming. `recap` is shown on the first screen.
     """
 
     origin: Origin
     inputs: tuple[Input, ...]
     tried_ms: int = 0
-    looks: bool = False
+    is_check_only: bool = False
     recap: str = ""
     at_ms: int = 0  # the time of its last step, known only at the next dial
 
@@ -83,7 +85,7 @@ class Doubt(IntEnum):
 
     NONE = 0
     SKIPPED = 1  # an input that fits the screen is accepted
-    ASTRAY = 2  # an input may fit the screen by chance, so none is accepted
+    AMBIGUOUS = 2  # an input may fit the screen by chance, so none is accepted
     PAUSED = 3  # the customer has been asked to read the screen
 
 
@@ -136,73 +138,73 @@ class Sealer:
 
     def digest(self, *parts: str) -> str:
         """Return a keyed hash that is the same on every edge."""
-        return hmac.digest(self._digest_key, _bound(parts), "sha256")[:16].hex()
+        return hmac.digest(self._digest_key, _joined(parts), "sha256")[:16].hex()
 
-    def seal(self, kept: StoredSession, *context: str) -> str:
-        return self.seal_plain(_plain(kept), *context)
+    def seal(self, stored: StoredSession, *context: str) -> str:
+        return self.seal_plain(_stored_form(stored), *context)
 
     def seal_plain(self, plain: dict[str, Any], *context: str) -> str:
         """Encrypt a dictionary. Its `t` must be the current time in milliseconds."""
         nonce = os.urandom(_NONCE_BYTES)
         content = msgspec.json.encode(plain)
-        return base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, content, _bound(context))).decode()
+        return base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, content, _joined(context))).decode()
 
     def open(self, sealed: str, *context: str, now_ms: int, age_ms_max: int) -> StoredSession | None:
         """Decrypt a session, or return None if it has another key or context, or is too old."""
         plain = self.open_plain(sealed, *context, now_ms=now_ms, age_ms_max=age_ms_max)
         try:
-            return None if plain is None else _kept(plain)
+            return None if plain is None else _session_of(plain)
         except (ValueError, KeyError, TypeError):
             return None
 
     def open_plain(self, sealed: str, *context: str, now_ms: int, age_ms_max: int) -> dict[str, Any] | None:
         try:
             raw = base64.b64decode(sealed.encode("ascii"), altchars=b"-_", validate=True)
-            plain = msgspec.json.decode(self._cipher.decrypt(raw[:_NONCE_BYTES], raw[_NONCE_BYTES:], _bound(context)))
+            plain = msgspec.json.decode(self._cipher.decrypt(raw[:_NONCE_BYTES], raw[_NONCE_BYTES:], _joined(context)))
             return plain if now_ms - int(plain["t"]) <= age_ms_max else None
         except (InvalidTag, ValueError, KeyError, TypeError):
             return None
 
 
-def _bound(context: tuple[str, ...]) -> bytes:
+def _joined(context: tuple[str, ...]) -> bytes:
     """Join the parts with a separator that names, session IDs and numbers cannot contain."""
     return "\x1f".join(context).encode()
 
 
 def store_key(*context: str) -> str:
     """Return the key for a remote store. It is a hash, so it does not reveal the phone number."""
-    return f"kibubu:ussd:{hashlib.sha256(_bound(context)).hexdigest()}"
+    return f"kibubu:ussd:{hashlib.sha256(_joined(context)).hexdigest()}"
 
 
-def _plain(kept: StoredSession) -> dict[str, Any]:
+def _stored_form(stored: StoredSession) -> dict[str, Any]:
     """Return a session's stored form.
 
     Older edges read it too, so a new field gets a new key or goes at the end of a list.
     """
-    inputs = list(map(_encoded, kept.inputs))
-    plain: dict[str, Any] = {"o": [kept.origin.gateway, kept.origin.session_id], "i": inputs, "t": kept.at_ms}
-    if kept.origin.begun_ms:
-        plain["b"] = kept.origin.begun_ms
-    if kept.origin.follows_ms:
-        plain["f"] = kept.origin.follows_ms
-    if kept.origin.after_ns or kept.origin.doubted_ms:
-        plain["a"] = [kept.origin.after_ns, kept.origin.doubted_ms]
-    if kept.last is not None:
-        plain["l"] = [kept.last.digest, kept.last.takes_zero, kept.last.doubt, kept.last.wrong_pins]
-    if kept.decided_inputs:
-        plain["n"] = [kept.decided_inputs, kept.decided_ns]
-    if kept.ended:
+    inputs = list(map(_encoded, stored.inputs))
+    plain: dict[str, Any] = {"o": [stored.origin.gateway, stored.origin.session_id], "i": inputs, "t": stored.at_ms}
+    if stored.origin.begun_ms:
+        plain["b"] = stored.origin.begun_ms
+    if stored.origin.follows_ms:
+        plain["f"] = stored.origin.follows_ms
+    if stored.origin.after_ns or stored.origin.doubted_ms:
+        plain["a"] = [stored.origin.after_ns, stored.origin.doubted_ms]
+    if stored.last is not None:
+        plain["l"] = [stored.last.digest, stored.last.takes_zero, stored.last.doubt, stored.last.wrong_pins]
+    if stored.decided_inputs:
+        plain["n"] = [stored.decided_inputs, stored.decided_ns]
+    if stored.ended:
         plain["e"] = 1
-    if kept.tried:
+    if stored.tried:
         plain["u"] = 1
-    if kept.is_repeated:
+    if stored.is_repeated:
         plain["r"] = 1
-    if kept.recap:
-        plain["w"] = kept.recap
-    if kept.offered is not None:
-        dropped, origin = kept.offered, kept.offered.origin
+    if stored.recap:
+        plain["w"] = stored.recap
+    if stored.offered is not None:
+        dropped, origin = stored.offered, stored.offered.origin
         plain["d"] = [origin.gateway, origin.session_id, list(map(_encoded, dropped.inputs))]
-        plain["d"] += [origin.begun_ms, dropped.tried_ms, dropped.looks]
+        plain["d"] += [origin.begun_ms, dropped.tried_ms, dropped.is_check_only]
         if dropped.recap:
             plain["dw"] = dropped.recap
         if origin.follows_ms:
@@ -212,7 +214,7 @@ def _plain(kept: StoredSession) -> dict[str, Any]:
     return plain
 
 
-def _kept(plain: dict[str, Any]) -> StoredSession:
+def _session_of(plain: dict[str, Any]) -> StoredSession:
     dropped = plain.get("d")
     offered = _dropped(plain, *dropped[:6]) if dropped else None
     gateway, session_id = plain["o"]
@@ -232,9 +234,9 @@ def _kept(plain: dict[str, Any]) -> StoredSession:
 
 
 def _dropped(plain: dict[str, Any], gateway: str, session_id: str, inputs: list[str], *newer: Any) -> DroppedSession:
-    begun_ms, tried_ms, looks = newer or (0, 0, False)
+    begun_ms, tried_ms, is_check_only = newer or (0, 0, False)
     origin = Origin(gateway, session_id, begun_ms, plain.get("df", 0), *plain.get("da", ()))
-    return DroppedSession(origin, _path(inputs), tried_ms, looks, plain.get("dw", ""))
+    return DroppedSession(origin, _path(inputs), tried_ms, is_check_only, plain.get("dw", ""))
 
 
 def _path(stored: list[str]) -> tuple[Input, ...]:
@@ -244,8 +246,8 @@ def _path(stored: list[str]) -> tuple[Input, ...]:
 def _decoded(stored: str) -> Input:
     if stored[:1] in _MARKS and _NUMBER.fullmatch(stored[1:]):
         return _MARKS[stored[0]](int(stored[1:]))
-    if stored.startswith(_TURN):
-        return msgspec.json.decode(stored.removeprefix(_TURN), type=InputResult)
+    if stored.startswith(_INPUT_RESULT):
+        return msgspec.json.decode(stored.removeprefix(_INPUT_RESULT), type=InputResult)
     return StaleQuote() if stored == _STALE_QUOTE else stored
 
 
@@ -262,4 +264,4 @@ def _encoded(one: Input) -> str:
         case StaleQuote():
             return _STALE_QUOTE
         case InputResult():
-            return _TURN + msgspec.json.encode(one).decode()
+            return _INPUT_RESULT + msgspec.json.encode(one).decode()

@@ -15,7 +15,7 @@ from kibubu.payments.v1 import payments_pb2
 from ussd_edge.gateways import mobile_networks
 from ussd_edge.limits import CLOCKS_APART_MS_MAX, DAY_S, RETRY_MS_MAX, SHOWN_SCREEN_S_MAX
 from ussd_edge.menu.orders import Kind, Order
-from ussd_edge.sessions import EVER_MS, Origin
+from ussd_edge.sessions import UNIQUE_ID_MS, Origin
 
 _IN_CASH = (Kind.CASH_OUT, Kind.CASH_IN, Kind.REDEEM_VOUCHER)
 
@@ -34,16 +34,16 @@ def what_of(order: Order) -> str:
 
 
 class StepIds:
-    __slots__ = ("_gateway", "_msisdn", "_now_ms", "_origin", "_session_id", "is_number_reused")
+    __slots__ = ("_gateway", "_msisdn", "_now_ms", "_origin", "_session_id", "is_session_id_reused")
 
     def __init__(self, origin: Origin, msisdn: str, now_ms: int) -> None:
         self._gateway, self._session_id, self._msisdn = origin.gateway, origin.session_id, msisdn
         self._origin, self._now_ms = origin, now_ms
-        self.is_number_reused = False  # this phone has had the same session ID within a day
+        self.is_session_id_reused = False  # this phone has had the same session ID within a day
 
     @property
     def _begun(self) -> str:
-        return f"{self._session_id}.{self._origin.begun_ms}" if self._origin.begun_ms > EVER_MS else ""
+        return f"{self._session_id}.{self._origin.begun_ms}" if self._origin.begun_ms > UNIQUE_ID_MS else ""
 
     def of(self, step: int, what: str) -> bytes:
         """Return the ID of a request that is not a payment.
@@ -52,8 +52,8 @@ class StepIds:
         two IDs a wrong PIN would count twice.
         """
         day = (self._origin.begun_ms or self._now_ms) // (DAY_S * 1_000)
-        of_day = self._session_id if self._origin.begun_ms == EVER_MS else f"{self._session_id}.d{day}"
-        return step_id(self._gateway, self._begun if self.is_number_reused else of_day, self._msisdn, step, what)
+        of_day = self._session_id if self._origin.begun_ms == UNIQUE_ID_MS else f"{self._session_id}.d{day}"
+        return step_id(self._gateway, self._begun if self.is_session_id_reused else of_day, self._msisdn, step, what)
 
     def of_quote(self, order: Order, screen: int) -> bytes:
         return step_id(self._gateway, self._session_id, self._msisdn, screen, f"quote {what_of(order)}")

@@ -32,20 +32,20 @@ from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
 from ussd_edge.menu.marks import Input, Mark, WrongPin, stoppable_s, text_of
 from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, run_menu
-from ussd_edge.menu.state import GO_ON, Phone
+from ussd_edge.menu.state import CONTINUE, Phone
 from ussd_edge.menu.words import Words
 from ussd_edge.session_memory import DroppedSessions
 from ussd_edge.session_position import SessionPosition, after_resume_choice
-from ussd_edge.sessions import EVER_MS, Doubt, DroppedSession, LastInput, Origin, StoredSession
+from ussd_edge.sessions import UNIQUE_ID_MS, Doubt, DroppedSession, LastInput, Origin, StoredSession
 from ussd_edge.store import Context, Records, StoreDownError, StoreLossDetector
 
 _PATH = Phase.PATH  # Reading an enum's member is slow.
 
 
-class _Live(Struct, gc=False):
+class _Cached(Struct, gc=False):
     """This edge's cache of one live session."""
 
-    holder: PhoneReader
+    reader: PhoneReader
     phone: Phone
     until_ms: int
     progress: Progress
@@ -62,7 +62,7 @@ class _Call(Struct, gc=False):
     words: Words
     # All inputs, once the session is found. Until then, the step may be the retry of one that paid.
     inputs: tuple[Input, ...] | None = None
-    kept: StoredSession | None = None  # the session's record before this step
+    stored: StoredSession | None = None  # the session's record before this step
     is_input_ignored: bool = False
     is_repeat_slow: bool = False  # the input equals the last one, and a person had the time to type it
     doubt: int = Doubt.NONE
@@ -95,7 +95,7 @@ class Steps:
         self._currency, self._layout = self._words.currency, self._words.layout
         self._dropped = DroppedSessions(records)
         self._store_loss = StoreLossDetector(records.store, records.clock_ms)
-        self._live: OrderedDict[Context, _Live] = OrderedDict()
+        self._cache: OrderedDict[Context, _Cached] = OrderedDict()
         self._deadlines = Deadlines()
         self._loop = self._deadlines.loop
 
@@ -103,143 +103,144 @@ class Steps:
         """Return the screen, and the token for a gateway that carries one. It returns within `within_s`, even if the
         store or the ledger hangs."""
         context = ("session", gateway.name, step.session_id, step.msisdn)
-        call = _Call(gateway, step, context, self._loop.time() + within_s - limits.KEEPING_S_MAX, self._words)
+        call = _Call(gateway, step, context, self._loop.time() + within_s - limits.STORING_S_MAX, self._words)
         try:
             if not self._records.store.is_remote:
-                return await self._taken(call)
+                return await self._answer_step(call)
             async with asyncio.timeout(within_s):
-                return await self._taken(call)
+                return await self._answer_step(call)
         except (StoreDownError, TimeoutError):
             return call.fallback(), ""
 
-    async def _taken(self, call: _Call) -> tuple[Screen, str]:
+    async def _answer_step(self, call: _Call) -> tuple[Screen, str]:
         gateway, step = call.gateway, call.step
-        live = self._live.pop(call.context, None)  # so two concurrent steps of a session never share it
-        is_whole = step.phase is _PATH
-        is_dial = not step.inputs if is_whole else step.tail is not None
-        if live is None or is_dial or live.until_ms < self._clock_ms():
-            live = await self._read_phone(gateway, step)
-        live.holder.begin_step()
-        words = call.words = self._words_of[live.phone.language]
-        place = await (self._whole if is_whole else self._stepwise)(call, live)
-        if place is None or (place.pin_dialled and is_whole and await _may_have_paid(live.holder)):
+        cached = self._cache.pop(call.context, None)  # so two concurrent steps of a session never share it
+        sends_path = step.phase is _PATH
+        is_dial = not step.inputs if sends_path else step.tail is not None
+        if cached is None or is_dial or cached.until_ms < self._clock_ms():
+            cached = await self._read_phone(gateway, step)
+        cached.reader.begin_step()
+        words = call.words = self._words_of[cached.phone.language]
+        place = await (self._find_by_path if sends_path else self._find_by_last_input)(call, cached)
+        if place is None or (place.pin_dialled and sends_path and await _may_have_paid(cached.reader)):
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
         if place.pin_dialled:
             return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
         if not place.inputs:
-            place = await self._offering(place, live, call)
+            place = await self._with_recap(place, cached, call)
         if place.offered is not None:
             place = after_resume_choice(place)
         call.inputs = place.inputs
         if place.offered is None:
-            screen = await self._converse(place, live, call)
+            screen = await self._menu_screen(place, cached, call)
         else:
-            screen = await self._first_screen(place, place.offered, live, call)
+            screen = await self._first_screen(place, place.offered, cached, call)
         if place.is_unknown:
-            place = self._begun_now(place) if _begins(screen) else replace(place, is_unknown=False)
+            place = self._with_start_time(place) if _may_be_first_step(screen) else replace(place, is_unknown=False)
         if screen.ends or screen.recap or screen.outcome == MAY_BE_STOPPED:
             call.screen = screen
-        elif screen.language not in ("", live.phone.language):
+        elif screen.language not in ("", cached.phone.language):
             await self._languages.choose(step.msisdn, screen.language)
         else:
-            self._live[call.context] = live
-            if len(self._live) > limits.LIVE_SESSIONS_MAX:
-                self._live.popitem(last=False)
+            self._cache[call.context] = cached
+            if len(self._cache) > limits.LIVE_SESSIONS_MAX:
+                self._cache.popitem(last=False)
         if place.offered is None and (step.inputs or step.tail):  # a first screen does not replace the dropped session
             await self._dropped.remember(step.msisdn, place.origin, screen)
-        if not is_whole:
-            return screen, await self._kept_for_next(place, screen, call)
+        if not sends_path:
+            return screen, await self._store_for_next_step(place, screen, call)
         if place.is_unknown or screen.ends or (screen.path and type(screen.path[-1]) is not str):
-            await self._keep_whole(place, screen, call, live)
+            await self._store_by_path(place, screen, call, cached)
         return screen, ""
 
-    async def _read_phone(self, gateway: Gateway, step: Step) -> _Live:
-        holder = PhoneReader(self._client, step.msisdn, self._currency.letters)
+    async def _read_phone(self, gateway: Gateway, step: Step) -> _Cached:
+        reader = PhoneReader(self._client, step.msisdn, self._currency.letters)
         phone = Phone(
             step.msisdn,
             self._words_of,
-            await self._languages.language_of(holder),
+            await self._languages.language_of(reader),
             gateway.screen_septets_max,
-            gateway.repeats_look_new,
+            gateway.repeats_are_ambiguous,
         )
-        return _Live(holder, phone, self._clock_ms() + LIVE_SESSION_MS_MAX, Progress())
+        return _Cached(reader, phone, self._clock_ms() + LIVE_SESSION_MS_MAX, Progress())
 
     # --- finding the session ----------------------------------------------------------------------------------------
 
-    async def _stepwise(self, call: _Call, live: _Live) -> SessionPosition | None:
+    async def _find_by_last_input(self, call: _Call, cached: _Cached) -> SessionPosition | None:
         """Return the session for a gateway that sends only the last input, or None if it is lost."""
         gateway, step, context = call.gateway, call.step, call.context
         if step.phase is Phase.BEGIN:
-            return await self._begun(call)
+            return await self._begin_session(call)
         if gateway.carries_token:
             sealer, age_ms_max = self._records.sealer, SESSION_S_MAX * 1_000
-            kept = sealer.open(step.token, *context, now_ms=self._clock_ms(), age_ms_max=age_ms_max)
+            stored = sealer.open(step.token, *context, now_ms=self._clock_ms(), age_ms_max=age_ms_max)
             may_be_stale = False
         else:
-            kept, may_be_stale = await self._records.get_session(context, SESSION_S_MAX)
-        if step.tail is not None and (kept is None or kept.ended or not (kept.inputs or kept.offered)):
-            return await self._begun(call)  # a gateway that does not say which request is the first
-        call.doubt = kept.last.doubt if kept and kept.last and not kept.ended else Doubt.NONE
+            stored, may_be_stale = await self._records.get_session(context, SESSION_S_MAX)
+        if step.tail is not None and (stored is None or stored.ended or not (stored.inputs or stored.offered)):
+            return await self._begin_session(call)  # a gateway that does not say which request is the first
+        call.doubt = stored.last.doubt if stored and stored.last and not stored.ended else Doubt.NONE
         # An ended session has no later step to lose, unless the next session may have the same number.
-        is_final = kept is not None and kept.ended and step.session_id and not gateway.numbers_come_again
+        is_final = stored is not None and stored.ended and step.session_id and not gateway.reuses_session_ids
         is_stale = may_be_stale and not is_final
-        if is_stale and (kept is None or kept.ended):  # the fail-over may have lost this session's first screen
-            return await self._begun(call)
-        if kept is None:
+        if is_stale and (stored is None or stored.ended):  # the fail-over may have lost this session's first screen
+            return await self._begin_session(call)
+        if stored is None:
             return None
         # The phone may be answering a later screen than the stored one, so neither the input nor its retry is used.
-        if is_stale or (kept.is_repeated and not kept.ended and self._clock_ms() - kept.at_ms < REPLAY_MS_MAX):
-            return SessionPosition(kept.origin, kept.inputs, kept.offered, is_repeated=True)
-        if not await self._is_late_copy(step.inputs[0].strip(), kept, call, live):
-            typed = await self._new_input(step.inputs[0], kept, call, live)
-        elif kept.ended:
+        if is_stale or (stored.is_repeated and not stored.ended and self._clock_ms() - stored.at_ms < REPLAY_MS_MAX):
+            return SessionPosition(stored.origin, stored.inputs, stored.offered, is_repeated=True)
+        if not await self._is_late_copy(step.inputs[0].strip(), stored, call, cached):
+            typed = await self._new_input(step.inputs[0], stored, call, cached)
+        elif stored.ended:
             return None  # The session must not return to the screen before its payment.
         else:
             typed, call.is_repeat_slow = None, True
-        call.kept, call.is_input_ignored = kept, typed is None
-        return SessionPosition(kept.origin, kept.inputs if typed is None else (*kept.inputs, typed), kept.offered)
+        call.stored, call.is_input_ignored = stored, typed is None
+        inputs = stored.inputs if typed is None else (*stored.inputs, typed)
+        return SessionPosition(stored.origin, inputs, stored.offered)
 
-    async def _is_late_copy(self, sent: str, kept: StoredSession, call: _Call, live: _Live) -> bool:
+    async def _is_late_copy(self, sent: str, stored: StoredSession, call: _Call, cached: _Cached) -> bool:
         """Return whether a request must be read as a copy of one from before the session's last input."""
-        if (last := kept.last) is None or not (last.wrong_pins or sent in kept.inputs):
+        if (last := stored.last) is None or not (last.wrong_pins or sent in stored.inputs):
             return False
         digest = self._records.sealer.digest(*call.context, sent)
-        if digest == last.digest and not kept.ended:
+        if digest == last.digest and not stored.ended:
             return False
-        if digest not in last.wrong_pins and not session_position.was_entered(sent, kept.inputs):
+        if digest not in last.wrong_pins and not session_position.was_entered(sent, stored.inputs):
             return False
-        shown = await self._converse(SessionPosition(kept.origin, kept.inputs), live, call)
-        if kept.ended:
+        shown = await self._menu_screen(SessionPosition(stored.origin, stored.inputs), cached, call)
+        if stored.ended:
             return shown.expected.is_secret and not session_position.may_be_key(sent, shown)
         return session_position.is_late_copy(sent, shown, call.words)
 
-    async def _new_input(self, sent: str, kept: StoredSession, call: _Call, live: _Live) -> str | None:
+    async def _new_input(self, sent: str, stored: StoredSession, call: _Call, cached: _Cached) -> str | None:
         """Return the input that the customer means, or None if the request is a repeat or the session is paused."""
-        if kept.last is None:
-            return None if self._is_replay(kept, sent) else sent
+        if stored.last is None:
+            return None if self._is_replay(stored, sent) else sent
         sealer, doubt = self._records.sealer, call.doubt
-        typed = session_position.meant_input(sent, kept.last, sealer, call.context)
+        typed = session_position.meant_input(sent, stored.last, sealer, call.context)
         if typed is None:
-            call.is_repeat_slow = self._clock_ms() - kept.at_ms >= REPLAY_MS_MAX
-        elif doubt and not session_position.is_again(sent.strip(), kept.last, sealer, call.context):
-            shown = await self._converse(SessionPosition(kept.origin, kept.inputs), live, call)
+            call.is_repeat_slow = self._clock_ms() - stored.at_ms >= REPLAY_MS_MAX
+        elif doubt and not session_position.is_again(sent.strip(), stored.last, sealer, call.context):
+            shown = await self._menu_screen(SessionPosition(stored.origin, stored.inputs), cached, call)
             call.doubt = session_position.doubt_after_input(doubt, typed, shown, call.words)
         else:
             call.doubt = Doubt.NONE
         return None if Doubt.PAUSED in (doubt, call.doubt) else typed
 
-    async def _whole(self, call: _Call, live: _Live) -> SessionPosition | None:
+    async def _find_by_path(self, call: _Call, cached: _Cached) -> SessionPosition | None:
         """Return the session for a gateway that sends all inputs. This also works without the store."""
         gateway, step = call.gateway, call.step
         try:
-            kept = await self._records.get(call.context, StoredSession, SHOWN_SCREEN_S_MAX)
-            if kept is not None and not self._is_earlier_session(kept, step):
-                if kept.decided_inputs and self._may_begin_again(kept, step):
-                    kept = replace(kept, origin=self._doubted(kept.origin))
-                    await self._records.put(call.context, kept, SHOWN_SCREEN_S_MAX)
-                call.kept = kept
-                return SessionPosition(kept.origin, step.inputs, kept.offered)
-            origin = _origin_of(gateway, step, kept, live.holder.decided_ns)
+            stored = await self._records.get(call.context, StoredSession, SHOWN_SCREEN_S_MAX)
+            if stored is not None and not self._is_earlier_session(stored, step):
+                if stored.decided_inputs and self._may_begin_again(stored, step):
+                    stored = replace(stored, origin=self._doubted(stored.origin))
+                    await self._records.put(call.context, stored, SHOWN_SCREEN_S_MAX)
+                call.stored = stored
+                return SessionPosition(stored.origin, step.inputs, stored.offered)
+            origin = _origin_of(gateway, step, stored, cached.reader.decided_ns)
             if self._refuses_dialled_pin and has_pin(step.inputs, self._currency, self._layout):
                 # A store that has just lost its data may have seen this session, and the PIN may have paid.
                 return None if await self._store_loss.is_new() else SessionPosition(origin, (), pin_dialled=True)
@@ -251,18 +252,18 @@ class Steps:
         is_unknown = dropped is not None or not origin.begun_ms or self._refuses_dialled_pin
         return SessionPosition(origin, step.inputs, dropped, is_unknown=is_unknown)
 
-    def _is_earlier_session(self, kept: StoredSession, step: Step) -> bool:
+    def _is_earlier_session(self, stored: StoredSession, step: Step) -> bool:
         """Return whether the stored record is from an earlier session with the same ID. A dial counts as a retry only
         for a short time.
         """
-        is_new_dial = not step.inputs and kept.origin.begun_ms != EVER_MS
-        return self._clock_ms() - kept.at_ms > (RETRY_MS_MAX if is_new_dial else SESSION_S_MAX * 1_000)
+        is_new_dial = not step.inputs and stored.origin.begun_ms != UNIQUE_ID_MS
+        return self._clock_ms() - stored.at_ms > (RETRY_MS_MAX if is_new_dial else SESSION_S_MAX * 1_000)
 
-    def _may_begin_again(self, kept: StoredSession, step: Step) -> bool:
+    def _may_begin_again(self, stored: StoredSession, step: Step) -> bool:
         """Return whether a request after the session's PIN may be the first of another session."""
-        if self._refuses_dialled_pin and kept.ended and self._clock_ms() - kept.at_ms > RETRY_MS_MAX:
+        if self._refuses_dialled_pin and stored.ended and self._clock_ms() - stored.at_ms > RETRY_MS_MAX:
             return True
-        return len(step.inputs) < kept.decided_inputs
+        return len(step.inputs) < stored.decided_inputs
 
     def _doubted(self, origin: Origin) -> Origin:
         """Return the origin for what is either a repeated session or a new one.
@@ -271,51 +272,48 @@ class Steps:
         """
         return replace(origin, doubted_ms=self._clock_ms() + limits.DAY_S * 1_000)
 
-    async def _begun(self, call: _Call) -> SessionPosition:
+    async def _begin_session(self, call: _Call) -> SessionPosition:
         gateway, step, context = call.gateway, call.step, call.context
         tail = dialled_inputs(step.tail or (), self._currency, self._layout)
         if tail is None:
             return SessionPosition(Origin(gateway.name, step.session_id), (), pin_dialled=True)
         now_ms = self._clock_ms()
-        origin = Origin(gateway.name, f"{step.session_id}.{secrets.token_hex(8)}", EVER_MS)
+        origin = Origin(gateway.name, f"{step.session_id}.{secrets.token_hex(8)}", UNIQUE_ID_MS)
         if step.session_id and not gateway.carries_token:
-            kept = await self._records.get(context, StoredSession, SESSION_S_MAX)
-            if kept is not None and not kept.ended and now_ms - kept.at_ms < REPLAY_MS_MAX:
-                return SessionPosition(kept.origin, kept.inputs, kept.offered)
-            retry_ms_max = REPLAY_MS_MAX if gateway.numbers_come_again else RETRY_MS_MAX
-            if kept is not None and now_ms - kept.at_ms < retry_ms_max:
+            stored = await self._records.get(context, StoredSession, SESSION_S_MAX)
+            if stored is not None and not stored.ended and now_ms - stored.at_ms < REPLAY_MS_MAX:
+                return SessionPosition(stored.origin, stored.inputs, stored.offered)
+            retry_ms_max = REPLAY_MS_MAX if gateway.reuses_session_ids else RETRY_MS_MAX
+            if stored is not None and now_ms - stored.at_ms < retry_ms_max:
                 # The gateway may be repeating the whole session.
-                origin = self._doubted(kept.origin) if kept.ended or kept.inputs != tail else kept.origin
+                origin = self._doubted(stored.origin) if stored.ended or stored.inputs != tail else stored.origin
         return SessionPosition(origin, tail, None if tail else await self._dropped.before(step.msisdn, origin))
 
-    def _begun_now(self, place: SessionPosition) -> SessionPosition:
+    def _with_start_time(self, place: SessionPosition) -> SessionPosition:
         return replace(place, origin=replace(place.origin, begun_ms=place.origin.begun_ms or self._clock_ms()))
 
-    def _is_replay(self, kept: StoredSession, typed: str) -> bool:
+    def _is_replay(self, stored: StoredSession, typed: str) -> bool:
         """Return whether an input is the gateway's retry, if the session's record has no last input.
 
         Within a second, nobody types the same number again, or reads that a PIN was wrong and types another.
         """
-        if (
-            not kept.inputs
-            or len(typed) < limits.REPLAY_CHARACTERS_MIN
-            or self._clock_ms() - kept.at_ms >= REPLAY_MS_MAX
-        ):
+        is_prompt = self._clock_ms() - stored.at_ms < REPLAY_MS_MAX
+        if not stored.inputs or len(typed) < limits.REPLAY_CHARACTERS_MIN or not is_prompt:
             return False
-        return kept.inputs[-1] == typed or isinstance(kept.inputs[-1], Mark)
+        return stored.inputs[-1] == typed or isinstance(stored.inputs[-1], Mark)
 
     # --- the screen -------------------------------------------------------------------------------------------------
 
-    async def _offering(self, place: SessionPosition, live: _Live, call: _Call) -> SessionPosition:
+    async def _with_recap(self, place: SessionPosition, cached: _Cached, call: _Call) -> SessionPosition:
         """Find the first screen's recap of the last session, and store it if the gateway sends whole paths."""
         if place.offered is not None:
-            dropped: DroppedSession | None = await self._looked_up(place.offered, live, call)
+            dropped: DroppedSession | None = await self._look_up_dropped(place.offered, cached, call)
         else:
-            dropped = await self._sent_before_store_loss(place, live, call)
-        if dropped is None or await _is_overtaken(dropped, place, live.holder):
+            dropped = await self._sent_before_store_loss(place, cached, call)
+        if dropped is None or await _has_paid_since(dropped, place, cached.reader):
             return replace(place, offered=None)
         if call.step.phase is _PATH:
-            place = self._begun_now(place)
+            place = self._with_start_time(place)
             try:
                 await self._records.put(
                     call.context, StoredSession(place.origin, (), self._clock_ms(), dropped), SHOWN_SCREEN_S_MAX
@@ -324,65 +322,69 @@ class Steps:
                 return replace(place, offered=None)
         return replace(place, offered=dropped, is_unknown=False)
 
-    async def _looked_up(self, dropped: DroppedSession, live: _Live, call: _Call) -> DroppedSession:
+    async def _look_up_dropped(self, dropped: DroppedSession, cached: _Cached, call: _Call) -> DroppedSession:
         if dropped.recap and not resuming.offers_key(dropped.recap):
             return dropped
-        live.holder.use_leader()  # only the leader may say whether money moved
+        cached.reader.use_leader()  # only the leader may say whether money moved
         tried_s = (self._clock_ms() - dropped.tried_ms) / 1_000 if dropped.tried_ms else None
-        asking = resuming.look_up(dropped.inputs, tried_s, live.phone, only_looks=dropped.looks)
-        left = await self._answers(live, dropped.origin).run(asking, call.until_s)
+        asking = resuming.look_up(dropped.inputs, tried_s, cached.phone, is_check_only=dropped.is_check_only)
+        left = await self._answers(cached, dropped.origin).run(asking, call.until_s)
         return DroppedSession(
-            dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.recap
+            dropped.origin, left.inputs, dropped.tried_ms if left.is_check_only else 0, left.is_check_only, left.recap
         )
 
-    async def _sent_before_store_loss(self, place: SessionPosition, live: _Live, call: _Call) -> DroppedSession | None:
+    async def _sent_before_store_loss(
+        self, place: SessionPosition, cached: _Cached, call: _Call
+    ) -> DroppedSession | None:
         try:
-            lost_ms = await self._store_loss.lost_ms(live.holder.paid_times_ns())
+            lost_ms = await self._store_loss.lost_ms(cached.reader.paid_times_ns())
         except StoreDownError:
             return None
         if not lost_ms:
             return None
-        answers = self._answers(live, place.origin)
+        answers = self._answers(cached, place.origin)
         until_s = min(call.until_s, self._loop.time() + limits.STORE_LOSS_DEADLINE_S)
         recap = await answers.run(resuming.recap_after_store_loss(lost_ms, call.words), until_s)
-        return DroppedSession(place.origin, (), looks=True, recap=recap) if recap else None
+        return DroppedSession(place.origin, (), is_check_only=True, recap=recap) if recap else None
 
-    def _converse(self, place: SessionPosition, live: _Live, call: _Call) -> Awaitable[Screen]:
-        answers = live.answers
+    def _menu_screen(self, place: SessionPosition, cached: _Cached, call: _Call) -> Awaitable[Screen]:
+        answers = cached.answers
         if answers is None or answers.origin != place.origin:
-            answers, live.progress = self._answers(live, place.origin), Progress()
-            live.answers = answers
-        asking = run_menu(place.inputs, live.phone, is_resumed=place.is_resumed, progress=live.progress)
+            answers, cached.progress = self._answers(cached, place.origin), Progress()
+            cached.answers = answers
+        asking = run_menu(place.inputs, cached.phone, is_resumed=place.is_resumed, progress=cached.progress)
         return answers.run(asking, call.until_s)
 
-    async def _first_screen(self, place: SessionPosition, dropped: DroppedSession, live: _Live, call: _Call) -> Screen:
-        if GO_ON in map(text_of, place.inputs):
-            dropped = await self._looked_up(dropped, live, call)
-        asking = resuming.first_screen(dropped.recap, place.inputs, live.phone)
-        return await self._answers(live, place.origin).run(asking, call.until_s)
+    async def _first_screen(
+        self, place: SessionPosition, dropped: DroppedSession, cached: _Cached, call: _Call
+    ) -> Screen:
+        if CONTINUE in map(text_of, place.inputs):
+            dropped = await self._look_up_dropped(dropped, cached, call)
+        asking = resuming.first_screen(dropped.recap, place.inputs, cached.phone)
+        return await self._answers(cached, place.origin).run(asking, call.until_s)
 
-    def _answers(self, live: _Live, origin: Origin) -> LedgerAnswers:
-        return LedgerAnswers(live.holder, self._records, origin, self._deadlines, self._institutions)
+    def _answers(self, cached: _Cached, origin: Origin) -> LedgerAnswers:
+        return LedgerAnswers(cached.reader, self._records, origin, self._deadlines, self._institutions)
 
     # --- storing the session ----------------------------------------------------------------------------------------
 
-    async def _keep_whole(self, place: SessionPosition, screen: Screen, call: _Call, live: _Live) -> None:
+    async def _store_by_path(self, place: SessionPosition, screen: Screen, call: _Call, cached: _Cached) -> None:
         """Store a session's start, or that it reached a PIN or ended, for a gateway that sends all inputs."""
-        before = call.kept
+        before = call.stored
         if place.is_unknown:
-            kept = StoredSession(place.origin, (), self._clock_ms())
-        elif before is not None and before.origin.begun_ms != EVER_MS:
-            kept = replace(
+            stored = StoredSession(place.origin, (), self._clock_ms())
+        elif before is not None and before.origin.begun_ms != UNIQUE_ID_MS:
+            stored = replace(
                 before, at_ms=self._clock_ms(), ended=screen.ends,
                 decided_inputs=max(before.decided_inputs, len(call.step.inputs)),
-                decided_ns=max(before.decided_ns, live.holder.decided_ns),
+                decided_ns=max(before.decided_ns, cached.reader.decided_ns),
             )  # fmt: skip
         else:
             return
         with contextlib.suppress(StoreDownError):
-            await self._records.put(call.context, kept, SHOWN_SCREEN_S_MAX)
+            await self._records.put(call.context, stored, SHOWN_SCREEN_S_MAX)
 
-    async def _kept_for_next(self, place: SessionPosition, screen: Screen, call: _Call) -> str:
+    async def _store_for_next_step(self, place: SessionPosition, screen: Screen, call: _Call) -> str:
         """Store the session for the next step, and return the token for a gateway that carries one.
 
         An ended session is stored without its last input, so that a retry of that input is the same step.
@@ -392,8 +394,8 @@ class Steps:
             return ""
         drops_input = screen.ends and step.phase is Phase.INPUT and not call.is_input_ignored
         path = screen.path[:-1] if drops_input else screen.path
-        last = self._last_input(place, screen, call) if gateway.repeats_look_new else None
-        kept = StoredSession(
+        last = self._last_input(place, screen, call) if gateway.repeats_are_ambiguous else None
+        stored = StoredSession(
             place.origin,
             path,
             self._clock_ms(),
@@ -403,20 +405,20 @@ class Steps:
             last=last,
         )
         if gateway.carries_token:
-            return self._records.sealer.seal(kept, *context)
+            return self._records.sealer.seal(stored, *context)
         if screen.ends:
             with contextlib.suppress(StoreDownError):  # a final screen is shown in any case
-                await self._records.put(context, kept, SESSION_S_MAX)
+                await self._records.put(context, stored, SESSION_S_MAX)
         else:
-            await self._records.put_session(context, kept, SESSION_S_MAX)
+            await self._records.put_session(context, stored, SESSION_S_MAX)
         return ""
 
     def _last_input(self, place: SessionPosition, screen: Screen, call: _Call) -> LastInput | None:
         """Return the record of this step's input, and show on the screen how it is entered again."""
         if screen.ends or not call.step.inputs:
-            return call.kept.last if call.kept else None
+            return call.stored.last if call.stored else None
         typed, words, doubt = call.step.inputs[0].strip(), self._words_of.get(screen.language, call.words), call.doubt
-        wrong_pins = call.kept.last.wrong_pins if call.kept and call.kept.last else ()
+        wrong_pins = call.stored.last.wrong_pins if call.stored and call.stored.last else ()
         if doubt == Doubt.PAUSED:
             return session_position.pause_for_reading(screen, words, wrong_pins)
         if call.is_repeat_slow and place.offered is None:
@@ -432,35 +434,35 @@ class Steps:
 
 def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None, decided_ns: int) -> Origin:
     if gateway.is_unique(step.session_id):
-        return Origin(gateway.name, step.session_id, EVER_MS)
+        return Origin(gateway.name, step.session_id, UNIQUE_ID_MS)
     if earlier is not None:
         decided_ns = max(decided_ns, earlier.decided_ns, earlier.origin.after_ns)
     # Only a dial without inputs is certain to come before the session's own payment.
     return Origin(gateway.name, step.session_id, 0, earlier.at_ms if earlier else 0, 0 if step.inputs else decided_ns)
 
 
-async def _is_overtaken(dropped: DroppedSession, place: SessionPosition, holder: PhoneReader) -> bool:
+async def _has_paid_since(dropped: DroppedSession, place: SessionPosition, reader: PhoneReader) -> bool:
     """Return whether the phone has paid since the last step that this store saw.
 
     The session may have finished on another edge, or while the store was down, so the recap must not say that nothing
     was paid.
     """
-    if place.offered is None or dropped.looks or stoppable_s(dropped.inputs):
+    if place.offered is None or dropped.is_check_only or stoppable_s(dropped.inputs):
         return False
     with contextlib.suppress(KibubuError):
-        return await holder.last_pay_ms() > place.offered.at_ms > 0
+        return await reader.last_pay_ms() > place.offered.at_ms > 0
     return False
 
 
-async def _may_have_paid(holder: PhoneReader) -> bool:
+async def _may_have_paid(reader: PhoneReader) -> bool:
     """Return whether a path that the store has not seen may be the retry of a payment made while the store was down."""
-    holder.use_leader()
+    reader.use_leader()
     with contextlib.suppress(KibubuError):
-        return bool((await holder.read_profile()).paid_lately_ns)
+        return bool((await reader.read_profile()).paid_lately_ns)
     return True
 
 
-def _begins(screen: Screen) -> bool:
+def _may_be_first_step(screen: Screen) -> bool:
     """Return whether the step may be the start of a session.
 
     A step with a PIN in its path may be a late retry instead.

@@ -274,10 +274,10 @@ class Memory:
         if isinstance(ask, AskDigest):
             return Answer("ok", digest=sha256(ask.pin.encode()).hexdigest())
         if isinstance(ask, AskOffer):
-            return Answer("ok", offer=self._offers.setdefault((ask.screen, ask.about), ask.keep or Offer()))
+            return Answer("ok", offer=self._offers.setdefault((ask.screen, ask.about), ask.to_store or Offer()))
         key = ask.step, ask.typed
-        self._turns[key] = ask.keep or self._turns.get(key)
-        return Answer("ok", turn=self._turns[key])
+        self._turns[key] = ask.to_store or self._turns.get(key)
+        return Answer("ok", result=self._turns[key])
 
 
 def answered(

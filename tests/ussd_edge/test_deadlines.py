@@ -17,7 +17,7 @@ from tests.ussd_edge.edge import PIN, Node, counted, running_edge
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Arkesel, Wire
 from ussd_edge.app import PREFIX, GatewaySettings, _route_of
 from ussd_edge.gateways import GATEWAYS
-from ussd_edge.limits import ANSWER_MS_LEAST, ANSWER_MS_MAX, ANSWER_MS_MOST, KEEPING_S_MAX, LEDGER_DEADLINE_S
+from ussd_edge.limits import ANSWER_MS_LEAST, ANSWER_MS_MAX, ANSWER_MS_MOST, LEDGER_DEADLINE_S, STORING_S_MAX
 from ussd_edge.menu import texts
 from ussd_edge.store import EmbeddedStore
 
@@ -197,4 +197,4 @@ async def test_a_retry_that_times_out_in_the_store_does_not_deny_the_payment(nod
 
 
 def test_the_ledger_says_for_itself_that_nothing_was_done_before_the_edge_must_call_it_unknown() -> None:
-    assert LEDGER_DEADLINE_S < ANSWER_MS_MAX / 1_000 - KEEPING_S_MAX
+    assert LEDGER_DEADLINE_S < ANSWER_MS_MAX / 1_000 - STORING_S_MAX

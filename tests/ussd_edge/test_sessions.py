@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from ussd_edge.limits import INPUT_CHARACTERS_MAX
+from ussd_edge.menu.answers import Offer
 from ussd_edge.menu.marks import Challenged, InputResult, Mark, StaleQuote, Stoppable, WrongPin
 from ussd_edge.sessions import DroppedSession, Origin, Sealer, StoredSession
 
@@ -36,3 +38,8 @@ def test_a_turn_comes_back_and_is_too_long_for_an_edge_that_would_misread_what_f
     written = SEALER.open_plain(SEALER.seal(kept), now_ms=5, age_ms_max=0)
     assert written is not None
     assert len(written["i"][0]) > INPUT_CHARACTERS_MAX
+
+
+def test_an_offer_keeps_the_field_names_that_earlier_releases_store() -> None:
+    assert msgspec.to_builtins(Offer(redirect=("12",)))["goes_on"] == ("12",)
+    assert msgspec.convert({"goes_on": ["12"]}, Offer).redirect == ("12",)

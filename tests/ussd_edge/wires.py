@@ -62,7 +62,7 @@ class Wire(ABC):
 
     def keyed(self, text: str) -> str:
         """Return what a person types for `text`: with a 0 in front, where it would look like a repeated request."""
-        if text == self.last and GATEWAYS[self.name].repeats_look_new:
+        if text == self.last and GATEWAYS[self.name].repeats_are_ambiguous:
             text = "000" if text == "0" else f"0{text}"
         self.last = text
         return text

@@ -51,10 +51,10 @@ def _event(call: HttpCall) -> Step:
     return Step(Phase.END, session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", call.currency), ending=ending)
 
 
-def render(step: Step, showing: OutgoingScreen) -> Reply:
+def render(step: Step, screen: OutgoingScreen) -> Reply:
     if step.phase is _END:
         return Reply(b"")
-    return Reply((b"END " if showing.ends else b"CON ") + showing.text.encode())
+    return Reply((b"END " if screen.ends else b"CON ") + screen.text.encode())
 
 
 GATEWAY = Gateway(
@@ -62,7 +62,7 @@ GATEWAY = Gateway(
     parse,
     render,
     has_paths=True,
-    repeats_look_new=False,
+    repeats_are_ambiguous=False,
     is_unique=lambda session_id: _UNIQUE.fullmatch(session_id) is not None,
     screen_septets_max=160,  # the limit on Safaricom, the smallest of the networks that it serves
 )

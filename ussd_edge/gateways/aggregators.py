@@ -22,8 +22,8 @@ def parse_arkesel(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
 
-def render_arkesel(step: Step, showing: OutgoingScreen) -> Reply:
-    return json_reply({**step.echo, "message": showing.text, "continueSession": not showing.ends})
+def render_arkesel(step: Step, screen: OutgoingScreen) -> Reply:
+    return json_reply({**step.echo, "message": screen.text, "continueSession": not screen.ends})
 
 
 ARKESEL = Gateway("arkesel", parse_arkesel, render_arkesel)
@@ -59,16 +59,16 @@ def parse_hubtel(call: HttpCall, service_code: str) -> Step:
     return Step(phase, session_id, msisdn, typed, token=token, echo=echo)
 
 
-def render_hubtel(step: Step, showing: OutgoingScreen) -> Reply:
+def render_hubtel(step: Step, screen: OutgoingScreen) -> Reply:
     content = {
-        **step.echo, "Type": "Release" if showing.ends else "Response", "Message": showing.text,
+        **step.echo, "Type": "Release" if screen.ends else "Response", "Message": screen.text,
         "Label": current_operator().brand,
-        "ClientState": showing.token, "DataType": "display" if showing.ends else "input", "FieldType": "text",
+        "ClientState": screen.token, "DataType": "display" if screen.ends else "input", "FieldType": "text",
     }  # fmt: skip
     return json_reply(content)
 
 
-HUBTEL = Gateway("hubtel", parse_hubtel, render_hubtel, carries_token=True, repeats_look_new=False)
+HUBTEL = Gateway("hubtel", parse_hubtel, render_hubtel, carries_token=True, repeats_are_ambiguous=False)
 
 
 def parse_nalo(call: HttpCall, service_code: str) -> Step:
@@ -89,15 +89,15 @@ def parse_nalo(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
 
-def render_nalo(step: Step, showing: OutgoingScreen) -> Reply:
+def render_nalo(step: Step, screen: OutgoingScreen) -> Reply:
     """Return the response. Its format requires USERDATA, which stays empty because the input may be a PIN."""
-    return json_reply({**step.echo, "USERDATA": "", "MSGTYPE": not showing.ends, "MSG": showing.text})
+    return json_reply({**step.echo, "USERDATA": "", "MSGTYPE": not screen.ends, "MSG": screen.text})
 
 
 NALO = Gateway("nalo", parse_nalo, render_nalo, screen_septets_max=120)
 
 
-_KORBA_BEGIN, _KORBA_GO_ON, _KORBA_ASK, _KORBA_END = 1, 18, 2, 17
+_KORBA_BEGIN, _KORBA_CONTINUE, _KORBA_ASK, _KORBA_END = 1, 18, 2, 17
 _KORBA_ABORTS_FROM = 29
 
 
@@ -114,13 +114,15 @@ def parse_korba(call: HttpCall, service_code: str) -> Step:
     typed = input_of(body, "ussdString")
     if operation == _KORBA_BEGIN:
         return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of(typed[0], service_code))
-    if operation == _KORBA_GO_ON:
+    if operation == _KORBA_CONTINUE:
         return Step(Phase.INPUT, session_id, msisdn, typed)
-    raise BadRequestError(f"ussdServiceOp: must be {_KORBA_BEGIN}, {_KORBA_GO_ON}, or {_KORBA_ABORTS_FROM} and above")
+    raise BadRequestError(
+        f"ussdServiceOp: must be {_KORBA_BEGIN}, {_KORBA_CONTINUE}, or {_KORBA_ABORTS_FROM} and above"
+    )
 
 
-def render_korba(step: Step, showing: OutgoingScreen) -> Reply:
-    return json_reply({"message": showing.text, "ussdServiceOp": _KORBA_END if showing.ends else _KORBA_ASK})
+def render_korba(step: Step, screen: OutgoingScreen) -> Reply:
+    return json_reply({"message": screen.text, "ussdServiceOp": _KORBA_END if screen.ends else _KORBA_ASK})
 
 
 KORBA = Gateway("korba", parse_korba, render_korba, screen_septets_max=160)
@@ -153,13 +155,13 @@ def parse_infobip(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.BEGIN, session_id, msisdn, tail=tail)
 
 
-def render_infobip(step: Step, showing: OutgoingScreen) -> Reply:
+def render_infobip(step: Step, screen: OutgoingScreen) -> Reply:
     status = {"responseExitCode": 200, "responseMessage": ""}
     if step.phase is Phase.STATUS:
-        return json_reply({"sessionActive": not showing.ends, **status})
+        return json_reply({"sessionActive": not screen.ends, **status})
     if step.phase is Phase.END:
         return json_reply(status)
-    return json_reply({"shouldClose": showing.ends, "ussdMenu": showing.text, **status})
+    return json_reply({"shouldClose": screen.ends, "ussdMenu": screen.text, **status})
 
 
 INFOBIP = Gateway("infobip", parse_infobip, render_infobip, ("GET", "POST", "PUT"), has_paths=True, asks_status=True)

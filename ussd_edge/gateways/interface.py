@@ -81,7 +81,7 @@ class Gateway:
     """A gateway's wire format and capabilities.
 
     `read` takes the call and the service code. `secret_of` returns the secret that a call carries, for gateways that
-    have their own field for it. `is_unique` says whether a session ID is never reused. `numbers_come_again` is true if
+    have their own field for it. `is_unique` says whether a session ID is never reused. `reuses_session_ids` is true if
     the same phone may soon get the same session ID again.
     """
 
@@ -92,9 +92,9 @@ class Gateway:
     has_paths: bool = False  # it also calls paths below /ussd/NAME, which `read` checks
     secret_of: Callable[[HttpCall], bytes] = _in_header
     carries_token: bool = False
-    repeats_look_new: bool = True  # a repeated request cannot be told from the same input typed again
+    repeats_are_ambiguous: bool = True  # a repeated request cannot be told from the same input typed again
     is_unique: Callable[[str], bool] = lambda session_id: False
-    numbers_come_again: bool = False
+    reuses_session_ids: bool = False
     screen_septets_max: int = SCREEN_SEPTETS_MAX  # some providers allow less than the network does
     asks_status: bool = False
     # a mobile network's own gateway can be given a certificate; an aggregator accepts only a URL

@@ -34,7 +34,7 @@ SAFARICOM = Gateway(
     parse_safaricom,
     africastalking.render,  # both take CON or END before the text
     methods=("GET",),
-    repeats_look_new=False,
+    repeats_are_ambiguous=False,
     screen_septets_max=160,
     shows_certificate=True,
 )
@@ -65,9 +65,9 @@ def _airtel_secret(call: HttpCall) -> bytes:
     return f"{query.get('userid', '')}:{query.get('password', '')}".encode()
 
 
-def render_airtel(step: Step, showing: OutgoingScreen) -> Reply:
-    headers = ((b"Freeflow", b"FB" if showing.ends else b"FC"), (b"charge", b"N"), (b"amount", b"0"))
-    return Reply(showing.text.encode(), headers=headers)
+def render_airtel(step: Step, screen: OutgoingScreen) -> Reply:
+    headers = ((b"Freeflow", b"FB" if screen.ends else b"FC"), (b"charge", b"N"), (b"amount", b"0"))
+    return Reply(screen.text.encode(), headers=headers)
 
 
 AIRTEL = Gateway("airtel", parse_airtel, render_airtel, ("GET",), secret_of=_airtel_secret, shows_certificate=True)
@@ -101,14 +101,14 @@ def parse_mtn(call: HttpCall, service_code: str) -> Step:
     return Step(phase, session_id, msisdn, typed, echo=echo)
 
 
-def render_mtn(step: Step, showing: OutgoingScreen) -> Reply:
+def render_mtn(step: Step, screen: OutgoingScreen) -> Reply:
     """Return the response.
 
     MTN's specification describes `inboundResponse` but requires `outboundResponse`, so both contain the screen.
     """
     data = {
-        "inboundResponse": showing.text, "outboundResponse": showing.text, "userInputRequired": not showing.ends,
-        "messageType": 2 if showing.ends else 1, **step.echo,
+        "inboundResponse": screen.text, "outboundResponse": screen.text, "userInputRequired": not screen.ends,
+        "messageType": 2 if screen.ends else 1, **step.echo,
     }  # fmt: skip
     return json_reply(
         {

@@ -31,8 +31,8 @@ def parse(call: HttpCall, service_code: str) -> Step:
     )
 
 
-def render(step: Step, showing: OutgoingScreen) -> Reply:
-    return fields.json_reply({"text": showing.text, "ends": showing.ends, "silent": step.phase is Phase.END})
+def render(step: Step, screen: OutgoingScreen) -> Reply:
+    return fields.json_reply({"text": screen.text, "ends": screen.ends, "silent": step.phase is Phase.END})
 
 
-GATEWAY = Gateway("smpp", parse, render, numbers_come_again=True)
+GATEWAY = Gateway("smpp", parse, render, reuses_session_ids=True)

@@ -28,7 +28,7 @@ CallResult = TypeVar("CallResult")
 CHECK_EVERY_S = 0.02  # so a call may end this much later than its deadline
 
 
-_HABITS_OF_SEND = asks.AskPastPayees(Kind.SEND_MONEY)
+_RECENT_PAYEES = asks.AskPastPayees(Kind.SEND_MONEY)
 # Sets of classes, because isinstance() with a union tries each member in turn.
 _OF_MEMORY, _OF_PAYMENT = frozenset(get_args(asks.AskOfMemory)), frozenset(get_args(asks.AskOfPayment))
 _HINTS = frozenset(get_args(asks.AskOfHint))
@@ -78,7 +78,7 @@ class Deadlines:
 class LedgerAnswers:
     """Answers the menu's requests in one session."""
 
-    holder: PhoneReader
+    reader: PhoneReader
     records: Records
     origin: Origin
     deadlines: Deadlines
@@ -86,22 +86,22 @@ class LedgerAnswers:
     _shown: ShownScreens = field(init=False)
 
     def __post_init__(self) -> None:
-        self._shown = ShownScreens(self.records, self.origin, self.holder.msisdn)
+        self._shown = ShownScreens(self.records, self.origin, self.reader.msisdn)
 
     async def run(self, asking: Asking[Result], until_s: float) -> Result:
         """Drive the menu to its result. Ledger calls are given up at `until_s`, a time of the event loop's clock."""
-        holder = self.holder
+        reader = self.reader
         try:
             ask = next(asking)
             while True:
                 if type(ask) is AskOffer:
                     answer = await self._shown.offer(ask)
-                elif type(ask) is AskProfile and holder.profile is not None:
-                    answer = Answer("ok", profile=holder.profile)
-                elif type(ask) is AskRails and self.institutions.was_asked.is_set():
+                elif type(ask) is AskProfile and reader.profile is not None:
+                    answer = Answer("ok", profile=reader.profile)
+                elif type(ask) is AskRails and self.institutions.first_call_ended.is_set():
                     answer = self.institutions.answer
-                elif holder.payees is not None and ask == _HABITS_OF_SEND:
-                    answer = account.recent_payees(holder.payees)
+                elif reader.payees is not None and ask == _RECENT_PAYEES:
+                    answer = account.recent_payees(reader.payees)
                 else:
                     answer = await self.answer(ask, until_s)
                 ask = asking.send(answer)
@@ -113,15 +113,15 @@ class LedgerAnswers:
         kind = type(ask)
         if kind in _OF_MEMORY:
             return await self._shown.answer(ask)
-        if kind is asks.AskFirstQuote and await DroppedSessions(self.records).has_other_layout(self.holder.msisdn):
+        if kind is asks.AskFirstQuote and await DroppedSessions(self.records).has_other_layout(self.reader.msisdn):
             return Answer(SESSION_LOST)  # the same keys may have led to the confirmation of another payment
         if kind in _HINTS:
             until_s = min(until_s, self.deadlines.loop.time() + HINT_DEADLINE_S)
         elif kind not in _READS:
-            self.holder.use_leader()
-        ids = StepIds(self.origin, self.holder.msisdn, self.records.clock_ms())
+            self.reader.use_leader()
+        ids = StepIds(self.origin, self.reader.msisdn, self.records.clock_ms())
         is_payment = kind in _OF_PAYMENT
-        call = PaymentAnswers(self.holder, ids, self._shown).answer(ask) if is_payment else self._dispatch(ask, ids)
+        call = PaymentAnswers(self.reader, ids, self._shown).answer(ask) if is_payment else self._dispatch(ask, ids)
         try:
             return await self.deadlines.wait(call, until_s)
         except (UnknownOutcomeError, TimeoutError):
@@ -131,16 +131,16 @@ class LedgerAnswers:
 
     async def _dispatch(self, ask: asks.AskOfLedger, ids: StepIds) -> Answer:
         if isinstance(ask, AskRails):
-            await self.institutions.was_asked.wait()
+            await self.institutions.first_call_ended.wait()
             return self.institutions.answer
         if isinstance(ask, AskProfile):
-            return Answer("ok", profile=await self.holder.read_profile())
+            return Answer("ok", profile=await self.reader.read_profile())
         if isinstance(ask, asks.AskWithRequestId):
-            ids.is_number_reused = await self._shown.is_number_reused()
+            ids.is_session_id_reused = await self._shown.is_session_id_reused()
         if isinstance(ask, asks.AskOfAccount):
-            return await account.answer_account(self.holder, ids, ask)
+            return await account.answer_account(self.reader, ids, ask)
         if isinstance(ask, asks.AskOfStandingOrder):
-            return await products.answer_standing_order(self.holder, ids, ask)
+            return await products.answer_standing_order(self.reader, ids, ask)
         if isinstance(ask, asks.AskOfProduct):
-            return await products.answer_product(self.holder, ids, ask)
-        return await account.answer_customer(self.holder, ids, ask)
+            return await products.answer_product(self.reader, ids, ask)
+        return await account.answer_customer(self.reader, ids, ask)

@@ -21,13 +21,13 @@ from ussd_edge.menu.payment_texts import shown_reference
 from ussd_edge.step_ids import StepIds
 
 
-async def answer_account(holder: PhoneReader, ids: StepIds, ask: asks.AskOfAccount) -> Answer:
-    client, msisdn, currency = holder.client, holder.msisdn, holder.currency
+async def answer_account(reader: PhoneReader, ids: StepIds, ask: asks.AskOfAccount) -> Answer:
+    client, msisdn, currency = reader.client, reader.msisdn, reader.currency
     match ask:
         case asks.AskPastPayees(only):
-            return Answer("ok", habits=_habits(await holder.habits(only or 0)))
+            return Answer("ok", habits=_habits(await reader.habits(only or 0)))
         case asks.AskBalance():
-            return await _balance(holder, ids, ask)
+            return await _balance(reader, ids, ask)
         case asks.AskIdentity(number):
             return Answer("ok", payable_as=_payable_as(await client.identify(number, currency)))
         case asks.AskReturnable():
@@ -49,26 +49,26 @@ async def answer_account(holder: PhoneReader, ids: StepIds, ask: asks.AskOfAccou
             declined = await client.decline_pay_request(b"", msisdn, number=request, currency=currency)
             return Answer(declined.status_name)
         case asks.AskCheckCustomer():
-            return await _check_customer(holder, ids, ask)
+            return await _check_customer(reader, ids, ask)
         case asks.AskOwnLimit():
-            return await _own_limit(holder, ids, ask)
+            return await _own_limit(reader, ids, ask)
         case asks.AskTokens():
             return Answer("ok", purchases=await client.tokens(msisdn, currency))
         case asks.AskForPayment():
-            return await _request_payment(holder, ids, ask)
+            return await _request_payment(reader, ids, ask)
 
 
-async def _balance(holder: PhoneReader, ids: StepIds, ask: asks.AskBalance) -> Answer:
+async def _balance(reader: PhoneReader, ids: StepIds, ask: asks.AskBalance) -> Answer:
     request = payments_pb2.CheckBalanceRequest(
         request_id=ids.of(ask.step, "balance"),
-        msisdn=holder.msisdn,
-        currency=holder.currency,
+        msisdn=reader.msisdn,
+        currency=reader.currency,
         pin=ask.pin,
         recent_max=ask.recent,
         with_reserved=True,
         with_vouchers=ask.with_vouchers,
     )
-    found = await holder.client.check_balance(request)
+    found = await reader.client.check_balance(request)
     return Answer(
         found.status_name,
         balance_minor=found.balance_minor,
@@ -81,40 +81,40 @@ async def _balance(holder: PhoneReader, ids: StepIds, ask: asks.AskBalance) -> A
     )
 
 
-async def _check_customer(holder: PhoneReader, ids: StepIds, ask: asks.AskCheckCustomer) -> Answer:
+async def _check_customer(reader: PhoneReader, ids: StepIds, ask: asks.AskCheckCustomer) -> Answer:
     request = payments_pb2.CheckIdentityRequest(
-        request_id=ids.of(ask.step, "check id"), currency=holder.currency, agent_msisdn=holder.msisdn, pin=ask.pin,
+        request_id=ids.of(ask.step, "check id"), currency=reader.currency, agent_msisdn=reader.msisdn, pin=ask.pin,
         msisdn=ask.number, id_number=ask.id_number,
     )  # fmt: skip
     try:
-        response = await holder.client.check_identity(request)
+        response = await reader.client.check_identity(request)
     except InvalidRequestError:
         return Answer("id_number_malformed")
     return Answer(response.status_name, tries_left=response.pin_tries_left)
 
 
-async def _own_limit(holder: PhoneReader, ids: StepIds, ask: asks.AskOwnLimit) -> Answer:
+async def _own_limit(reader: PhoneReader, ids: StepIds, ask: asks.AskOwnLimit) -> Answer:
     request = payments_pb2.ManageOwnLimitRequest(
-        request_id=ids.of(ask.step, "own limit"), msisdn=holder.msisdn, currency=holder.currency, pin=ask.pin,
+        request_id=ids.of(ask.step, "own limit"), msisdn=reader.msisdn, currency=reader.currency, pin=ask.pin,
         limit_minor=ask.limit_minor,
     )  # fmt: skip
-    found = await holder.client.manage_own_limit(request)
+    found = await reader.client.manage_own_limit(request)
     return Answer(
         found.status_name, tries_left=found.pin_tries_left, limit_minor=found.limit.limit_minor,
         amount_minor=found.limit.next_limit_minor, until_ns=found.limit.next_time_ns,
     )  # fmt: skip
 
 
-async def _request_payment(holder: PhoneReader, ids: StepIds, ask: asks.AskForPayment) -> Answer:
+async def _request_payment(reader: PhoneReader, ids: StepIds, ask: asks.AskForPayment) -> Answer:
     request = payments_pb2.RequestPaymentRequest(
         pay_request_id=ids.of(ask.step, f"ask {ask.payer} {ask.amount_minor}"),
-        merchant_msisdn=holder.msisdn,
+        merchant_msisdn=reader.msisdn,
         payer_msisdn=ask.payer,
         amount_minor=ask.amount_minor,
-        currency=holder.currency,
+        currency=reader.currency,
         pin=ask.pin,
     )
-    response = await holder.client.request_payment(request)
+    response = await reader.client.request_payment(request)
     status = "payer_is_no_merchant" if response.status_name == "payee_not_found" else response.status_name
     return Answer(status, tries_left=response.pin_tries_left)
 
@@ -162,8 +162,8 @@ def _payable_as(found: payments_pb2.NumberIdentity) -> tuple[tuple[Kind, str], .
     return tuple((kind, number) for kind, number in numbers.items() if number)
 
 
-async def answer_customer(holder: PhoneReader, ids: StepIds, ask: asks.AskOfCustomer) -> Answer:
-    client, msisdn, currency = holder.client, holder.msisdn, holder.currency
+async def answer_customer(reader: PhoneReader, ids: StepIds, ask: asks.AskOfCustomer) -> Answer:
+    client, msisdn, currency = reader.client, reader.msisdn, reader.currency
     match ask:
         case asks.AskChangePin(pin, new_pin, step):
             change = payments_pb2.ChangePinRequest(
@@ -172,11 +172,11 @@ async def answer_customer(holder: PhoneReader, ids: StepIds, ask: asks.AskOfCust
             changed = await client.change_pin(change)
             return Answer(changed.status_name, tries_left=changed.pin_tries_left)
         case asks.AskBlock():
-            return await _block(holder, ids, ask)
+            return await _block(reader, ids, ask)
         case asks.AskReportFraud():
-            return await _report_fraud(holder, ids, ask)
+            return await _report_fraud(reader, ids, ask)
         case asks.AskRegister():
-            response = await client.register(_registration(holder, ids, ask))
+            response = await client.register(_registration(reader, ids, ask))
         case asks.AskCheckPin(pin, step):
             by_pin = customers_pb2.CheckPinRequest(
                 request_id=ids.of(step, "check PIN"), msisdn=msisdn, currency=currency, pin=pin
@@ -205,42 +205,42 @@ async def answer_customer(holder: PhoneReader, ids: StepIds, ask: asks.AskOfCust
     )
 
 
-def _registration(holder: PhoneReader, ids: StepIds, ask: asks.AskRegister) -> customers_pb2.RegisterRequest:
+def _registration(reader: PhoneReader, ids: StepIds, ask: asks.AskRegister) -> customers_pb2.RegisterRequest:
     number, name, id_kind, id_number, birth_date = (*ask.given, "", "", "", "")[:5]
     return customers_pb2.RegisterRequest(
         request_id=ids.of(ask.step, f"register {number}"),
         msisdn=number,
-        currency=holder.currency,
+        currency=reader.currency,
         name=name,
         identity=customers_pb2.Identity(id_kind=id_kind, id_number=id_number, birth_date=birth_date),
-        agent_msisdn=holder.msisdn if ask.by_agent else "",
+        agent_msisdn=reader.msisdn if ask.by_agent else "",
         agent_pin=ask.pin,
         language=ask.language,
         validate_only=ask.validate_only,
     )
 
 
-async def _report_fraud(holder: PhoneReader, ids: StepIds, ask: asks.AskReportFraud) -> Answer:
+async def _report_fraud(reader: PhoneReader, ids: StepIds, ask: asks.AskReportFraud) -> Answer:
     request = fraud_reports_pb2.ReportFraudRequest(
         request_id=ids.of(ask.step, f"report {ask.number} {ask.since_s} {ask.payee}"),
         kind=fraud_reports_pb2.FRAUD_KIND_TAKEOVER if ask.since_s else fraud_reports_pb2.FRAUD_KIND_SCAM,
-        msisdn=ask.number, currency=holder.currency, from_msisdn=holder.msisdn, pin=ask.proof if ask.is_pin else "",
+        msisdn=ask.number, currency=reader.currency, from_msisdn=reader.msisdn, pin=ask.proof if ask.is_pin else "",
         id_number="" if ask.is_pin else ask.proof,
     )  # fmt: skip
     if ask.since_s:
         request.since_s = ask.since_s
     elif ask.payee:
         request.payee = ask.payee
-    done = await holder.client.report_fraud(request)
+    done = await reader.client.report_fraud(request)
     return Answer(done.status_name, tries_left=done.tries_left, report=done)
 
 
-async def _block(holder: PhoneReader, ids: StepIds, ask: asks.AskBlock) -> Answer:
+async def _block(reader: PhoneReader, ids: StepIds, ask: asks.AskBlock) -> Answer:
     request = payments_pb2.BlockAccountRequest(
-        request_id=ids.of(ask.step, f"block {ask.number}"), msisdn=ask.number, currency=holder.currency, pin=ask.pin,
-        from_msisdn=holder.msisdn,
+        request_id=ids.of(ask.step, f"block {ask.number}"), msisdn=ask.number, currency=reader.currency, pin=ask.pin,
+        from_msisdn=reader.msisdn,
     )  # fmt: skip
-    response = await holder.client.block_account(request)
+    response = await reader.client.block_account(request)
     status = response.status_name
     if status == "pin_locked":  # the account's PIN is locked, or the calling phone has no tries left
         status = "blocked_already" if response.is_locked else "cannot_be_blocked_here"

@@ -125,7 +125,7 @@ class InstitutionCache:
     def __init__(self, client: Client, currency: str) -> None:
         self._client, self._currency = client, currency
         self.answer = Answer("ok")
-        self.was_asked = asyncio.Event()  # the first call has ended, with or without a list
+        self.first_call_ended = asyncio.Event()  # the first call has ended, with or without a list
 
     def start(self) -> None:
         self._refreshing = asyncio.get_running_loop().create_task(self._refresh_for_ever())
@@ -153,7 +153,7 @@ class InstitutionCache:
             rails = Rails(found.has_airtime, *lists, frozenset(listed.products), frozenset(listed.closed))
             self.answer = Answer("ok", rails=rails)
         finally:
-            self.was_asked.set()
+            self.first_call_ended.set()
         return True
 
 

@@ -92,9 +92,9 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
 
 
 class PaymentAnswers:
-    def __init__(self, holder: PhoneReader, ids: StepIds, shown: ShownScreens) -> None:
-        self._client, self._msisdn, self._currency = holder.client, holder.msisdn, holder.currency
-        self._holder, self._ids, self._shown = holder, ids, shown
+    def __init__(self, reader: PhoneReader, ids: StepIds, shown: ShownScreens) -> None:
+        self._client, self._msisdn, self._currency = reader.client, reader.msisdn, reader.currency
+        self._reader, self._ids, self._shown = reader, ids, shown
 
     async def answer(self, ask: asks.AskOfPayment) -> Answer:
         if isinstance(ask, asks.AskQuote):
@@ -124,7 +124,7 @@ class PaymentAnswers:
 
     async def _quote(self, ask: asks.AskQuote) -> Answer:
         order, needs_quote = ask.order, ask.order.needs_quote
-        if not needs_quote and (quote := await self._holder.quote(self._payment(order, b""))) is not None:
+        if not needs_quote and (quote := await self._reader.quote(self._payment(order, b""))) is not None:
             return _quoted(quote)
         what = what_of(order)
         shown_quote = await self._shown.quote(ask.screen, what) if needs_quote else None
@@ -173,7 +173,7 @@ class PaymentAnswers:
             if not request.payment.payment_id or (offer is None and self._ids.is_recent(outcome)):
                 return Answer(SESSION_LOST)
             outcome = await self._outcome(request)
-        self._holder.decided_ns = max(self._holder.decided_ns, outcome.timestamp_ns)
+        self._reader.decided_ns = max(self._reader.decided_ns, outcome.timestamp_ns)
         if (
             outcome.duplicate
             and isinstance(ask, asks.AskPay)
@@ -195,7 +195,7 @@ class PaymentAnswers:
         # The refusal may be an earlier session's, while this one has paid under an ID that was lost with its record.
         if self._ids.is_start_known or not outcome.status or outcome.stop_until_ns:
             return False
-        return await self._holder.last_pay_ms() > outcome.timestamp_ns // 1_000_000
+        return await self._reader.last_pay_ms() > outcome.timestamp_ns // 1_000_000
 
     async def _outcome(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
         """Return the payment's outcome.

@@ -20,9 +20,9 @@ _OVERDRAFT_ACTIONS = {
 }
 
 
-async def answer_standing_order(holder: PhoneReader, ids: StepIds, ask: asks.AskOfStandingOrder) -> Answer:
+async def answer_standing_order(reader: PhoneReader, ids: StepIds, ask: asks.AskOfStandingOrder) -> Answer:
     """A request's ID depends on the confirmation screen, so a PIN that is entered again creates no second order."""
-    client, msisdn, currency = holder.client, holder.msisdn, holder.currency
+    client, msisdn, currency = reader.client, reader.msisdn, reader.currency
     match ask:
         case asks.AskStandingOrders():
             query = standing_orders_pb2.ListStandingOrdersRequest(msisdn=msisdn, currency=currency)
@@ -49,8 +49,8 @@ async def answer_standing_order(holder: PhoneReader, ids: StepIds, ask: asks.Ask
     return Answer(response.status_name, tries_left=response.pin_tries_left, standing_orders=orders)
 
 
-async def answer_product(holder: PhoneReader, ids: StepIds, ask: asks.AskOfProduct) -> Answer:
-    client, msisdn, currency = holder.client, holder.msisdn, holder.currency
+async def answer_product(reader: PhoneReader, ids: StepIds, ask: asks.AskOfProduct) -> Answer:
+    client, msisdn, currency = reader.client, reader.msisdn, reader.currency
     match ask:
         case asks.AskConsents():
             return Answer("ok", consents=await client.phone_consents(msisdn, currency))
@@ -65,32 +65,32 @@ async def answer_product(holder: PhoneReader, ids: StepIds, ask: asks.AskOfProdu
         case asks.AskSavingsTerms():
             return Answer("ok", savings_terms=await client.savings_terms(currency))
         case asks.AskManageSavings():
-            return await _manage_savings(holder, ids, ask)
+            return await _manage_savings(reader, ids, ask)
         case asks.AskOverdraftTerms():
             terms = await client.overdraft_terms(currency)
             return Answer("ok", overdraft_terms=terms if terms.due_days else None)
         case asks.AskOverdraft():
-            return await _manage_overdraft(holder, ids, ask)
+            return await _manage_overdraft(reader, ids, ask)
 
 
-async def _manage_savings(holder: PhoneReader, ids: StepIds, ask: asks.AskManageSavings) -> Answer:
+async def _manage_savings(reader: PhoneReader, ids: StepIds, ask: asks.AskManageSavings) -> Answer:
     request = savings_pb2.ManageSavingsRequest(
-        request_id=ids.of(ask.step, f"savings {ask.action} {ask.lock_days} {ask.target_minor}"), msisdn=holder.msisdn,
-        currency=holder.currency, pin=ask.pin, lock_days=ask.lock_days,
+        request_id=ids.of(ask.step, f"savings {ask.action} {ask.lock_days} {ask.target_minor}"), msisdn=reader.msisdn,
+        currency=reader.currency, pin=ask.pin, lock_days=ask.lock_days,
         target_minor=ask.target_minor, action=savings_pb2.SavingsAction.Value(f"SAVINGS_ACTION_{ask.action}"),
     )  # fmt: skip
-    response = await holder.client.manage_savings(request)
+    response = await reader.client.manage_savings(request)
     savings = None if response.status else response.savings
     return Answer(response.status_name, tries_left=response.pin_tries_left, savings=savings)
 
 
-async def _manage_overdraft(holder: PhoneReader, ids: StepIds, ask: asks.AskOverdraft) -> Answer:
+async def _manage_overdraft(reader: PhoneReader, ids: StepIds, ask: asks.AskOverdraft) -> Answer:
     action = _OVERDRAFT_ACTIONS[ask.opts_in]
     request = overdraft_pb2.ManageOverdraftRequest(
-        request_id=ids.of(ask.step, f"overdraft {action}"), msisdn=holder.msisdn, currency=holder.currency,
+        request_id=ids.of(ask.step, f"overdraft {action}"), msisdn=reader.msisdn, currency=reader.currency,
         pin=ask.pin, action=action,
     )  # fmt: skip
-    response = await holder.client.manage_overdraft(request)
+    response = await reader.client.manage_overdraft(request)
     if response.status:
         return Answer(response.status_name, tries_left=response.pin_tries_left)
     return Answer("ok", overdraft=response.overdraft)

@@ -14,11 +14,7 @@ from ussd_edge.menu.marks import InputResult
 from ussd_edge.menu.orders import Kind, Order
 
 
-class Query(Struct, frozen=True, gc=False):
-    """An immutable query or command of the menu."""
-
-
-class AskQuote(Query):
+class AskQuote(Struct, frozen=True, gc=False):
     """Quote an order.
 
     `screen` is the number of inputs before the screen that shows the quote. The same `screen` gets the same quote
@@ -29,7 +25,7 @@ class AskQuote(Query):
     screen: int = 0
 
 
-class AskFirstQuote(Query):
+class AskFirstQuote(Struct, frozen=True, gc=False):
     """Look up the quote that a screen first showed, if it was a refusal or a duplicate warning.
 
     Otherwise the status is NOT_MADE.
@@ -66,38 +62,38 @@ class AskAnswerChallenge:
     offer: Offer | None = field(default=None, compare=False)  # that screen's offer, if it is still stored
 
 
-class AskPaymentState(Query):
+class AskPaymentState(Struct, frozen=True, gc=False):
     """Look up the state of a stoppable payment. `step` is the index of its PIN."""
 
     order: Order
     step: int
 
 
-class AskDroppedPayment(Query):
+class AskDroppedPayment(Struct, frozen=True, gc=False):
     """Look up the payment of a session that dropped at the PIN. The status is NOT_MADE if the ledger has none."""
 
     order: Order
     step: int
 
 
-class AskStop(Query):
+class AskStop(Struct, frozen=True, gc=False):
     """Stop the payment whose PIN was at `step`."""
 
     order: Order
     step: int
 
 
-class AskStoppable(Query):
+class AskStoppable(Struct, frozen=True, gc=False):
     """List this phone's payments that can still be stopped."""
 
 
-class AskStopNumbered(Query):
+class AskStopNumbered(Struct, frozen=True, gc=False):
     """Stop the payment that is listed under this number."""
 
     number: int
 
 
-class AskBalance(Query):
+class AskBalance(Struct, frozen=True, gc=False):
     """Read the balance, and the last `recent` payments."""
 
     pin: str
@@ -106,21 +102,21 @@ class AskBalance(Query):
     with_vouchers: bool = False
 
 
-class AskPaymentRequests(Query):
+class AskPaymentRequests(Struct, frozen=True, gc=False):
     """List this phone's pending payment requests."""
 
 
-class AskReturnable(Query):
+class AskReturnable(Struct, frozen=True, gc=False):
     """List the payments that this phone can return or request a reversal of."""
 
 
-class AskDeclineRequest(Query):
+class AskDeclineRequest(Struct, frozen=True, gc=False):
     """Decline a payment request."""
 
     request: int
 
 
-class AskForPayment(Query):
+class AskForPayment(Struct, frozen=True, gc=False):
     """Send a business's payment request to a customer. The same step is the same request and the same PIN attempt."""
 
     pin: str
@@ -129,7 +125,7 @@ class AskForPayment(Query):
     step: int
 
 
-class AskCheckCustomer(Query):
+class AskCheckCustomer(Struct, frozen=True, gc=False):
     """Check, as an agent, the ID number of a customer who wants to withdraw."""
 
     number: str
@@ -138,7 +134,7 @@ class AskCheckCustomer(Query):
     step: int
 
 
-class AskOwnLimit(Query):
+class AskOwnLimit(Struct, frozen=True, gc=False):
     """Read this phone's own limit, after changing it unless `limit_minor` is None. 0 removes it."""
 
     limit_minor: int | None
@@ -146,13 +142,13 @@ class AskOwnLimit(Query):
     step: int
 
 
-class AskChangePin(Query):
+class AskChangePin(Struct, frozen=True, gc=False):
     pin: str
     new_pin: str
     step: int
 
 
-class AskBlock(Query):
+class AskBlock(Struct, frozen=True, gc=False):
     """Block all payments from the account of this number; the PIN is that account's."""
 
     number: str
@@ -160,7 +156,7 @@ class AskBlock(Query):
     step: int
 
 
-class AskReportFraud(Query):
+class AskReportFraud(Struct, frozen=True, gc=False):
     """Report fraud on the account of this number. `proof` is that account's PIN, or its owner's ID number.
 
     A takeover has `since_s`. A scam has a `payee`, which may be a receipt, or nothing for the last payment.
@@ -174,11 +170,11 @@ class AskReportFraud(Query):
     payee: str = ""
 
 
-class AskSavingsTerms(Query):
+class AskSavingsTerms(Struct, frozen=True, gc=False):
     """Read the terms of savings."""
 
 
-class AskManageSavings(Query):
+class AskManageSavings(Struct, frozen=True, gc=False):
     """Read or change this phone's savings."""
 
     action: str
@@ -188,63 +184,63 @@ class AskManageSavings(Query):
     target_minor: int = 0
 
 
-class AskProfile(Query):
+class AskProfile(Struct, frozen=True, gc=False):
     """Read this phone's profile."""
 
 
-class AskRails(Query):
+class AskRails(Struct, frozen=True, gc=False):
     """List the billers, banks and other providers that can be paid."""
 
 
-class AskTokens(Query):
+class AskTokens(Struct, frozen=True, gc=False):
     """List this phone's latest prepaid tokens."""
 
 
-class AskPastPayees(Query):
+class AskPastPayees(Struct, frozen=True, gc=False):
     """List this phone's frequent payees."""
 
     only: Kind | None = None
 
 
-class AskIdentity(Query):
+class AskIdentity(Struct, frozen=True, gc=False):
     """Look up whether a number belongs to a customer, a till, a paybill or an agent."""
 
     number: str
 
 
-class AskDispute(Query):
+class AskDispute(Struct, frozen=True, gc=False):
     """Dispute the reversal that has this receipt."""
 
     receipt: str
 
 
-class AskForgetBiller(Query):
+class AskForgetBiller(Struct, frozen=True, gc=False):
     paybill: str
     reference: str
 
 
-class AskCheckPin(Query):
+class AskCheckPin(Struct, frozen=True, gc=False):
     """Verify the old PIN, to get a permit for setting a new one."""
 
     pin: str
     step: int
 
 
-class AskCheckId(Query):
+class AskCheckId(Struct, frozen=True, gc=False):
     """Verify the ID number, to get a permit for setting a first or forgotten PIN."""
 
     id_number: str
     step: int
 
 
-class AskSetPin(Query):
+class AskSetPin(Struct, frozen=True, gc=False):
     permit: str
     new_pin: str
     step: int
     validate_only: bool = False
 
 
-class AskRegister(Query):
+class AskRegister(Struct, frozen=True, gc=False):
     """Register a customer.
 
     `given` holds the number, name, ID type, ID number and date of birth, as far as they have been entered.
@@ -258,28 +254,28 @@ class AskRegister(Query):
     validate_only: bool = False
 
 
-class AskCancel(Query):
+class AskCancel(Struct, frozen=True, gc=False):
     """Cancel this phone's pending registration or PIN reset."""
 
     step: int
 
 
-class AskStandingOrders(Query):
+class AskStandingOrders(Struct, frozen=True, gc=False):
     """List this phone's standing orders that have not ended."""
 
 
-class AskQuoteStandingOrder(Query):
+class AskQuoteStandingOrder(Struct, frozen=True, gc=False):
     terms: Terms
 
 
-class AskCreateStandingOrder(Query):
+class AskCreateStandingOrder(Struct, frozen=True, gc=False):
     terms: Terms
     pin: str
     screen: int
     quote_digest: int
 
 
-class AskChangeStandingOrder(Query):
+class AskChangeStandingOrder(Struct, frozen=True, gc=False):
     """Give an order the state active, paused or cancelled. Only the first needs the other fields."""
 
     number: int
@@ -289,25 +285,25 @@ class AskChangeStandingOrder(Query):
     quote_digest: int = 0
 
 
-class AskConsents(Query):
+class AskConsents(Struct, frozen=True, gc=False):
     """List this phone's pending and active consents."""
 
 
-class AskApproveConsent(Query):
+class AskApproveConsent(Struct, frozen=True, gc=False):
     number: int
     pin: str
     step: int
 
 
-class AskEndConsent(Query):
+class AskEndConsent(Struct, frozen=True, gc=False):
     number: int
 
 
-class AskOverdraftTerms(Query):
+class AskOverdraftTerms(Struct, frozen=True, gc=False):
     """Read what a customer is shown before opting in."""
 
 
-class AskOverdraft(Query):
+class AskOverdraft(Struct, frozen=True, gc=False):
     """Read the overdraft, after opting in or out unless `opts_in` is None."""
 
     pin: str
@@ -315,26 +311,26 @@ class AskOverdraft(Query):
     opts_in: bool | None
 
 
-class AskOffer(Query):
-    """Read a screen's stored offer. If the screen has none yet, `keep` is stored as its offer."""
+class AskOffer(Struct, frozen=True, gc=False):
+    """Read a screen's stored offer. If the screen has none yet, `to_store` is stored as its offer."""
 
     screen: int
     about: Order | str
-    keep: Offer | None = None
+    to_store: Offer | None = None
 
 
-class AskInputResult(Query):
-    """Read the stored result of an input, or store `keep` as its result.
+class AskInputResult(Struct, frozen=True, gc=False):
+    """Read the stored result of an input, or store `to_store` as its result.
 
     `typed` holds the accepted inputs followed by this one.
     """
 
     step: int
     typed: tuple[str, ...]
-    keep: InputResult | None = None
+    to_store: InputResult | None = None
 
 
-class AskDigest(Query):
+class AskDigest(Struct, frozen=True, gc=False):
     """Compute a keyed hash of a PIN that is valid only in this session."""
 
     pin: str

@@ -137,15 +137,15 @@ def choose(at: MenuState, key: str) -> Asking[None]:
     if field in _RETYPABLE and any(field.accepts(text, at.words.currency) for text in at.ahead[:1]):
         at.reject(NO_LIST)  # every edge does this, whether or not it has the stored list
     elif offer is None:
-        yield from _choose_unseen(at, key)
+        yield from _choose_without_list(at, key)
     elif key in offer.choices:
-        at.has_turned = True
+        at.depends_on_offer = True
         at.go(offer.choices[key])
     else:
         at.reject(at.place.field.complaint)
 
 
-def _choose_unseen(at: MenuState, key: str) -> Asking[None]:
+def _choose_without_list(at: MenuState, key: str) -> Asking[None]:
     """Handle a list key when the list that was shown is no longer stored.
 
     The current list may have another payee under that key, so it is used only to recognise a key that is out of range.
@@ -162,19 +162,19 @@ def _choose_unseen(at: MenuState, key: str) -> Asking[None]:
     if may_have_paid or at.place.field in (fields.ID_KIND, fields.SAVED_BILLER):
         at.follow(at.lost())
     else:
-        at.is_list_lost, at.is_astray = True, not (at.is_newest and at.place.field in _RETYPABLE)
+        at.is_list_lost, at.is_ambiguous = True, not (at.is_newest and at.place.field in _RETYPABLE)
         at.reject(NO_LIST)
 
 
 def view(at: MenuState) -> Asking[View]:
     words, field = at.words, at.place.field
     listing = LISTED[field]
-    if at.is_astray:  # an edge that has the list would read a till number as the amount
+    if at.is_ambiguous:  # an edge that has the list would read a till number as the amount
         return View((at.notice, words(_TYPE_IT)), words.back[1:])
     answer = yield listing.ask
     if listing.title and answer.status != "ok":  # a failed read must not look like an empty list
         return last_view(words(texts.BUSY_READING), answer.status)
-    text = (yield from _kept(at, listing.choices(at, answer))) if listing.choices else _numbered(at, answer)
+    text = (yield from _stored_lines(at, listing.choices(at, answer))) if listing.choices else _numbered(at, answer)
     if text and not listing.title:
         return at.view(words.say(OR_CHOOSE, prompt=words.say(field.prompt)), text)
     if text:
@@ -199,7 +199,7 @@ def request_line(at: MenuState, number: int) -> Asking[str]:
     return _numbered(at, Answer("ok", waiting=tuple(one for one in waiting if one.number == number)))
 
 
-def _kept(at: MenuState, choices: Choices) -> Asking[str | None]:
+def _stored_lines(at: MenuState, choices: Choices) -> Asking[str | None]:
     """Store the list, and return the lines that this screen showed first.
 
     Returns None if the list cannot be stored, because its keys could then not be interpreted.

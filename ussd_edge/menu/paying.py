@@ -24,7 +24,7 @@ from ussd_edge.menu.marks import Challenged, InputResult, Mark, StaleQuote, Stop
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import not_paid, refused
-from ussd_edge.menu.state import GO_ON, MenuState, last_view
+from ussd_edge.menu.state import CONTINUE, MenuState, last_view
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
@@ -36,14 +36,14 @@ _RECEIVER = N_("To confirm, enter the last 3 digits of the number you are paying
 _OLD_PAYEE = N_("Enter the last 3 digits of a number you paid long ago, not recently.")
 _ID = N_("For your safety, enter the last 3 digits of your ID number.")
 _YES_OR_NO = (N_("1 Yes"), N_("2 No"))
-_TALKED_INTO = (N_("1 A stranger or 'customer care' told me to pay"),)
+_TOLD_TO_PAY = (N_("1 A stranger or 'customer care' told me to pay"),)
 _ELSE = (N_("9 Ask {brand} to check"), N_("0 Do not pay"))
 _QUESTIONS: dict[int, tuple[str, tuple[str, ...]]] = {
     1: (_STRANGER, _YES_OR_NO),
     2: (_MONEY_BACK, _YES_OR_NO),
     3: (_RECEIVER, ()),
-    4: (_OLD_PAYEE, _TALKED_INTO),
-    5: (_ID, _TALKED_INTO),
+    4: (_OLD_PAYEE, _TOLD_TO_PAY),
+    5: (_ID, _TOLD_TO_PAY),
 }
 _UNKNOWN_QUESTION = ("", ())
 _WARNINGS = {  # by kibubu.payments.v1.FraudWarning number
@@ -54,7 +54,7 @@ _DIGITS = re.compile(r"[0-9]{3}", re.ASCII)
 
 
 STOP = N_("Stop this payment")
-_STOP_KEYS = (GO_ON, "1")  # directly after the PIN, 1 is also a released key for stopping
+_STOP_KEYS = (CONTINUE, "1")  # directly after the PIN, 1 is also a released key for stopping
 # People type the PIN after the amount out of habit, even if the amount was refused. Asking the ledger whether four
 # digits are the PIN would give a thief free attempts, so four digits are accepted as a corrected amount only if they
 # are a multiple of this.
@@ -125,7 +125,7 @@ def view(at: MenuState, order: Order) -> Asking[View]:
             at.ending = _ending(at, order, answer)
             return last_view(at.ending.text, at.ending.outcome)
         lines = (at.notice, payment_texts.waits(words, order, answer))
-        return View(lines, words.back[1:], f"{GO_ON} {words(STOP)}", MAY_BE_STOPPED)
+        return View(lines, words.back[1:], f"{CONTINUE} {words(STOP)}", MAY_BE_STOPPED)
     if at.question is not None:
         return challenge_view(at.question, at.warning, at.notice, words)
     if at.tries_left is None:
@@ -159,7 +159,7 @@ def _choose(at: MenuState, order: Order, accepted: tuple[str, ...]) -> None:
     """
     at.go(accepted)
     is_signed = any(fields.PIN.accepts(text, at.words.currency) for text in at.ahead[:1])
-    at.has_turned |= at.order() != order and not (is_signed and at.place.is_last)
+    at.depends_on_offer |= at.order() != order and not (is_signed and at.place.is_last)
 
 
 def _correct(at: MenuState, index: int, text: str) -> None:
@@ -191,7 +191,7 @@ def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
     answer = yield asks.AskPay(order, pin, at.step, at.screen, at.offer, at.is_newest)
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9), answer.warning)
-    if at.offer is None and (yield from quoting.may_go_on(at, answer.status)):
+    if at.offer is None and (yield from quoting.may_be_redirected(at, answer.status)):
         return at.lost()  # an earlier request with this PIN may have sent the money abroad
     if answer.status in NEW_QUOTE:
         return StaleQuote(is_of_payee=answer.status == "quote_has_expired" and not order.needs_quote)

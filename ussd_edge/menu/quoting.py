@@ -22,7 +22,7 @@ from ussd_edge.menu.texts import N_
 INSTEAD, DISPUTE = "1", "2"
 _OTHER_PROVIDER = "2"  # 1 is the released key for a voucher
 # A remittance that this cluster cannot deliver. The last status is that of its PIN, for which no rate was stored.
-_NOT_OURS = ("payee_not_found", "currency_differs", "rate_missing", "operator_account_missing", "quote_malformed")
+_UNDELIVERABLE = ("payee_not_found", "currency_differs", "rate_missing", "operator_account_missing", "quote_malformed")
 OF_AMOUNT = frozenset({
     "amount_outside_tariff", "amount_under_tier_minimum", "amount_over_tier_maximum", "amount_too_small_to_convert",
     "day_limit_exceeded", "week_limit_exceeded", "month_limit_exceeded", "payee_balance_limit_exceeded",
@@ -48,7 +48,7 @@ def shown_order(at: MenuState) -> Asking[Order | None]:
     offer = None if order is None else (yield from at.recall(order))
     if offer is None or not offer.redirect:
         return order
-    _go_on(at, offer)
+    _redirect(at, offer)
     return (yield from shown_order(at))
 
 
@@ -63,11 +63,11 @@ def may_go_abroad(at: MenuState, status: str) -> bool:
 
 def partner_abroad(at: MenuState, status: str) -> Asking[Institution | None]:
     """Return the provider that takes over a remittance which this cluster's own ledgers cannot deliver, or None."""
-    is_refused = at.place.node is journeys.SEND_ABROAD and status in _NOT_OURS
+    is_refused = at.place.node is journeys.SEND_ABROAD and status in _UNDELIVERABLE
     return (yield from _provider_of_payee(at)) if is_refused else None
 
 
-def may_go_on(at: MenuState, status: str) -> Asking[bool]:
+def may_be_redirected(at: MenuState, status: str) -> Asking[bool]:
     """Return whether this refusal's screen may have shown the quote of another journey instead."""
     return may_go_abroad(at, status) or (yield from partner_abroad(at, status)) is not None
 
@@ -99,7 +99,7 @@ def view(at: MenuState, order: Order) -> Asking[View]:
     if kept is None and offer is not None and not offer.redirect:
         kept = offer  # the session store is down, and is_input_readable reconstructs the offer
     if kept is not None and kept.redirect:
-        _go_on(at, kept)
+        _redirect(at, kept)
         return (yield from view(at, at.order() or order))
     if kept is not None and kept.refusal:
         return _correcting(at, kept)
@@ -112,7 +112,7 @@ def _question(at: MenuState, order: Order, quote: Answer) -> View:
     return at.view(payment_texts.confirm(at.words, order, quote, is_agreed=at.place.is_agreed), at.words(texts.PIN))
 
 
-def _go_on(at: MenuState, offer: Offer) -> None:
+def _redirect(at: MenuState, offer: Offer) -> None:
     at.accepted, at.place, at.offer = offer.redirect, at.words.layout.place_of(offer.redirect), None
 
 
@@ -240,7 +240,7 @@ def is_input_readable(at: MenuState, order: Order, text: str) -> Asking[bool]:
     """
     if at.is_stoppable or at.question is not None:
         return True
-    if at.offer is None and (at.has_turned or at.may_be_resumed):
+    if at.offer is None and (at.depends_on_offer or at.may_be_resumed):
         return not text
     if at.tries_left is not None:
         return True
@@ -251,7 +251,7 @@ def is_input_readable(at: MenuState, order: Order, text: str) -> Asking[bool]:
             return False
         if quote.status in UNANSWERED:
             return is_pin and at.is_newest  # a corrected amount would count as a wrong PIN, and pay nothing
-        if (yield from may_go_on(at, quote.status)):
+        if (yield from may_be_redirected(at, quote.status)):
             return False  # the exchange rate is only in the session store
         at.offer = yield from to_correct(at, order, quote)
     if is_pin and not at.is_newest:

@@ -21,14 +21,14 @@ from ussd_edge.menu.marks import Challenged, Input, Mark, Stoppable, WrongPin, t
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import NEXT, Screen
 from ussd_edge.menu.session import read_inputs, run_menu, screen_of
-from ussd_edge.menu.state import GO_ON, MenuState, Phone, initial_state
+from ussd_edge.menu.state import CONTINUE, MenuState, Phone, initial_state
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
 STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")
 _DONE_ONCE = N_("Already paid at {time}: {amount} to {name}.")
 _LAST_PAID = N_("Your last payment was at {time}.")
-_LOOK_AGAIN = N_("Check again")
+_CHECK_AGAIN = N_("Check again")
 _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the resumed session continues after this mark
     "pin_wrong": lambda answer: WrongPin(min(answer.tries_left, 9)),
     CHALLENGED: lambda answer: Challenged(min(answer.question, 9), answer.warning),
@@ -39,26 +39,26 @@ _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the resumed session contin
 class DroppedState(Struct, frozen=True):
     """The state of a dropped session according to the ledger.
 
-    `recap` is shown above the menu. If `looks` is true, GO_ON looks the payment up again instead of continuing after
-    `inputs`.
+    `recap` is shown above the menu. If `is_check_only` is true, CONTINUE looks the payment up again instead of
+    continuing after `inputs`.
     """
 
     inputs: tuple[Input, ...]
     recap: str
-    looks: bool = False
+    is_check_only: bool = False
 
 
 def look_up(
-    inputs: tuple[Input, ...], tried_s: float | None, phone: Phone, *, only_looks: bool = False
+    inputs: tuple[Input, ...], tried_s: float | None, phone: Phone, *, is_check_only: bool = False
 ) -> Asking[DroppedState]:
     """Return the state of a dropped session.
 
     `tried_s` is the number of seconds since a last input with an unknown outcome, or None if there was no such input.
-    `only_looks` means that GO_ON was already offered as "Check again", and must keep that meaning.
+    `is_check_only` means that CONTINUE was already offered as "Check again", and must keep that meaning.
     """
     at, words = (yield from read_inputs(inputs, phone)), phone.words_of[phone.language]
     if at.ending is not None:
-        return DroppedState(inputs, at.ending.recap or words(texts.LOST), looks=True)
+        return DroppedState(inputs, at.ending.recap or words(texts.LOST), is_check_only=True)
     order = yield from quoting.shown_order(at)
     if order is None or at.permit:
         recap = yield from _unfinished(at, words, was_tried=tried_s is not None)
@@ -67,17 +67,17 @@ def look_up(
     may_still_come = answer.status in (NOT_MADE, CHALLENGED) and tried_s is not None and tried_s < UNSURE_S_MAX
     if answer.status in UNANSWERED or (may_still_come and (answer.status == NOT_MADE or at.question)):
         recap = _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order, (yield from _quote(order)))
-        return DroppedState(inputs, _with_key(words, recap, _LOOK_AGAIN), looks=True)
+        return DroppedState(inputs, _with_key(words, recap, _CHECK_AGAIN), is_check_only=True)
     if answer.status in _MARKS:
         inputs = (*inputs, _MARKS[answer.status](answer))
     elif answer.status != NOT_MADE:
-        return DroppedState(inputs, payment_texts.recap_of(words, order, answer), looks=True)
+        return DroppedState(inputs, payment_texts.recap_of(words, order, answer), is_check_only=True)
     if answer.status == STOPPABLE:
         recap, key = payment_texts.waits(words, order, answer), paying.STOP
     else:
-        sentence = payment_texts.NOT_PAID_TO if only_looks else payment_texts.NOT_PAID_YET
+        sentence = payment_texts.NOT_PAID_TO if is_check_only else payment_texts.NOT_PAID_YET
         recap, key = yield from _unpaid(words, sentence, order)
-    return DroppedState(inputs, recap if only_looks else _with_key(words, recap, key), only_looks)
+    return DroppedState(inputs, recap if is_check_only else _with_key(words, recap, key), is_check_only)
 
 
 def first_screen(recap: str, inputs: Sequence[Input], phone: Phone) -> Asking[Screen]:
@@ -102,11 +102,11 @@ def recap_after_store_loss(lost_ms: int, words: Words) -> Asking[str]:
 
 def offers_key(recap: str) -> bool:
     """Return whether the recap offers a key. A recap without a key is final."""
-    return f"\n{GO_ON} " in recap
+    return f"\n{CONTINUE} " in recap
 
 
 def _with_key(words: Words, recap: str, key: str) -> str:
-    return f"{recap}\n{GO_ON} {words(key)}"
+    return f"{recap}\n{CONTINUE} {words(key)}"
 
 
 def _unfinished(at: MenuState, words: Words, *, was_tried: bool) -> Asking[str]:

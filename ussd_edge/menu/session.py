@@ -45,7 +45,7 @@ from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.marks import Input, InputResult, Mark, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, Screen, View
-from ussd_edge.menu.state import BACK, GO_ON, HOME, MenuState, Phone, initial_state, last_view
+from ussd_edge.menu.state import BACK, CONTINUE, HOME, MenuState, Phone, initial_state, last_view
 from ussd_edge.menu.texts import N_
 
 # The numbers that each journey's first screen lists. If there are none, the journey's next screen says why.
@@ -95,19 +95,19 @@ class Progress:
     """The state of the menu after some inputs, if no later input can change it. It holds no PIN: the inputs are
     recognised by a hash that is keyed for this process."""
 
-    __slots__ = ("_hash", "_walk")
+    __slots__ = ("_hash", "_state")
 
     def __init__(self) -> None:
-        self._walk: MenuState | None = None
+        self._state: MenuState | None = None
         self._hash = 0
 
     def save(self, at: MenuState) -> None:
-        self._walk = replace(at, inputs=(), path=at.path.copy())
+        self._state = replace(at, inputs=(), path=at.path.copy())
         self._hash = hash((at.may_be_resumed, *at.inputs[: len(at.path)]))
 
     def resume(self, inputs: Sequence[Input], phone: Phone, is_resumed: bool) -> MenuState:
         """Return the saved state if the inputs continue it, and otherwise the state before the first input."""
-        saved = self._walk
+        saved = self._state
         if saved is not None and saved.phone is phone:
             count = len(saved.path)
             if count < len(inputs) and self._hash == hash((is_resumed, *inputs[:count])):
@@ -144,7 +144,7 @@ def read_inputs(
                 at.is_provisional = was_provisional
             if not at.is_provisional and at.ending is None:
                 progress.save(at)
-        elif at.goes_on_after(at.ending):
+        elif at.continues_after(at.ending):
             at.path.append("")
             at.page += 1
     return at
@@ -197,9 +197,9 @@ def _read(at: MenuState, raw: Input) -> Asking[None]:
     elif menus.acts_without_pin(at) and (yield AskProfile()).profile.is_blocked:
         at.follow(at.end(texts.LOCKED, menus.BLOCKED))
     elif text == HOME:
-        at.has_turned = False
+        at.depends_on_offer = False
         at.go(())
-    elif at.is_astray:
+    elif at.is_ambiguous:
         at.reject(listings.NO_LIST)
     elif text == BACK:
         _back(at)
@@ -296,19 +296,19 @@ def _take_other(at: MenuState, text: str) -> Asking[None]:
         yield from at.settle(text, identity.first_pin_by_id(at, text))
     elif place.node is journeys.PIN_FORGOTTEN and text == identity.CANCEL_PIN_RESET:
         at.go(at.words.layout.path_to(journeys.NOT_ME))  # confirm first, because cancelling a reset bars the next one
-    elif text == GO_ON and all(text_of(one) == NEXT for one in at.path[:-1]):
-        yield from _refuse_go_on(at)
+    elif text == CONTINUE and all(text_of(one) == NEXT for one in at.path[:-1]):
+        yield from _refuse_continue(at)
     else:
         at.reject(place.field.complaint)
 
 
-def _refuse_go_on(at: MenuState) -> Asking[None]:
-    """Handle GO_ON at the main menu when no offer to resume is known.
+def _refuse_continue(at: MenuState) -> Asking[None]:
+    """Handle CONTINUE at the main menu when no offer to resume is known.
 
     The offer may have been accepted and then lost from the store, and the following inputs would then be an amount or a
     PIN, not menu keys. So the session continues only if the main menu is known to have been shown again.
     """
-    refused = yield AskOffer(at.step, GO_ON, Offer() if at.is_newest else None)
+    refused = yield AskOffer(at.step, CONTINUE, Offer() if at.is_newest else None)
     if at.is_newest or refused.offer is not None:
         at.may_be_resumed = True
         at.reject(texts.NOT_A_CHOICE)

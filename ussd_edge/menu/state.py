@@ -19,7 +19,7 @@ from ussd_edge.menu.words import Words
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
 BACK, HOME = "0", "00"
-GO_ON = "99"  # continues or stops a payment; nobody presses it by habit
+CONTINUE = "99"  # continues or stops a payment; nobody presses it by habit
 _REJECTED = "?"  # replaces an invalid input in a path, because the input may have been a PIN
 
 
@@ -48,11 +48,11 @@ class MenuState(Struct, gc=False):
     page: int = 0
     notice: str = ""  # shown above the screen
     offer: Offer | None = None  # the current screen's offer, once it is loaded
-    has_turned: bool = False  # the inputs alone no longer determine what is paid
-    # like `has_turned`, but for the whole session: another edge may read its GO_ON differently
+    depends_on_offer: bool = False  # the inputs alone no longer determine what is paid
+    # like `depends_on_offer`, but for the whole session: another edge may read its CONTINUE differently
     may_be_resumed: bool = False
     is_list_lost: bool = False  # a key of this screen's list could not be interpreted
-    is_astray: bool = False  # edges may therefore interpret the following inputs differently, until HOME
+    is_ambiguous: bool = False  # edges may therefore interpret the following inputs differently, until HOME
     tries_left: int | None = None  # set after a wrong PIN
     question: int | None = None  # the pending step-up challenge, which the next input answers
     warning: int = 0  # shown above `question`
@@ -108,7 +108,7 @@ class MenuState(Struct, gc=False):
         self.accepted, self.screen, self.notice = accepted, len(self.path), notice
         self.place = self.words.layout.place_of(accepted)
         self.offer = self.tries_left = self.question = self.paid = None
-        self.is_stoppable = self.is_list_lost = self.is_astray = False
+        self.is_stoppable = self.is_list_lost = self.is_ambiguous = False
         self.permit = self.digest = ""
 
     def reject(self, complaint: str) -> None:
@@ -132,7 +132,7 @@ class MenuState(Struct, gc=False):
                 self.go(self.accepted, f"{self.words(changed)} {self.same_pin_hint}".rstrip())
             case InputResult() if mark.outcome:
                 self.ending = mark
-                self.path[-1] = mark if self.goes_on_after(mark) else ""
+                self.path[-1] = mark if self.continues_after(mark) else ""
             case InputResult():
                 self.go(mark.accepted, mark.text)
                 self.permit, self.digest = mark.permit, mark.digest
@@ -144,10 +144,10 @@ class MenuState(Struct, gc=False):
         then. So the first result is stored and reused.
         """
         typed = (*self.accepted, text)
-        mark: Mark | None = None if self.is_newest else (yield AskInputResult(self.step, typed)).turn
+        mark: Mark | None = None if self.is_newest else (yield AskInputResult(self.step, typed)).result
         if mark is None:
             mark = yield from deciding
-            if isinstance(mark, InputResult) and self.goes_on_after(mark):
+            if isinstance(mark, InputResult) and self.continues_after(mark):
                 yield AskInputResult(self.step, typed, mark)
         self.follow(mark)
 
@@ -156,8 +156,8 @@ class MenuState(Struct, gc=False):
             self.offer = (yield AskOffer(self.screen, about)).offer
         return self.offer
 
-    def goes_on_after(self, turn: InputResult) -> bool:
-        return not turn.outcome or len(self.pages(last_view(turn.text, turn.outcome))) > 1
+    def continues_after(self, result: InputResult) -> bool:
+        return not result.outcome or len(self.pages(last_view(result.text, result.outcome))) > 1
 
     # --- endings ----------------------------------------------------------------------------------------------------
 

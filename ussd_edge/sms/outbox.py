@@ -47,11 +47,11 @@ class Outbox:
         self._client, self._store, self._gateway = client, store, gateway
         self._source = Source(client, words_of, settings.style, share)
         self._settings, self._metrics = settings, metrics
-        self._clock_ns, self._monotonic, self._nodes = clock_ns, monotonic, ClusterClock(monotonic)
+        self._clock_ns, self._monotonic, self._cluster_clock = clock_ns, monotonic, ClusterClock(monotonic)
         self._age_ns_max = settings.age_s_max * _SECOND_NS
         self._changed, self._settled = asyncio.Event(), asyncio.Event()
-        self._is_in_place = asyncio.Event()  # nothing is sent until the cursor is known to fit the nodes' log
-        self._gone: list[range] = []  # log positions that a restore removed
+        self._is_cursor_valid = asyncio.Event()  # nothing is sent until the cursor is known to fit the nodes' log
+        self._removed: list[range] = []  # log positions that a restore removed
         self._erased_ids: set[str] = set()  # queued messages that an erasure has removed from the store
         self._queue, self._pace = Queue(), SendRate(settings.texts_per_second_max / share.count)
         self._in_flight = self._lag = 0
@@ -73,7 +73,7 @@ class Outbox:
         self._oldest_ns = self._queue.oldest_ns
 
     def _oldest_s(self) -> float:
-        now_ns = self._nodes.now_ns or self._clock_ns()
+        now_ns = self._cluster_clock.now_ns or self._clock_ns()
         return max(now_ns - self._oldest_ns, 0) / _SECOND_NS if self._oldest_ns else 0.0
 
     async def run(self) -> None:
@@ -101,19 +101,19 @@ class Outbox:
                 if not error.next_position:
                     raise
                 read_up_to, _ = self._store.cursor or (error.next_position, 0)
-                self._gone.append(range(error.next_position, read_up_to + 1))
+                self._removed.append(range(error.next_position, read_up_to + 1))
                 dropped = self._store.rewind(error.next_position)
                 _log.warning("%s. %d SMS messages about the removed entries will not be sent", error, dropped)
-                self._is_in_place.set()
+                self._is_cursor_valid.set()
 
     async def _follow(self) -> None:
         """Read the feed into the queue. Return when reading must restart at a later position."""
         place = self._store.cursor or await self._first_place()
         async with self._source.pages(place) as pages:
             async for page in pages:
-                self._is_in_place.set()
+                self._is_cursor_valid.set()
                 self._metrics.note_contact()
-                self._nodes.advance_to(page.applied_timestamp_ns)
+                self._cluster_clock.advance_to(page.applied_timestamp_ns)
                 self._erase({event.erasure.account_number for event in page.events if event.HasField("erasure")})
                 self._requeue_expired()
                 texts = self._source.messages_of(page)
@@ -136,7 +136,7 @@ class Outbox:
 
     @property
     def _forgotten_before_ns(self) -> int:
-        return self._nodes.now_ns - self._age_ns_max - limits.TOO_OLD_KEPT_S * _SECOND_NS
+        return self._cluster_clock.now_ns - self._age_ns_max - limits.TOO_OLD_KEPT_S * _SECOND_NS
 
     async def _first_place(self) -> tuple[int, int]:
         place = await first_position(self._client, self._settings)
@@ -145,8 +145,8 @@ class Outbox:
 
     def _requeue_expired(self) -> None:
         """Queue expired messages again, in case `age_s_max` was raised."""
-        if self._requeues_expired and self._nodes.now_ns and len(self._queue) < WAITING_MAX // 2:
-            found = self._store.requeue_expired(self._nodes.now_ns - self._age_ns_max, WAITING_MAX // 2)
+        if self._requeues_expired and self._cluster_clock.now_ns and len(self._queue) < WAITING_MAX // 2:
+            found = self._store.requeue_expired(self._cluster_clock.now_ns - self._age_ns_max, WAITING_MAX // 2)
             self._requeues_expired = bool(found)
             self._add(found)
 
@@ -164,7 +164,7 @@ class Outbox:
 
         A sender is free as soon as its own message has finished, however slow the others are.
         """
-        await self._is_in_place.wait()
+        await self._is_cursor_valid.wait()
         while True:
             self._changed.clear()
             if self._ended or self._parts_taken:
@@ -179,16 +179,16 @@ class Outbox:
 
     def _begin_what_is_due(self) -> float:
         """Start the attempts that are due, and return the seconds until more may be due."""
-        oldest_sent_ns, can_judge = self._nodes.now_ns - self._age_ns_max, self._can_judge()
+        oldest_sent_ns, knows_ages = self._cluster_clock.now_ns - self._age_ns_max, self._knows_ages()
         begin = asyncio.get_running_loop().create_task
-        while can_judge and self._in_flight < self._settings.senders and self._may_send():
+        while knows_ages and self._in_flight < self._settings.senders and self._may_send():
             now_s = self._monotonic()
             one = self._queue.take(now_s) if now_s >= self._pace.next_s else None
             if one is None:
                 return max(self._queue.next_due_s, self._pace.next_s) - now_s
             self._in_flight += 1
             is_erased = one.sms.id in self._erased_ids
-            if is_erased or (self._gone and any(place_of(one.sms.id)[0] in gone for gone in self._gone)):
+            if is_erased or (self._removed and any(place_of(one.sms.id)[0] in gone for gone in self._removed)):
                 self._end(one, Outcome.GONE)
             elif one.sms.made_ns < oldest_sent_ns:
                 self._end(one, Outcome.TOO_OLD)
@@ -197,12 +197,12 @@ class Outbox:
                 self._attempts[one.sms.id] = begin(self._send_one(one))
         return IDLE_S_MAX
 
-    def _can_judge(self) -> bool:
+    def _knows_ages(self) -> bool:
         """Return whether messages' ages can be judged.
 
         If the local clock finds one too old, only the cluster's time decides.
         """
-        if self._nodes.now_ns or not self._oldest_ns:
+        if self._cluster_clock.now_ns or not self._oldest_ns:
             return True
         return self._clock_ns() - self._oldest_ns <= self._age_ns_max
 

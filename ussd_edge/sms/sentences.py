@@ -223,13 +223,13 @@ def parties_of(details: feed_pb2.PaymentEvent) -> Iterator[Party]:
             taxes_of(outcome.payee_taxes),
         )  # fmt: skip
         return
-    payers, payees, balance = _of_another_end(details)
+    payers, payees, balance = _unless_done(details)
     yield Party("payer", payment.payer_msisdn, details.payer_language, payers, balance)
     number = payment.payee if payment.kind == _VOUCHER_KIND else details.payee_msisdn
     yield Party("payee", number, details.payee_language, payees, None)
 
 
-def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
+def _unless_done(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
     may_be_stopped = details.outcome.stop_until_ns > 0
     if details.state == feed_pb2.PAYMENT_STATE_HELD and may_be_stopped:
         return "", "", None  # the screen shows this, and an SMS follows within seconds
@@ -241,7 +241,7 @@ def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
     if details.outcome.status_name == "id_check_needed":
         return SHOW_ID, CHECK_ID, None
     if details.state in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
-        return _when_freed(details)
+        return _when_cancelled(details)
     if details.state == feed_pb2.PAYMENT_STATE_DECIDED or details.payment.kind in _NO_SMS_IF_REFUSED:
         return "", "", None
     if int(details.payment.kind) in OF_SAVINGS and details.outcome.status_name != "refused_by_fraud_check":
@@ -261,7 +261,7 @@ def _while_reserved(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | Non
     return UNDER_WAY, "", details.payer_available_minor
 
 
-def _when_freed(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
+def _when_cancelled(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
     is_cancelled = details.state == feed_pb2.PAYMENT_STATE_CANCELLED
     available_minor = details.payer_available_minor if is_cancelled else None  # an expiry event has no balance
     if details.payment.kind == _REVERSAL_KIND:

@@ -113,9 +113,9 @@ class Standby:
             if response is not None and response.lease_ms:
                 await self._hold(response)
             elif response is not None:
-                self._enter(f"stands by: {response.holder_name or 'nobody yet'} has the lease")
+                self._log_state(f"stands by: {response.holder_name or 'nobody yet'} has the lease")
             elif self._lease.is_unknown_to_nodes:
-                self._enter(_NO_LEASES)
+                self._log_state(_NO_LEASES)
             await asyncio.sleep(RENEW_EVERY_S)
 
     async def publish_progress(self) -> None:
@@ -135,7 +135,7 @@ class Standby:
                 )
                 self._store.become_one_of_several()
             elif self._lease.is_unknown_to_nodes:
-                self._enter(_NO_LEASES)
+                self._log_state(_NO_LEASES)
             await asyncio.sleep(RENEW_EVERY_S)
 
     async def _take(self) -> HoldLeaseResponse | None:
@@ -149,7 +149,7 @@ class Standby:
 
     async def _send_alone(self) -> HoldLeaseResponse:
         """Send without a lease until a leader supports leases, and return that leader's response."""
-        self._enter("sends without a lease: the leader's release does not support leases")
+        self._log_state("sends without a lease: the leader's release does not support leases")
         async with self._sending(HoldLeaseResponse()):
             while (response := await self._take()) is None:
                 await asyncio.sleep(RENEW_EVERY_S)
@@ -183,7 +183,9 @@ class Standby:
                 return response.is_wanted_by_another
             if response is not None and progress is not None:
                 reported_changes, reported_position = changes, position
-            self._enter("has the lease and sends" if self._lease.is_valid() else "pauses: no leader renews its lease")
+            self._log_state(
+                "has the lease and sends" if self._lease.is_valid() else "pauses: no leader renews its lease"
+            )
             await asyncio.sleep(RENEW_EVERY_S)
 
     def _progress(self) -> OutboxProgress | None:
@@ -232,7 +234,7 @@ class Standby:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._outbox.drain(), DRAIN_S_MAX)
 
-    def _enter(self, state: str) -> None:
+    def _log_state(self, state: str) -> None:
         if state != self._state:
             self._state, shard = state, self._lease.shard
             _log.info("this outbox %s%s", state, f" (shard {shard.index + 1} of {shard.count})" * (shard.count > 1))
@@ -260,13 +262,13 @@ async def take_over(source: Source, store: OutboxStore, progress: OutboxProgress
     store.settle([one for one in store.waiting_ids() if place_of(one) < their_place and one not in waiting], [])
     # The file records no accounts, so only the feed shows which earlier shard such a message belonged to.
     doubtful = {one for one in store.waiting_ids() if place_of(one) < source.share.earlier_end}
-    store.settle(list(doubtful - {sms.id for sms in await _written_again(source, doubtful)}), [])
+    store.settle(list(doubtful - {sms.id for sms in await _rebuilt(source, doubtful)}), [])
     if own_place < their_place:
         missing = {one for one in waiting if place_of(one) >= own_place}
-        store.append(*their_place, await _written_again(source, missing))
+        store.append(*their_place, await _rebuilt(source, missing))
 
 
-async def _written_again(source: Source, ids: set[str]) -> list[Sms]:
+async def _rebuilt(source: Source, ids: set[str]) -> list[Sms]:
     """Rebuild those of the messages that this shard must still send. Only the feed pages that contain one are read."""
     places, texts = deque(sorted({place_of(one) for one in ids})), list[Sms]()
     while places:

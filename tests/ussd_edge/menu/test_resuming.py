@@ -11,10 +11,10 @@ from ussd_edge.menu.resuming import look_up
 from ussd_edge.menu.state import Phone
 
 
-@pytest.mark.parametrize(("tried_s", "looks"), [(UNSURE_S_MAX - 0.001, True), (UNSURE_S_MAX, False)])
-def test_it_can_be_resumed_only_when_it_surely_was_not_made(tried_s: float, looks: bool) -> None:
+@pytest.mark.parametrize(("tried_s", "is_check_only"), [(UNSURE_S_MAX - 0.001, True), (UNSURE_S_MAX, False)])
+def test_it_can_be_resumed_only_when_it_surely_was_not_made(tried_s: float, is_check_only: bool) -> None:
     asking = look_up(("1", "0712000002", "500"), tried_s, Phone(OWN_NUMBER, {"en": ENGLISH}))
-    assert answered(asking, lambda _: Answer(NOT_MADE)).looks is looks
+    assert answered(asking, lambda _: Answer(NOT_MADE)).is_check_only is is_check_only
 
 
 def test_a_silent_ledger_has_not_said_that_nothing_was_paid() -> None:

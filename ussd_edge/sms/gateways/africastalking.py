@@ -20,9 +20,9 @@ from ussd_edge.sms import interface
 from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, SmsOutageError, ignore
 from ussd_edge.sms.limits import GATEWAY_TIMEOUT_S, REFUSED_IN_A_ROW_MAX, SENDERS_DEFAULT
 
-_TAKEN = frozenset({100, 101, 102})
-_NEVER = frozenset({403, 404, 406, 409})  # invalid number, unsupported number, blacklisted, do not disturb
-_GIVEN_UP = frozenset({401, 500, 501, 502})  # risk hold, internal error, gateway error, rejected by the gateway
+_ACCEPTED = frozenset({100, 101, 102})
+_PERMANENT = frozenset({403, 404, 406, 409})  # invalid number, unsupported number, blacklisted, do not disturb
+_UNDELIVERED = frozenset({401, 500, 501, 502})  # risk hold, internal error, gateway error, rejected by the gateway
 _INVALID_SENDER, _NO_CREDIT = 402, 405
 _HTTP_OUTAGES = frozenset({401, 502, 503, 504})  # any other status may be caused by one message, and delays no other
 _FORM = "application/x-www-form-urlencoded"
@@ -42,7 +42,7 @@ class AfricasTalkingSms:
     ) -> None:
         self._url = URL(url)
         self._form = urlencode({"username": username, "bulkSMSMode": "1"} | ({"from": sender} if sender else {}))
-        self._given_up_on: set[str] = set()  # the phones that failed since the last accepted message
+        self._failed_phones: set[str] = set()  # the phones that failed since the last accepted message
         self._is_sender_known = False  # whether the provider has accepted any message with this sender ID
         self._logs_message_ids = logs_message_ids
         headers = {"apiKey": api_key, "Accept": "application/json", "Content-Type": _FORM}
@@ -65,11 +65,11 @@ class AfricasTalkingSms:
         # A sender that has worked before may be unknown to one network only, and must not hold up the other networks.
         if code == _INVALID_SENDER and not self._is_sender_known:
             raise SmsOutageError(f"status code {code}: the provider does not accept gateway.sender")
-        if code in _NEVER or (code in _GIVEN_UP and self._is_one_of_few(sms.msisdn)):
+        if code in _PERMANENT or (code in _UNDELIVERED and self._is_isolated_failure(sms.msisdn)):
             raise interface.SmsRefusedError(f"status code {code}")
-        if code not in _TAKEN:
+        if code not in _ACCEPTED:
             raise (SmsOutageError if code == _NO_CREDIT else SmsFailedError)(f"status code {code}")
-        self._given_up_on.clear()
+        self._failed_phones.clear()
         self._is_sender_known = True
         if self._logs_message_ids:
             _log.info("SMS %s has the provider's message ID %s", sms.id, message_id)
@@ -77,14 +77,14 @@ class AfricasTalkingSms:
     async def close(self) -> None:
         await self._http.close()
 
-    def _is_one_of_few(self, msisdn: str) -> bool:
+    def _is_isolated_failure(self, msisdn: str) -> bool:
         """Return whether only a few phones have failed in a row.
 
         If many fail, the provider is at fault, and the messages must be retried.
         """
-        if len(self._given_up_on) >= REFUSED_IN_A_ROW_MAX:
+        if len(self._failed_phones) >= REFUSED_IN_A_ROW_MAX:
             return False
-        self._given_up_on.add(msisdn)
+        self._failed_phones.add(msisdn)
         return True
 
 

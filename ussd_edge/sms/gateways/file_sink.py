@@ -26,7 +26,7 @@ class FileSink:
         self._ids: OrderedDict[str, None] = OrderedDict()
         self._unwritten: dict[str, Sms] = {}  # by ID
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        for file in (_aside(path), path):
+        for file in (_rotated(path), path):
             for line in _whole_lines(file):
                 self._remember(str(line["id"]))
         self._file = self._open()
@@ -60,7 +60,7 @@ class FileSink:
         self._unwritten = {}
         try:
             if os.fstat(self._file.fileno()).st_size >= FILE_BYTES_MAX:
-                self._set_aside()
+                self._rotate()
             fcntl.flock(self._file, fcntl.LOCK_EX)
             try:
                 self._file.write("".join(map(_line, messages.values())).encode())
@@ -77,7 +77,7 @@ class FileSink:
         """Blank the messages of these accounts. Their IDs stay, so that they are not written again."""
         with suppress(SmsFailedError):  # Their senders report the failure.
             self._write()
-        for path in (self._path, _aside(self._path)):
+        for path in (self._path, _rotated(self._path)):
             with suppress(FileNotFoundError), path.open("r+b") as file:
                 fcntl.flock(file, fcntl.LOCK_EX)
                 position = 0
@@ -89,12 +89,12 @@ class FileSink:
                     position += len(line) + 1
                 os.fsync(file.fileno())
 
-    def _set_aside(self) -> None:
+    def _rotate(self) -> None:
         """Rotate the full file, unless another shard has already done so."""
         with self._file as full:
             fcntl.flock(full, fcntl.LOCK_EX)
             if self._path.exists() and os.path.samestat(os.fstat(full.fileno()), self._path.stat()):
-                self._path.replace(_aside(self._path))
+                self._path.replace(_rotated(self._path))
         self._file = self._open()
 
     async def close(self) -> None:
@@ -112,7 +112,7 @@ def newest_for(path: Path, msisdn: str) -> list[dict[str, Any]]:
     return found[: -SHOWN_MAX - 1 : -1]
 
 
-def _aside(path: Path) -> Path:
+def _rotated(path: Path) -> Path:
     return path.with_name(f"{path.name}.1")
 
 

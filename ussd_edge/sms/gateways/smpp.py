@@ -22,11 +22,11 @@ from ussd_edge.sms import interface
 from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, SmsOutageError, ignore
 from ussd_edge.sms.limits import REPORTS_AWAITED_MAX, WINDOW_DEFAULT
 
-_NEVER = (
+_PERMANENT = (
     consts.SMPP_ESME_RINVDSTADR, consts.SMPP_ESME_RINVDSTTON, consts.SMPP_ESME_RINVDSTNPI, consts.SMPP_ESME_RINVMSGLEN,
 )  # fmt: skip
 _ERRORS = {
-    **dict.fromkeys(_NEVER, interface.SmsRefusedError),
+    **dict.fromkeys(_PERMANENT, interface.SmsRefusedError),
     consts.SMPP_ESME_RTHROTTLED: interface.SmsTooFastError,
     consts.SMPP_ESME_RINVBNDSTS: SmsOutageError,
 }
