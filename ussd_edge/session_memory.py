@@ -9,6 +9,7 @@ new one.
 
 from __future__ import annotations
 
+import base64
 import contextlib
 from dataclasses import dataclass
 
@@ -46,6 +47,10 @@ class ShownQuote:
     number: str = ""  # the recipient of an outgoing payment
     institution_name: str = ""
     taxes: Taxes = ()
+
+    @property
+    def sealed_quote(self) -> bytes:
+        return base64.b64decode(self.quote)
 
 
 class ShownScreens:

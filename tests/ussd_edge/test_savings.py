@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from itertools import count
-from types import SimpleNamespace
+
+from kibubu.savings.v1.savings_pb2 import Savings
 
 from kibubu_client.country_clock import HOME
 from kibubu_client.currencies import CURRENCIES
@@ -91,6 +92,6 @@ async def test_frozen_recipient_can_dispute_a_reversal(streets):
 
 
 def test_a_hold_does_not_hide_that_interest_was_declined():
-    held = SimpleNamespace(is_open=True, balance_minor=0, release_time_ns=0, reserved_minor=100, declines_interest=True)
+    held = Savings(savings_account=1, balance_minor=100, release_time_ns=0, reserved_minor=100, declines_interest=True)
     lines = _balances(load_words(CURRENCIES["KES"])["en"], held)
     assert lines[1:] == ["Another 1.00 is on hold.", "You have declined interest."]

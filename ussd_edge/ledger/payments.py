@@ -151,7 +151,7 @@ class PaymentAnswers:
         payment.save_biller = order.kind is Kind.PAY_BILL
         shown_quote = await self._shown.quote(ask.screen, what_of(order)) if order.needs_quote else None
         if shown_quote is not None:
-            payment.quote = base64.b64decode(shown_quote.quote)
+            payment.quote = shown_quote.sealed_quote
         if offer is not None:  # without an offer, the confirmation of a duplicate could not be remembered
             payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:

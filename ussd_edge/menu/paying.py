@@ -70,6 +70,11 @@ def challenge_accepts(question: int, text: str) -> bool:
     return text == "2" if choices == _YES_OR_NO else _DIGITS.fullmatch(text) is not None
 
 
+def challenge_complaint(question: int) -> str:
+    is_yes_or_no = _QUESTIONS.get(question, _UNKNOWN_QUESTION)[1] == _YES_OR_NO
+    return texts.NOT_A_CHOICE if is_yes_or_no else N_("Enter 3 digits.")
+
+
 def shown_challenge(question: int, words: Words) -> str:
     """Return a challenge's screen.
 
@@ -181,8 +186,7 @@ def _take_after_pin(at: MenuState, order: Order, text: str) -> Asking[None]:
     elif challenge_accepts(at.question, text):
         yield from at.settle(text, _answer(at, order, text))
     else:
-        is_yes_or_no = _QUESTIONS.get(at.question, _UNKNOWN_QUESTION)[1] == _YES_OR_NO
-        at.reject(texts.NOT_A_CHOICE if is_yes_or_no else N_("Enter 3 digits."))
+        at.reject(challenge_complaint(at.question))
 
 
 def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
