@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import json
 import signal
-from collections.abc import Sequence
-from dataclasses import asdict, replace
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 
 from cluster import output
+from cluster.bench.workloads import BULK, GRID, QUICK, TABLE, Size, Timing, named
 from cluster.environment import layout_from_environment
 from cluster.output import Report
+from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.vocabulary import BATCH_ROWS_MAX
 
 ACCOUNTS_MAX = 20_000_000
@@ -105,23 +108,11 @@ class _Peer(click.ParamType[tuple[str, Path | None]]):
     show_default=True,
     help="The folder for the results.",
 )
-def bench(
-    *,
-    table: bool,
-    quick: bool,
-    grid: bool,
-    only: tuple[str, ...],
-    compare: tuple[str, str] | None,
-    peer: tuple[str, Path | None] | None,
-    **options: Any,
-) -> None:
+def bench(*, table: bool, quick: bool, grid: bool, **options: Any) -> None:
     """Measure throughput on a temporary cluster.
 
     This measures transfers, payments, calls and USSD screens per second, and produces a table, a JSON file and plots.
     """
-    from cluster.bench.workloads import BULK, GRID, QUICK, TABLE
-
-    options |= {"compare": compare, "peer": peer}
     if table + quick + grid > 1:
         raise click.UsageError("--table, --quick and --grid: choose one of them")
     modes = [f"--{name.replace('_', '-')}" for name in _MODES if options[name]]
@@ -129,73 +120,151 @@ def bench(
         raise click.UsageError(f"{' and '.join(modes)}: choose one of them")
     if (options["rate"] or options["kills"]) and not options["mix"]:
         raise click.UsageError("--rate and --kills: only with --mix")
-    if compare is not None:
-        _compare(*compare, options["output"])
-        return
-    if peer:
-        _beside_peer(*peer, only, options)
-        return
-    if options["growth"]:
-        _growth(only, options)
-        return
-    for name, run in (("fraud_cost", _fraud_cost), ("sanctions", _sanctions), ("outgoing", _outgoing), ("mix", _mix)):
+    for name, run in _RUNNERS.items():
         if options[name]:
             run(options)
             return
     rows = GRID if grid else QUICK if quick else TABLE
-    _measure(
-        _named([replace(one, batch=options["salaries"]) if one.what == BULK else one for one in rows], only), options
-    )
+    sized = [replace(one, batch=options["salaries"]) if one.what == BULK else one for one in rows]
+    _measure(_named(sized, options["only"]), options)
 
 
 def _named(table: Sequence[Any], only: tuple[str, ...]) -> list[Any]:
-    from cluster.bench.workloads import named
-
     try:
         return named(table, only)
     except ValueError as error:
         raise click.ClickException(str(error)) from error
 
 
-def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
-    from cluster.bench import report
-    from cluster.bench.accounts import Size
-    from cluster.bench.measurement import Timing
-    from cluster.bench.run import WrongBooksError, measure, overloads, with_overload
+@contextmanager
+def _cluster(*, every_process: bool = False) -> Iterator[Layout]:
+    """Run a temporary cluster during the block, and turn a failed benchmark into the command's error."""
+    from cluster.bench.peers import PeerError
     from cluster.harness.temporary_cluster import temporary_cluster
+    from cluster.setup.initial_data import SeedError
+    from kibubu_shared.admin.nodes.services import ClusterError
 
-    chosen = wanted
-    if options["overload"]:
-        wanted = with_overload(chosen)
-        if not wanted:
-            raise click.ClickException("--overload: none of the chosen settings can be overloaded")
-    size = Size(options["accounts"], tuple(sorted(set(options["stored"]))) or (0,))
-    pace = Timing(options["seconds"], options["repeats"])
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
     try:
-        with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
-            found = measure(layout, wanted, pace, click.echo, size=size, restart=options["restart"])
-    except (WrongBooksError, ValueError, RuntimeError) as error:
+        with temporary_cluster(layout_from_environment(), "bench", click.echo, every_process=every_process) as layout:
+            yield layout
+    except (ClusterError, PeerError, SeedError, ValueError, RuntimeError) as error:
         raise click.ClickException(str(error)) from error
+
+
+def _pace(options: dict[str, Any]) -> Timing:
+    return Timing(options["seconds"], options["repeats"])
+
+
+def _measure(chosen: list[Any], options: dict[str, Any]) -> None:
+    from cluster.bench import report
+    from cluster.bench.run import measure, overloads, with_overload
+
+    wanted = with_overload(chosen) if options["overload"] else chosen
+    if not wanted:
+        raise click.ClickException("--overload: none of the chosen settings can be overloaded")
+    size = Size(options["accounts"], tuple(sorted(set(options["stored"]))) or (0,))
+    with _cluster() as layout:
+        found = measure(layout, wanted, _pace(options), click.echo, size=size, restart=options["restart"])
     output.wide_result(Report(report.table(found.rows)), _WIDTH)
     more = overloads(chosen, found.rows, found.peaks) if options["overload"] else []
     for line in [*(one.line() for one in more), *report.size_lines(found.rows)]:
         click.echo(line)
-    paths = report.write(
-        found.rows,
-        options["output"],
-        memory=[one.as_json() for one in found.memory],
-        restarts=[one.as_json() for one in found.restarts],
-        overload=[one.as_json() for one in more],
+    overload = [one.as_json() for one in more]
+    _report_files(
+        report.write(found.rows, options["output"], memory=found.memory, restarts=found.restarts, overload=overload)
     )
-    _report_files(paths)
 
 
-def _compare(before_name: str, after_name: str, folder: Path) -> None:
+def _fraud_cost(options: dict[str, Any]) -> None:
+    from cluster.bench.fraud_cost import measure_fraud_cost
+    from kibubu_shared.process.tuning import poll_in_serving_thread
+
+    # Use the same gRPC settings as the nodes, whose calls to the sidecar are measured.
+    poll_in_serving_thread()
+    with _cluster() as layout:
+        calls, turns = measure_fraud_cost(layout, _pace(options), Size(), click.echo)
+    _write(options, calls=calls, fraud_cost=turns)
+
+
+def _outgoing(options: dict[str, Any]) -> None:
+    from cluster.bench.outgoing import measure_outgoing
+
+    with _cluster() as layout:
+        rows = measure_outgoing(layout, _pace(options), click.echo)
+    _write(options, outgoing=rows)
+
+
+def _mix(options: dict[str, Any]) -> None:
+    from cluster.bench.mix import MixPlan, measure_mix
+
+    if (customers := options["accounts"]) not in MIX_CUSTOMERS:
+        raise click.UsageError(f"--mix: --accounts must be {MIX_CUSTOMERS[0]} to {MIX_CUSTOMERS[-1]}, is {customers}")
+    plan = MixPlan(_given_or("seconds", MIX_S), customers, options["rate"] or 0, options["kills"] or 0)
+    with _cluster(every_process=True) as layout:
+        result = measure_mix(layout, plan, click.echo)
+    click.echo("\n".join(result.lines()))
+    _write(options, mix=result)
+
+
+def _sanctions(options: dict[str, Any]) -> None:
+    from cluster.bench.sanctions import CUSTOMERS, LISTED_NAMES, measure_screening
+
+    result = measure_screening(_given_or("accounts", CUSTOMERS), LISTED_NAMES)
+    click.echo("\n".join(result.lines()))
+    _write(options, sanctions=result.as_json())
+
+
+def _growth(options: dict[str, Any]) -> None:
+    from cluster.bench import growth, report
+
+    accounts = _given_or("accounts", GROWTH_ACCOUNTS)
+    if accounts < growth.ACCOUNTS_MIN:
+        raise click.UsageError(f"--growth: --accounts must be at least {growth.ACCOUNTS_MIN}, is {accounts}")
+    wanted = _named(growth.axes(accounts), options["only"])
+    with _cluster() as layout:
+        rows, curves = growth.measure_growth(layout, wanted, _pace(options), click.echo)
+    click.echo("\n".join(line for curve in curves for line in curve.lines()))
+    paths = report.write(rows, options["output"], growth=[curve.as_json() for curve in curves])
+    _report_files([*paths, growth.write_growth_plot(curves, paths[0].with_name(f"{paths[0].stem}-growth.png"))])
+
+
+def _beside_peer(options: dict[str, Any]) -> None:
+    from cluster.bench import peer_run, report
+    from cluster.bench.peers import PeerError
+
+    name, binary = options["peer"]
+    wanted, accounts, acks = _named(peer_run.SETTINGS[name], options["only"]), options["accounts"], options["peer_acks"]
+    if binary is not None and acks != 1:
+        raise click.UsageError("--peer-acks: only for postgresql; TigerBeetle waits for two of its three replicas")
+    try:
+        start = peer_run.starter(binary, acks, click.echo)
+    except PeerError as error:
+        raise click.ClickException(str(error)) from error
+    with _cluster() as layout, start(layout.home / "peer", accounts) as peer:
+        rows = peer_run.measure(layout, name, peer, wanted, _pace(options), accounts, click.echo)
+    output.wide_result(Report(report.table(rows)), _WIDTH)
+    ratios = peer_run.ratios(rows, acks)
+    for one in ratios:
+        click.echo(one.line())
+    _report_files(report.write(rows, options["output"], peer=ratios))
+
+
+def _write(options: dict[str, Any], **results: object) -> None:
+    from cluster.bench import report
+
+    _report_files(report.write([], options["output"], **results))
+
+
+def _report_files(paths: list[Path]) -> None:
+    output.result("\n".join(f"written {path}" for path in paths), files=paths, **json.loads(paths[0].read_bytes()))
+
+
+def _compare(options: dict[str, Any]) -> None:
     from cluster.bench import report
 
     try:
-        before, after = report.read_report(before_name, folder), report.read_report(after_name, folder)
+        before, after = (report.read_report(name, options["output"]) for name in options["compare"])
         found = report.changes(before, after)
     except report.ComparisonError as error:
         raise click.ClickException(str(error)) from error
@@ -204,128 +273,18 @@ def _compare(before_name: str, after_name: str, folder: Path) -> None:
     output.result(f"{len(marked)} of {len(found)} figures changed beyond the noise", changes=found)
 
 
-def _fraud_cost(options: dict[str, Any]) -> None:
-    from cluster.bench import report
-    from cluster.bench.accounts import Size
-    from cluster.bench.fraud_cost import measure_fraud_cost
-    from cluster.bench.measurement import Timing
-    from cluster.bench.run import WrongBooksError
-    from cluster.harness.temporary_cluster import temporary_cluster
-    from kibubu_shared.admin.nodes.services import ClusterError
-    from kibubu_shared.process.tuning import poll_in_serving_thread
-
-    # Use the same gRPC settings as the nodes, whose calls to the sidecar are measured.
-    poll_in_serving_thread()
-    pace = Timing(options["seconds"], options["repeats"])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
-    try:
-        with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
-            calls, turns = measure_fraud_cost(layout, pace, Size(), click.echo)
-    except (WrongBooksError, ClusterError, ValueError, RuntimeError) as error:
-        raise click.ClickException(str(error)) from error
-    more = {"calls": [one.as_json() for one in calls], "fraud_cost": turns.as_json()}
-    _report_files(report.write([], options["output"], **more))
-
-
-def _outgoing(options: dict[str, Any]) -> None:
-    from cluster.bench import report
-    from cluster.bench.measurement import Timing
-    from cluster.bench.outgoing import measure_outgoing
-    from cluster.harness.temporary_cluster import temporary_cluster
-    from cluster.setup.initial_data import SeedError
-    from kibubu_shared.admin.nodes.services import ClusterError
-
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
-    try:
-        with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
-            rows = measure_outgoing(layout, Timing(options["seconds"], options["repeats"]), click.echo)
-    except (ClusterError, SeedError, RuntimeError) as error:
-        raise click.ClickException(str(error)) from error
-    _report_files(report.write([], options["output"], outgoing=[one.as_json() for one in rows]))
-
-
-def _mix(options: dict[str, Any]) -> None:
-    from cluster.bench import report
-    from cluster.bench.mix import MixPlan, measure_mix
-    from cluster.harness.temporary_cluster import temporary_cluster
-    from cluster.setup.initial_data import SeedError
-    from kibubu_shared.admin.nodes.services import ClusterError
-
-    if (customers := options["accounts"]) not in MIX_CUSTOMERS:
-        raise click.UsageError(f"--mix: --accounts must be {MIX_CUSTOMERS[0]} to {MIX_CUSTOMERS[-1]}, is {customers}")
-    plan = MixPlan(_given_or("seconds", MIX_S), customers, options["rate"] or 0, options["kills"] or 0)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
-    try:
-        with temporary_cluster(layout_from_environment(), "bench", click.echo, every_process=True) as layout:
-            result = measure_mix(layout, plan, click.echo)
-    except (ClusterError, SeedError, RuntimeError) as error:
-        raise click.ClickException(str(error)) from error
-    click.echo("\n".join(result.lines()))
-    _report_files(report.write([], options["output"], mix=asdict(result)))
-
-
 def _given_or(name: str, default: int) -> Any:
     """Return an option's value if the user gave one, and otherwise a mode's own default."""
     context = click.get_current_context()
     return default if context.get_parameter_source(name) is click.core.ParameterSource.DEFAULT else context.params[name]
 
 
-def _sanctions(options: dict[str, Any]) -> None:
-    from cluster.bench import report
-    from cluster.bench.sanctions import CUSTOMERS, LISTED_NAMES, measure_screening
-
-    result = measure_screening(_given_or("accounts", CUSTOMERS), LISTED_NAMES)
-    click.echo("\n".join(result.lines()))
-    _report_files(report.write([], options["output"], sanctions=result.as_json()))
-
-
-def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:
-    from cluster.bench import growth, report
-    from cluster.bench.growth import write_growth_plot
-    from cluster.bench.measurement import Timing
-    from cluster.harness.temporary_cluster import temporary_cluster
-
-    accounts = _given_or("accounts", GROWTH_ACCOUNTS)
-    if accounts < growth.ACCOUNTS_MIN:
-        raise click.UsageError(f"--growth: --accounts must be at least {growth.ACCOUNTS_MIN}, is {accounts}")
-    wanted, pace = _named(growth.axes(accounts), only), Timing(options["seconds"], options["repeats"])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
-    try:
-        with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
-            rows, curves = growth.measure_growth(layout, wanted, pace, click.echo)
-    except (ValueError, RuntimeError) as error:
-        raise click.ClickException(str(error)) from error
-    click.echo("\n".join(line for curve in curves for line in curve.lines()))
-    paths = report.write(rows, options["output"], growth=[curve.as_json() for curve in curves])
-    _report_files([*paths, write_growth_plot(curves, paths[0].with_name(f"{paths[0].stem}-growth.png"))])
-
-
-def _beside_peer(name: str, binary: Path | None, only: tuple[str, ...], options: dict[str, Any]) -> None:
-    from cluster.bench import peer_run, report
-    from cluster.bench.measurement import Timing
-    from cluster.bench.peers import PeerError
-    from cluster.harness.temporary_cluster import temporary_cluster
-
-    wanted, accounts, acks = _named(peer_run.SETTINGS[name], only), options["accounts"], options["peer_acks"]
-    if binary is not None and acks != 1:
-        raise click.UsageError("--peer-acks: only for postgresql; TigerBeetle waits for two of its three replicas")
-    pace = Timing(options["seconds"], options["repeats"])
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up on SIGTERM too.
-    try:
-        start = peer_run.postgresql_peer(acks, click.echo) if binary is None else peer_run.tigerbeetle_peer(binary)
-        with (
-            temporary_cluster(layout_from_environment(), "bench", click.echo) as layout,
-            start(layout.home / "peer", accounts) as peer,
-        ):
-            rows = peer_run.measure(layout, name, peer, wanted, pace, accounts, click.echo)
-    except (PeerError, ValueError, RuntimeError) as error:
-        raise click.ClickException(str(error)) from error
-    output.wide_result(Report(report.table(rows)), _WIDTH)
-    ratios = peer_run.ratios(rows, acks)
-    for one in ratios:
-        click.echo(one.line())
-    _report_files(report.write(rows, options["output"], peer=[one.as_json() for one in ratios]))
-
-
-def _report_files(paths: list[Path]) -> None:
-    output.result("\n".join(f"written {path}" for path in paths), files=paths, **json.loads(paths[0].read_bytes()))
+_RUNNERS = {
+    "compare": _compare,
+    "peer": _beside_peer,
+    "growth": _growth,
+    "fraud_cost": _fraud_cost,
+    "sanctions": _sanctions,
+    "outgoing": _outgoing,
+    "mix": _mix,
+}

@@ -10,28 +10,26 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import statistics
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 import httpx2
 import msgspec
 import psutil
 import psycopg
-from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_SEND_MONEY, MakePaymentRequest, Payment
 from prometheus_client import CollectorRegistry
 
 from cluster.bench import postgresql
-from cluster.bench.accounts import make_customers, make_wallets, run_with_client, store_transfers
-from cluster.bench.console_index import BUSY, fill, measure_intake, measure_queries
-from cluster.harness.packed_transfers import IdSource
+from cluster.bench.accounts import Wallets, make_customers, run_with_client
+from cluster.bench.console_index import BUSY, TIMES_HEADING, ResponseTimes, fill, measure_intake, measure_queries
+from cluster.harness.customers import payment_request
 from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.operations import credentials, documents
-from cluster.setup.demo import DEMO_PIN
 from console.app import application
 from console.config import Watch, load_config
 from console.database.engine import Postgres
@@ -41,11 +39,9 @@ from console.state import AppState
 from kibubu_client import Client
 from kibubu_client.leader import LeaderCaller
 from kibubu_shared.admin.calls import operator_caller
-from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import REVIEW, Layout
 from kibubu_shared.admin.nodes import processes
 
-_REPEATS = 9
 _POSTGRESQL_SETTINGS = (
     "shared_buffers=4GB", "effective_cache_size=12GB", "maintenance_work_mem=1GB", "work_mem=32MB", "max_wal_size=8GB",
     "checkpoint_timeout=15min", "random_page_cost=1.1",
@@ -65,28 +61,44 @@ _PAGES = {
 }
 
 
-async def pay_in_circle(client: Client, phones: list[str]) -> None:
-    for _ in range(FOLLOWED // len(phones)):
-        payments = (
-            Payment(payment_id=new_id(), kind=PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee,
-                    amount_minor=20_000, currency="KES")
-            for payer, payee in zip(phones, [*phones[1:], phones[0]], strict=True)
-        )  # fmt: skip
-        await asyncio.gather(*(client.pay(MakePaymentRequest(payment=one, pin=DEMO_PIN)) for one in payments))
+@contextmanager
+def cluster_with_payments(folder: Path, purpose: str) -> Iterator[Layout]:
+    """Run a temporary cluster without a console, whose customers have made FOLLOWED payments."""
+
+    async def pay_in_circle(client: Client) -> None:
+        circle = list(pairwise([*phones, phones[0]]))
+        for _ in range(FOLLOWED // len(phones)):
+            await asyncio.gather(*(client.pay(payment_request(payer, payee, 20_000)) for payer, payee in circle))
+
+    with temporary_cluster(Layout(home=folder, port_base=0), purpose, print) as layout:
+        processes.stop(layout.pid_file(REVIEW))
+        with operator_caller(layout) as caller:
+            documents.change_fraud_mode(caller, documents.WATCH, "bench")
+            phones = make_customers(caller, PAYERS)
+        run_with_client(layout, pay_in_circle)
+        yield layout
 
 
-async def _measure_following(layout: Layout, place: Path | Postgres) -> None:
-    config, index = load_config(layout.config_file(REVIEW)), SearchIndex(place, _INDEX_KEY)
+async def catch_up_s(
+    layout: Layout, follow: Callable[[LeaderCaller], Coroutine[object, object, None]], until_ns: Callable[[], int]
+) -> float:
+    """Run a reader of the feed until its progress, `until_ns`, reaches the present. Return how long that took."""
+    config = load_config(layout.config_file(REVIEW))
     leader, began_ns = LeaderCaller(config.file.nodes, config.tls), time.time_ns()
-    following = asyncio.create_task(Follower(index, leader).run())
-    while index.as_of_ns < began_ns:
+    following = asyncio.create_task(follow(leader))
+    while until_ns() < began_ns:
         await asyncio.sleep(0.1)
     took_s = (time.time_ns() - began_ns) / 1e9
     following.cancel()
     await asyncio.gather(following, leader.close(), return_exceptions=True)
-    with index.reading() as db:
-        count = db.exec_driver_sql("SELECT count(*) FROM payments").scalar_one()
-    index.close()
+    return took_s
+
+
+def _measure_following(layout: Layout, place: Path | Postgres) -> None:
+    with closing(SearchIndex(place, _INDEX_KEY)) as index:
+        took_s = asyncio.run(catch_up_s(layout, lambda leader: Follower(index, leader).run(), lambda: index.as_of_ns))
+        with index.reading() as db:
+            count = db.exec_driver_sql("SELECT count(*) FROM payments").scalar_one()
     print(f"a new index imported {count:,} payments: {count / took_s:,.0f} a second")
 
 
@@ -98,19 +110,16 @@ async def _measure(layout: Layout, place: Path | Postgres) -> None:
         CollectorRegistry(),
     )
     transport, password = httpx2.ASGITransport(application(parts, follows=False)), credentials.demo_logins(layout)[1]
-    print(f"{'':40}{'first':>8}{'median':>8}{'slowest':>8}  ms")
+    print(f"{'':40}{TIMES_HEADING}")
     for role, paths in _PAGES.items():
         async with httpx2.AsyncClient(transport=transport, base_url=f"http://{layout.review_address}") as browser:
             await browser.post("/login", data={"name": role, "password": password}, follow_redirects=True)
             for path in (*(f"/search?q={text}" for text in _SEARCHES if role == "care"), *paths):
-                times_ms = []
-                for _ in range(1 + _REPEATS):
-                    began_s = time.perf_counter()
+                times = ResponseTimes()
+                for _ in times.repeats():
                     page = await browser.get(path)
-                    times_ms.append(1_000 * (time.perf_counter() - began_s))
-                figures = f"{times_ms[0]:8.0f}{statistics.median(times_ms[1:]):8.0f}{max(times_ms[1:]):8.0f}"
                 shown = f"{page.text.count('<tr>')} rows" if page.status_code == 200 else f"status {page.status_code}"
-                print(f"{path:40}{figures}  {shown}")
+                print(f"{path:40}{times}  {shown}")
     parts.close()
 
 
@@ -144,21 +153,13 @@ def _empty_place(place: Path | Postgres, folder: Path, layout: Layout) -> Path |
 
 
 def _measure_with_cluster(given: argparse.Namespace, folder: Path, place: Path | Postgres) -> None:
-    with (
-        temporary_cluster(Layout(home=folder, port_base=0), "console", print) as layout,
-        operator_caller(layout) as caller,
-    ):
-        processes.stop(layout.pid_file(REVIEW))
+    with cluster_with_payments(folder, "console") as layout, operator_caller(layout) as caller:
         credentials.seed_demo_users(layout, caller)
-        documents.change_fraud_mode(caller, documents.WATCH, "bench")
-        phones = make_customers(caller, PAYERS)
-        run_with_client(layout, lambda client: pay_in_circle(client, phones))
-        asyncio.run(_measure_following(layout, _empty_place(place, folder, layout)))
+        _measure_following(layout, _empty_place(place, folder, layout))
         if given.whole_ledger:
-            ids = IdSource()
-            made = run_with_client(layout, lambda client: make_wallets(client, given.accounts, ids, print))
-            transfers = given.payments - given.accounts  # Funding each account took one transfer.
-            run_with_client(layout, lambda client: store_transfers(client, made, transfers, ids, print))
+            wallets = Wallets(layout, print)
+            wallets.grow_to(given.accounts)
+            wallets.store(given.payments - given.accounts)  # Funding each account took one transfer.
         asyncio.run(_measure(layout, place))
 
 

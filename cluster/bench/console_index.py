@@ -31,6 +31,7 @@ from kibubu_client.country_clock import HOME
 from kibubu_shared.admin.progress import Say
 from kibubu_shared.admin.vocabulary import LEDGER_KES, AccountKind
 
+TIMES_HEADING = f"{'first':>8}{'median':>8}{'slowest':>8}  ms"
 BUSY = 10  # the demo's till
 _DAYS, _DAY_NS, _REPEATS = 100, 24 * HOUR_NS, 9
 _FEES, _DUTY, _UGX = 2, 3, 800
@@ -208,8 +209,8 @@ def _queries(accounts: int, now_ns: int) -> dict[str, Callable[[sa.Connection], 
         start_ns = HOME.day_start_ns(today - draw.randrange(1, _DAYS - 1))
         return Span(start_ns, start_ns + _DAY_NS)
 
-    def amount() -> dict[str, object]:
-        return dict.fromkeys(("amount_min_minor", "amount_max_minor"), draw.randint(1, 5_000) * 100)
+    def amount(minor: int = 0) -> dict[str, object]:
+        return dict.fromkeys(("amount_min_minor", "amount_max_minor"), minor or draw.randint(1, 5_000) * 100)
 
     def namesakes(db: sa.Connection) -> Sequence[object]:
         found = queries.accounts_named(db, [draw.choice(_FIRST.lower().split())], 201)
@@ -231,11 +232,7 @@ def _queries(accounts: int, now_ns: int) -> dict[str, Callable[[sa.Connection], 
         "of the busy paybill": lambda: {"accounts": [BUSY]},
         "of the busy paybill on a day": lambda: {"accounts": [BUSY], "span": day()},
         "of the busy paybill, by amount": lambda: {"accounts": [BUSY], **amount()},
-        "of the busy paybill, unused amount": lambda: {
-            "accounts": [BUSY],
-            "amount_min_minor": 7,
-            "amount_max_minor": 7,
-        },
+        "of the busy paybill, unused amount": lambda: {"accounts": [BUSY], **amount(7)},
         "by amount": amount,
         "by amount and day": lambda: {"span": day(), **amount()},
         "in a range of amounts": lambda: {"amount_min_minor": 100_000, "amount_max_minor": 101_000},
@@ -266,13 +263,23 @@ def _queries(accounts: int, now_ns: int) -> dict[str, Callable[[sa.Connection], 
 
 def measure_queries(index: SearchIndex, accounts: int) -> Iterator[str]:
     """Yield a table of the queries' response times."""
-    yield f"{'':48}{'first':>8}{'median':>8}{'slowest':>8}  ms"
+    yield f"{'':48}{TIMES_HEADING}"
     for name, query in _queries(accounts, index.as_of_ns).items():
-        times_ms = []
-        for _ in range(1 + _REPEATS):
-            began_s = time.perf_counter()
+        times = ResponseTimes()
+        for _ in times.repeats():
             with index.reading(60) as db:
                 rows = query(db)
-            times_ms.append(1_000 * (time.perf_counter() - began_s))
-        figures = f"{times_ms[0]:8.0f}{statistics.median(times_ms[1:]):8.0f}{max(times_ms[1:]):8.0f}"
-        yield f"{name:48}{figures}  {len(rows)} rows"
+        yield f"{name:48}{times}  {len(rows)} rows"
+
+
+class ResponseTimes(list[float]):
+    """The milliseconds that each pass of a loop over `repeats` took. The first pass meets cold caches."""
+
+    def repeats(self) -> Iterator[None]:
+        for _ in range(1 + _REPEATS):
+            began_s = time.perf_counter()
+            yield
+            self.append(1_000 * (time.perf_counter() - began_s))
+
+    def __str__(self) -> str:
+        return f"{self[0]:8.0f}{statistics.median(self[1:]):8.0f}{max(self[1:]):8.0f}"

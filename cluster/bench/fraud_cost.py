@@ -6,7 +6,6 @@ load on the machine affects both about equally.
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 import statistics
@@ -14,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import AsyncExitStack
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 import grpc
@@ -22,11 +21,12 @@ import numpy as np
 import uvloop
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
-from cluster.bench.accounts import BenchAccounts, Size, create_bench_accounts
-from cluster.bench.measurement import CLIENT_DEADLINE_S, Run, Timing, run_once, summary, warm_up
+from cluster.bench.accounts import BenchAccounts
+from cluster.bench.load import CallLoad, payment_call
+from cluster.bench.measurement import CLIENT_DEADLINE_S, Run, run_once, summary, warm_up
 from cluster.bench.meters import Meter, decisions
-from cluster.bench.run import check_books, line_of, load_of
-from cluster.bench.workloads import PAYMENTS, Workload
+from cluster.bench.run import check_books, line_of
+from cluster.bench.workloads import PAYMENTS, Size, Timing, Workload
 from cluster.clients import operator_client
 from cluster.harness.temporary_cluster import temporary_cluster
 from kibubu_client.channels import COMMAND_TO_SIDECAR, TlsIdentity
@@ -65,9 +65,6 @@ class PairedRuns:
     off_cpu_us: float
     decided: dict[str, int]
 
-    def as_json(self) -> dict[str, Any]:
-        return asdict(self)
-
     def line(self) -> str:
         return (
             f"fraud check: {self.on_per_second:,.0f} payments/s with it, {self.off_per_second:,.0f} without: "
@@ -86,9 +83,6 @@ class CallTimes:
     p50_ms: float
     p99_ms: float
 
-    def as_json(self) -> dict[str, Any]:
-        return asdict(self)
-
     def line(self) -> str:
         target = f" (target: under {ONE_ROW_MS_MAX:g} ms)" if self.rows == 1 else ""
         return (
@@ -99,8 +93,7 @@ class CallTimes:
 
 def measure_fraud_cost(layout: Layout, pace: Timing, size: Size, say: Say) -> tuple[list[CallTimes], PairedRuns]:
     """Measure the fraud check's cost, using a second cluster without it. Raises WrongBooksError or ClusterError."""
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        calls = runner.run(call_times(layout))
+    calls = uvloop.run(call_times(layout))
     for one in calls:
         say(one.line())
     with (
@@ -109,18 +102,15 @@ def measure_fraud_cost(layout: Layout, pace: Timing, size: Size, say: Say) -> tu
         operator_caller(unchecked, deadline_s=60) as other_caller,
     ):
         _leave_out_the_check(unchecked, other_caller)
-        sides = [
-            _Side(of, asks, create_bench_accounts(of, asks, [setting], size, say), setting, find_leader(asks, of))
-            for of, asks, setting in ((layout, caller, _ON), (unchecked, other_caller, _OFF))
-        ]
-        before = decisions(layout, sides[0].leader_id)
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(_take_turns(sides, pace))
-        decided = decisions(layout, sides[0].leader_id) - before  # Includes the warm-up.
-        turns = _turns_of(sides, decided, say)
+        on = BenchAccounts(layout, caller, [_ON], size, say)
+        off = BenchAccounts(unchecked, other_caller, [_OFF], size, say)
+        leader_id = find_leader(caller, layout)
+        before = decisions(layout, leader_id)
+        runs = uvloop.run(_take_turns({_ON: on, _OFF: off}, pace))
+        turns = _turns_of(runs, decisions(layout, leader_id) - before, say)  # The decisions include the warm-up.
         say(turns.line())
-        for side in sides:
-            check_books(side.layout, side.caller, say)
+        for people in (on, off):
+            check_books(people.layout, people.caller, say)
     return calls, turns
 
 
@@ -163,40 +153,30 @@ def _request(layout: Layout, schema: int, rows: int) -> fraud_pb2.ScoreRequest:
     return fraud_pb2.ScoreRequest(feature_schema=schema, rows=rows, features=features.tobytes())
 
 
-@dataclass(slots=True)
-class _Side:
-    layout: Layout
-    caller: Caller
-    people: BenchAccounts
-    setting: Workload
-    leader_id: str
-    runs: list[Run] = field(default_factory=list)
-
-
-async def _take_turns(sides: list[_Side], pace: Timing) -> None:
+async def _take_turns(sides: dict[Workload, BenchAccounts], pace: Timing) -> dict[Workload, list[Run]]:
     """Run the two clusters alternately, `pace.repeats` times each."""
+    runs: dict[Workload, list[Run]] = {setting: [] for setting in sides}
     async with AsyncExitStack() as stack:
         ready = []
-        for side in sides:
-            client = await stack.enter_async_context(operator_client(side.layout, deadline_s=CLIENT_DEADLINE_S))
-            load = await load_of(
-                side.layout, side.layout.api_address(side.leader_id), client, side.setting, side.people
-            )
-            stack.push_async_callback(load.close)
+        for setting, people in sides.items():
+            client = await stack.enter_async_context(operator_client(people.layout, deadline_s=CLIENT_DEADLINE_S))
+            load = CallLoad(payment_call(client, people.payers.take, scored=setting.fraud_in_path), setting.clients)
+            meter = Meter.of_cluster(people.layout, find_leader(people.caller, people.layout))
             await warm_up(load, pace.warm_up_s * WARM_UP_TIMES)
-            ready.append((side, load, Meter.of_cluster(side.layout, side.leader_id)))
+            ready.append((setting, load, meter))
         for _ in range(pace.repeats):
-            for side, load, meter in ready:
-                side.runs.append(await run_once(load, meter, pace.seconds))
+            for setting, load, meter in ready:
+                runs[setting].append(await run_once(load, meter, pace.seconds))
             ready.reverse()  # Alternate which cluster runs first.
+    return runs
 
 
-def _turns_of(sides: list[_Side], decided: Counter[str], say: Say) -> PairedRuns:
+def _turns_of(runs: dict[Workload, list[Run]], decided: Counter[str], say: Say) -> PairedRuns:
     """Summarise the runs of the cluster with the check and the cluster without it."""
-    on, off = rows = [summary(side.setting, side.runs, 0.0, side.runs[0].load_average) for side in sides]
+    on, off = rows = [summary(setting, own, 0.0, own[0].load_average) for setting, own in runs.items()]
     for row in rows:
         say(line_of(row))
-    pairs = zip(sides[0].runs, sides[1].runs, strict=True)
+    pairs = zip(runs[_ON], runs[_OFF], strict=True)
     shares = sorted(one.tally.done / other.tally.done for one, other in pairs)
     middle = shares[len(shares) // 4 : len(shares) - len(shares) // 4]
     return PairedRuns(

@@ -9,16 +9,15 @@ rule therefore means that the rate must not fall. For accounts the rule is lenie
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from cluster.bench.accounts import Size, create_bench_accounts, make_accounts
-from cluster.bench.measurement import Measurement, Spread, Timing
-from cluster.bench.run import check_books, measure_one
-from cluster.bench.workloads import CUSTOMERS, PAYMENTS, TRANSFERS, Workload
-from kibubu_shared.admin.calls import operator_caller
+from cluster.bench.measurement import Measurement, Spread
+from cluster.bench.report import plot_file
+from cluster.bench.run import measure_one, verified_accounts
+from cluster.bench.workloads import ACCOUNTS, PAYMENTS, TRANSFERS, Size, Timing, Workload
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.progress import Say
 
@@ -105,22 +104,18 @@ def curve_of(axis: Axis, rows: Sequence[Measurement]) -> Curve:
 
 
 def measure_growth(
-    layout: Layout, wanted: Sequence[Axis], pace: Timing, say: Say, customers: int = CUSTOMERS
+    layout: Layout, wanted: Sequence[Axis], pace: Timing, say: Say
 ) -> tuple[list[Measurement], list[Curve]]:
     """Measure each axis, and return the rows and curves. Raises WrongBooksError if the ledger is wrong afterwards."""
     rows, curves, settings = list[Measurement](), [], [setting for axis in wanted for setting in axis.settings]
-    size = Size(customers=customers)
-    with operator_caller(layout, deadline_s=60) as caller:
-        people = create_bench_accounts(
-            layout, caller, settings, replace(size, accounts=settings[0].accounts or size.accounts), say
-        )
+    size = Size(settings[0].accounts or ACCOUNTS)
+    with verified_accounts(layout, settings, size, say) as people:
         for axis in wanted:
             for setting in axis.settings:
-                if setting.accounts > len(people.accounts):
-                    make_accounts(layout, people, setting.accounts, say)
-                rows.append(measure_one(layout, caller, setting, people, pace, say))
+                people.grow_to(setting.accounts)
+                rows.append(measure_one(people, setting, pace))
             curves.append(curve_of(axis, rows[-len(axis.settings) :]))
-        check_books(layout, caller, say)
+
     return rows, curves
 
 
@@ -128,19 +123,12 @@ _COLOURS = {HOLDS: "#1f6f54", UNDECIDED: "#b36b00", BROKEN: "#b3261e"}
 
 
 def write_growth_plot(curves: Sequence[Curve], path: Path) -> Path:
-    import matplotlib as mpl
-
-    mpl.use("Agg")
-    from matplotlib import pyplot
-
-    size = (max(3.6 * len(curves), 7.5), 4.4)
-    figure, (panels,) = pyplot.subplots(1, len(curves), figsize=size, layout="constrained", sharey=True, squeeze=False)
-    for panel, curve in zip(panels, curves, strict=True):
-        _draw(panel, curve)
-    panels[0].set_ylabel("ms a call (median and range of the repeats)")
-    figure.suptitle("Ten times as much must not take more than ten times as long (dashed)")
-    figure.savefig(path, dpi=120)
-    pyplot.close(figure)
+    with plot_file(path, max(3.6 * len(curves), 7.5), 4.4) as figure:
+        (panels,) = figure.subplots(1, len(curves), sharey=True, squeeze=False)
+        for panel, curve in zip(panels, curves, strict=True):
+            _draw(panel, curve)
+        panels[0].set_ylabel("ms a call (median and range of the repeats)")
+        figure.suptitle("Ten times as much must not take more than ten times as long (dashed)")
     return path
 
 

@@ -117,16 +117,8 @@ def table(found: Detection, days: int) -> Iterator[str]:
     yield f"{'':47}per 1,000 honest agents"
     for rule in (*PATTERNS, LARGE_CASH, "all"):
         rules = (*PATTERNS, LARGE_CASH) if rule == "all" else (rule,)
-        count, own, any_rule, of_customers, of_agents = (
-            sum(counter[one] for one in rules)
-            for counter in (
-                found.schemes,
-                found.by_own_rule,
-                found.by_any_rule,
-                found.customer_alerts,
-                found.agent_alerts,
-            )
-        )
+        counters = found.schemes, found.by_own_rule, found.by_any_rule, found.customer_alerts, found.agent_alerts
+        count, own, any_rule, of_customers, of_agents = (sum(counter[one] for one in rules) for counter in counters)
         detected = f"{count:8}{own / count:10.0%}{any_rule / count:10.0%}" if count else " " * 28
         rates = 10_000 * of_customers / found.customers, 1_000 * of_agents / max(found.agents, 1)
         yield f"{rule:16}{detected}{rates[0] * 30 / days:10.1f}{rates[1] * 30 / days:10.1f}"

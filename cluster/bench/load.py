@@ -8,30 +8,29 @@ from __future__ import annotations
 import asyncio
 import random
 import time
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Self
 
 import numpy as np
-from kibubu.payments.v1 import payments_pb2
 
 from cluster.bench.workloads import JOINED_BATCH_MAX, Workload
+from cluster.harness.customers import payment_request
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
-from cluster.setup.demo import DEMO_PIN
-from kibubu_client import Client, KibubuError, id_bytes, new_id
+from kibubu_client import Client, KibubuError
 from kibubu_client.records import HELD_FOR_REVIEW, REFUSED_BY_FRAUD_CHECK, REPLY, TRANSFER, Records, replies_from_bytes
 from kibubu_shared.admin.vocabulary import CODE_BENCH, CODE_PRINCIPAL, LEDGER_KES
 
-# Schedules the calls of a load, either closed-loop or open-loop.
-#
-# A closed-loop caller waits for each answer before it calls again, so a stall affects only a few calls and no
-# percentile shows it. Real people do not wait for each other. In an open-loop load, calls fall due at random times
-# whatever the cluster does, and each latency is measured from the due time.
-
 
 class ArrivalSchedule:
-    """Schedules calls for `seconds` from now: at random at `per_second` if given, and otherwise back to back."""
+    """Schedules calls for `seconds` from now: at random at `per_second` if given, and otherwise back to back.
+
+    A closed-loop caller waits for each answer before it calls again, so a stall affects only a few calls and no
+    percentile shows it. Real people do not wait for each other. In an open-loop load, calls fall due at random times
+    whatever the cluster does, and each latency is measured from the due time.
+    """
 
     def __init__(self, seconds: float, per_second: float = 0.0) -> None:
         self._per_second = per_second
@@ -59,12 +58,6 @@ class ArrivalSchedule:
         return bool(self._per_second) or answered_s <= self.end_s
 
 
-# Generates packed transfers for a load, in NumPy blocks, at well under a microsecond each.
-#
-# IDs are new and increasing, and the two accounts are random and different. Transfers that will be scored for fraud
-# have small amounts in whole shillings: every account is minutes old and pays several times a second, so a good model
-# would hold most larger amounts. population.py sends realistic amounts.
-
 BLOCK_TRANSFERS = 4_096  # Transfers built at a time, unless one batch is larger.
 AMOUNT_MINOR = 1
 PEOPLES_MEDIAN_MINOR = 1_500  # KES 15
@@ -73,7 +66,12 @@ PEOPLES_MINOR_MAX = 1_000_000
 
 
 class TransferFeed:
-    """An endless source of packed transfer batches. Raises ValueError if there are fewer than two accounts."""
+    """An endless source of packed transfer batches. Raises ValueError if there are fewer than two accounts.
+
+    IDs are new and increasing, and the two accounts are random and different. Transfers that will be scored for fraud
+    have small amounts in whole shillings: every account is minutes old and pays several times a second, so a good model
+    would hold most larger amounts. population.py sends realistic amounts.
+    """
 
     def __init__(
         self, accounts: list[int], batch: int, *, seed: int = 1, ids: IdSource | None = None, scored: bool = False,
@@ -115,13 +113,6 @@ STEP_BITS = 7  # 128 steps for each doubling
 MICROSECONDS_MAX = 1 << 36  # 19 hours; longer latencies count as this.
 _STEPS = 1 << STEP_BITS
 BUCKETS = (36 - STEP_BITS + 1) * _STEPS + 1
-PAID_MINOR = 15_000  # In the second fee band, so that fee and excise are charged.
-
-
-# Counts latencies in a fixed number of buckets, so that memory does not grow with the length of a run.
-#
-# The layout is that of HdrHistogram: linear below 256 us, then 128 steps per doubling. A quantile is at most 1/128 too
-# high.
 
 
 def bucket_of(us: int) -> int:
@@ -138,6 +129,12 @@ def highest_us(bucket: int) -> int:
 
 
 class Histogram:
+    """Counts latencies in a fixed number of buckets, so that memory does not grow with the length of a run.
+
+    The layout is that of HdrHistogram: linear below 256 us, then 128 steps per doubling. A quantile is at most 1/128
+    too high.
+    """
+
     __slots__ = ("counts", "total")
 
     def __init__(self) -> None:
@@ -195,44 +192,52 @@ class Tally:
         self.silence_s = max(self.silence_s, now_s - self.answered_s)
 
 
-class Load(Protocol):
+class Load(ABC):
+    """A load generator. As a context manager, it closes its connections and processes after the block."""
+
+    @abstractmethod
     async def run(self, seconds: float) -> Tally:
         """Run the load for this long. Calls still open at the end are awaited, and their latency counts."""
 
-    async def close(self) -> None: ...
+    async def close(self) -> None:  # noqa: B027 - most loads hold nothing between runs
+        """Release whatever the load holds between runs."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
 
 
+Send = tuple[str, str] | tuple[str, str, int]  # The payer, the payee, and the amount if it is not the usual one.
 Call = Callable[[Counter[str]], Awaitable[int]]  # Returns the number of successes, and counts other results by name.
 
 
-class CallLoad:
+@dataclass
+class CallLoad(Load):
     """Runs callers in this process: open-loop if `per_second` is set, and otherwise back to back."""
 
-    def __init__(self, call: Call, clients: int, per_second: float = 0.0) -> None:
-        self._call = call
-        self._clients = clients
-        self._per_second = per_second
+    call: Call
+    clients: int
+    per_second: float = 0.0
 
     async def run(self, seconds: float) -> Tally:
-        return await self.follow(ArrivalSchedule(seconds, self._per_second))
+        return await self.follow(ArrivalSchedule(seconds, self.per_second))
 
     async def follow(self, schedule: ArrivalSchedule) -> Tally:
         tally = Tally()
-        await asyncio.gather(*(self._caller(tally, schedule) for _ in range(self._clients)))
+        await asyncio.gather(*(self._caller(tally, schedule) for _ in range(self.clients)))
         return tally
 
     async def _caller(self, tally: Tally, schedule: ArrivalSchedule) -> None:
         while (due_s := await schedule.turn()) is not None:
             try:
-                done = await self._call(tally.others)
+                done = await self.call(tally.others)
             except KibubuError as error:  # refused, or unanswered until its deadline
                 tally.note_failure(type(error).__name__, due_s)
                 continue
             if schedule.counts(tally.note_answer(due_s)):
                 tally.done += done
-
-    async def close(self) -> None:
-        """Do nothing, since this load holds no resources."""
 
 
 def transfer_call(client: Client, setting: Workload, feed: TransferFeed) -> Call:
@@ -272,8 +277,8 @@ class Payers:
         return self._msisdns[at], self._msisdns[at - 7]
 
 
-def payment_call(client: Client, payers: Payers, *, scored: bool = True) -> Call:
-    """Return a call that makes one payment.
+def payment_call(client: Client, take: Callable[[], Send], *, scored: bool = True) -> Call:
+    """Return a call that makes the next payment that `take` returns.
 
     A held payment counts as done, because its money is reserved and the payer has an answer. With `scored`, only
     payments that a model has scored count.
@@ -281,16 +286,7 @@ def payment_call(client: Client, payers: Payers, *, scored: bool = True) -> Call
     done_names = frozenset({"ok", "held_for_review"})
 
     async def call(others: Counter[str]) -> int:
-        payer, payee = payers.take()
-        payment = payments_pb2.Payment(
-            payment_id=id_bytes(new_id()),
-            kind=payments_pb2.PAYMENT_KIND_SEND_MONEY,
-            payer_msisdn=payer,
-            payee=payee,
-            amount_minor=PAID_MINOR,
-            currency="KES",
-        )
-        outcome = await client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=DEMO_PIN))
+        outcome = await client.pay(payment_request(*take()))
         name = outcome.status_name
         if (outcome.model_version or not scored) and name in done_names:
             if name != "ok":

@@ -7,12 +7,12 @@ import os
 import statistics
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from cluster.bench.load import Load, Tally
 from cluster.bench.meters import DECIDED, ROLES, Cost, Meter, cost
-from cluster.bench.workloads import P99_CALLS_MIN, Target, Workload
+from cluster.bench.workloads import P99_CALLS_MIN, Target, Timing, Workload
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Run:
     seconds: float
     tally: Tally
     cost: Cost
-    load_average: float  # The one-minute load average at the end.
+    load_average: float = field(default_factory=lambda: os.getloadavg()[0])  # Over one minute, at the end.
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,9 +140,9 @@ def summary(
     setting: Workload, runs: list[Run], reference: float, load_average_before: float, bare: Baseline | None = None
 ) -> Measurement:
     """Summarise a workload's repeats. Raises ValueError if one completed nothing, since it has no cost or latency."""
+    others = dict(sum((run.tally.others for run in runs), Counter[str]()))
     if not all(run.tally.done for run in runs):
-        others = sum((run.tally.others for run in runs), Counter[str]())
-        raise ValueError(f"{setting.name}: nothing was done in one of its repeats; answers: {dict(others)}")
+        raise ValueError(f"{setting.name}: nothing was done in one of its repeats; answers: {others}")
     return Measurement(
         setting=setting,
         repeats=len(runs),
@@ -156,7 +156,7 @@ def summary(
         p99_ms=spread(run.tally.latencies.quantile_ms(0.99) for run in runs),
         silence_ms=max(run.tally.silence_s for run in runs) * 1_000,
         calls=min(run.tally.latencies.total for run in runs),
-        others=dict(sum((run.tally.others for run in runs), Counter[str]())),
+        others=others,
         reference_records_per_second=reference,
         foreign_cores=spread(run.cost.foreign_cores for run in runs),
         load_average_before=load_average_before,
@@ -165,17 +165,9 @@ def summary(
     )
 
 
-WARM_UP_S = 1.0
 WARM_UPS_MAX = 10
 CLIENT_DEADLINE_S = 30.0
 ANSWER_S_MAX = 45.0  # A load that hangs this long after a repeat's end aborts the run.
-
-
-@dataclass(frozen=True, slots=True)
-class Timing:
-    seconds: float  # The length of one repeat.
-    repeats: int
-    warm_up_s: float = WARM_UP_S
 
 
 async def warm_up(load: Load, seconds: float) -> None:
@@ -193,4 +185,9 @@ async def run_once(load: Load, meter: Meter, seconds: float) -> Run:
     before = meter.read()
     async with asyncio.timeout(seconds + ANSWER_S_MAX):
         tally = await load.run(seconds)
-    return Run(seconds, tally, cost(before, meter.read()), os.getloadavg()[0])
+    return Run(seconds, tally, cost(before, meter.read()))
+
+
+async def run_repeats(load: Load, meter: Meter, pace: Timing) -> list[Run]:
+    await warm_up(load, pace.warm_up_s)
+    return [await run_once(load, meter, pace.seconds) for _ in range(pace.repeats)]

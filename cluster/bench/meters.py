@@ -8,18 +8,15 @@ from __future__ import annotations
 
 import os
 import tempfile
-import threading
 import time
 from collections import Counter
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
-from types import TracebackType
-from typing import Any
 
 import psutil
 from prometheus_client.parser import text_string_to_metric_families
 
-from kibubu_client.proxies import open_cluster_url
+from cluster.harness.probes import Monitor, memory_bytes, metrics_page
 from kibubu_shared.admin.layout import EDGE, FRAUD, NODE_IDS, Layout
 from kibubu_shared.admin.nodes import processes
 
@@ -99,11 +96,6 @@ def _machine_busy_s() -> float:
     return float(times.user + times.nice + times.system + times.irq + times.softirq + times.steal)
 
 
-# Measures the nodes' memory, and the memory that each account costs.
-#
-# The cost is the difference between few accounts and many, because an empty node needs memory too and buffers grow once
-# under load. Anonymous memory is reported apart from file pages, which are LMDB's map and can be reclaimed.
-
 ACCOUNT_BYTES_MAX = 120  # the target
 FOOTPRINT_ACCOUNTS_MIN = 100_000  # With fewer accounts, their cost is lost in the noise.
 SETTLED_BYTES = 1 << 20  # Smaller changes are ignored.
@@ -150,15 +142,16 @@ def settled_memory(layout: Layout) -> NodeMemory:
 
 @dataclass(frozen=True, slots=True)
 class Footprint:
-    """The largest node's memory at a given number of accounts and stored transfers."""
+    """The largest node's memory at a given number of accounts and stored transfers.
+
+    The cost is the difference between few accounts and many, because an empty node needs memory too and buffers grow
+    once under load. Anonymous memory is reported apart from file pages, which are LMDB's map and can be reclaimed.
+    """
 
     accounts: int
     stored: int
     anonymous_bytes: int
     file_bytes: int
-
-    def as_json(self) -> dict[str, Any]:
-        return asdict(self)
 
     def line(self) -> str:
         return (
@@ -173,45 +166,25 @@ def footprint(memory: NodeMemory, accounts: int, stored: int) -> Footprint:
 
 def account_line(base: Footprint, few: Footprint, many: Footprint) -> str:
     """Describe the memory per account between two ledger sizes. `base` is the footprint without accounts."""
+    bytes_each = (many.anonymous_bytes - few.anonymous_bytes) / (many.accounts - few.accounts)
     return (
-        f"memory: {bytes_each(few, many):,.0f} bytes per account (target: {ACCOUNT_BYTES_MAX}): "
+        f"memory: {bytes_each:,.0f} bytes per account (target: {ACCOUNT_BYTES_MAX}): "
         f"{few.anonymous_bytes / 1e6:,.0f} MB with {few.accounts:,}, {many.anonymous_bytes / 1e6:,.0f} MB with "
         f"{many.accounts:,}; {base.anonymous_bytes / 1e6:,.0f} MB without any"
     )
 
 
-def bytes_each(few: Footprint, many: Footprint) -> float:
-    return (many.anonymous_bytes - few.anonymous_bytes) / (many.accounts - few.accounts)
-
-
-@dataclass(slots=True)
-class MemoryPeak:
+class MemoryPeak(Monitor):
     """Tracks the highest anonymous memory of any node during a `with` block, sampling four times a second."""
 
-    layout: Layout
-    anonymous_bytes: int = 0
-    _stop: threading.Event = field(default_factory=threading.Event)
-    _thread: threading.Thread | None = None
+    def __init__(self, layout: Layout) -> None:
+        super().__init__(layout, _MEMORY_SAMPLE_S)
+        self.anonymous_bytes = 0
+        self._sample()
 
-    def __enter__(self) -> MemoryPeak:
-        self._look()
-        self._thread = threading.Thread(target=self._watch, name="peak-memory", daemon=True)
-        self._thread.start()
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
-        self._stop.set()
-        if self._thread is not None:
-            self._thread.join()
-
-    def _watch(self) -> None:
-        while not self._stop.wait(_MEMORY_SAMPLE_S):
-            self._look()
-
-    def _look(self) -> None:
-        memories = node_memory(self.layout)
-        if memories:
-            self.anonymous_bytes = max(self.anonymous_bytes, largest_memory(memories).anonymous_bytes)
+    def _sample(self) -> None:
+        sizes = (memory_bytes(self._layout, node_id) for node_id in self._layout.node_ids)
+        self.anonymous_bytes = max(self.anonymous_bytes, *sizes)
 
 
 SYNCED_RECORD_BYTES = 128
@@ -232,17 +205,14 @@ def synced_records_per_second(folder: Path, batch: int, seconds: float = 1.0) ->
 
 DECIDED = "decided: "
 _COUNTED = {"kibubu_fraud_decisions": (DECIDED, "decision"), "kibubu_fraud_misses": ("sidecar: ", "reason")}
-_METRICS_TIMEOUT_S = 10.0
 
 
 def decisions(layout: Layout, node_id: str) -> Counter[str]:
     """Return the counts of decisions and of sidecar failures since the node started. Raises OSError."""
-    url = f"http://{layout.metrics_address(node_id)}/metrics"
     found: Counter[str] = Counter()
-    with open_cluster_url(url, timeout_s=_METRICS_TIMEOUT_S) as answer:
-        for family in text_string_to_metric_families(answer.read().decode()):
-            word, label = _COUNTED.get(family.name, ("", ""))
-            for one in family.samples:
-                if word and one.name == f"{family.name}_total":
-                    found[f"{word}{one.labels[label]}"] += int(one.value)
+    for family in text_string_to_metric_families(metrics_page(layout, node_id)):
+        word, label = _COUNTED.get(family.name, ("", ""))
+        for one in family.samples:
+            if word and one.name == f"{family.name}_total":
+                found[f"{word}{one.labels[label]}"] += int(one.value)
     return +found

@@ -7,16 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
-import socket
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count, cycle
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.overdraft.v1 import overdraft_pb2
@@ -24,18 +22,21 @@ from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.savings.v1 import savings_pb2
 
 from cluster.bench.accounts import run_with_client
-from cluster.bench.api.businesses import open_shop, url_of
+from cluster.bench.api.businesses import open_shops
 from cluster.bench.api.journeys import Journeys, checked_journeys
 from cluster.bench.load import Call, CallLoad, Payers
-from cluster.bench.measurement import CLIENT_DEADLINE_S, WARM_UP_S, warm_up
+from cluster.bench.measurement import CLIENT_DEADLINE_S, warm_up
 from cluster.bench.meters import Meter, cost, largest_memory, node_memory
 from cluster.bench.run import WrongBooksError, check_books
+from cluster.bench.workloads import WARM_UP_S
+from cluster.harness.customers import chunks, create_alike, customer, payment_request
+from cluster.harness.probes import metric_values, metrics_page, running_process
 from cluster.setup.demo import DEMO_PIN, LENDER
-from cluster.setup.initial_data import ISSUANCE, FirstAccount, create_accounts, look_up
+from cluster.setup.initial_data import ISSUANCE, FirstAccount, look_up
 from kibubu_client import Client, TlsFiles, UnknownOutcomeError, id_bytes, new_id, pack_transfer
 from kibubu_client.proxies import open_cluster_url
 from kibubu_shared.admin.calls import Caller, operator_caller
-from kibubu_shared.admin.layout import API, CONNECTORS, LOOPBACK, REVIEW, SIMULATOR, SMS, Layout
+from kibubu_shared.admin.layout import API, CONNECTORS, REVIEW, SIMULATOR, SMS, Layout
 from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import find_leader
 from kibubu_shared.admin.nodes.services import start_service
@@ -50,11 +51,6 @@ SHARES = {
 _AT_ONCE = 250
 _FUNDS_MINOR, _FLOAT_MINOR, _LIMIT_MINOR = 5_000_000, 10**10, 500_000
 _PAID = frozenset({"ok", "provider_has_not_answered"})
-T = TypeVar("T")
-
-
-def _chunks(items: Sequence[T]) -> Iterator[Sequence[T]]:
-    return (items[at : at + _AT_ONCE] for at in range(0, len(items), _AT_ONCE))
 
 
 class Customers:
@@ -66,21 +62,19 @@ class Customers:
         self.shoppers, self._borrowers = phones[: total // 10], phones[total // 10 : total * 3 // 10]
         self._payers, self._businesses = phones[total * 3 // 10 :], [str(300_000 + one) for one in range(total // 20)]
 
-        def create(key: str, values: Sequence[str], kind: AccountKind, minor: int) -> list[int]:
-            tier = int(kind is AccountKind.CUSTOMER)
-            new = [
-                FirstAccount(f"Holder {one}", key, one, kind, pin=DEMO_PIN, opening_minor=minor, tier=tier)
-                for one in values
-            ]
-            return [number for chunk in _chunks(new) for number in create_accounts(caller, [*chunk]).values()]
+        def create(form: FirstAccount, values: Sequence[str]) -> list[int]:
+            return [*create_alike(caller, form, values).values()]
 
-        create("msisdn", self.shoppers, AccountKind.CUSTOMER, _FUNDS_MINOR)
-        create("till", self._businesses, AccountKind.TILL, 0)
-        create("paybill", self._businesses, AccountKind.PAYBILL, 0)
+        funded, business = customer("Holder", _FUNDS_MINOR, tier=1), customer("Holder")
+        create(funded, self.shoppers)
+        create(replace(business, key="till", kind=AccountKind.TILL), self._businesses)
+        create(replace(business, key="paybill", kind=AccountKind.PAYBILL), self._businesses)
         self._debited = [
-            *create("msisdn", self._payers, AccountKind.CUSTOMER, _FUNDS_MINOR),
-            *create("msisdn", self._borrowers, AccountKind.CUSTOMER, 0),
-            *create("agent", self._businesses, AccountKind.AGENT, _FLOAT_MINOR),
+            *create(funded, self._payers),
+            *create(customer("Holder", tier=1), self._borrowers),
+            *create(
+                replace(business, key="agent", kind=AccountKind.AGENT, opening_minor=_FLOAT_MINOR), self._businesses
+            ),
         ]
         handles = [("system", ISSUANCE), (LENDER.key, LENDER.value), ("system", "KES/partner-africastalking")]
         self._issuance, self._lender, self._partner = (one.account_number for one in look_up(caller, handles))
@@ -100,11 +94,11 @@ class Customers:
             await operator.create_transfers(
                 pack_transfer(new_id(), *sides, _FLOAT_MINOR, ledger=LEDGER_KES, code=CODE_ISSUE)
             )
-        for chunk in _chunks(self._borrowers):
+        for chunk in chunks(self._borrowers, _AT_ONCE):
             limits = [overdraft_pb2.Limit(msisdn=one, limit_minor=_LIMIT_MINOR) for one in chunk]
             await operator.set_overdraft_limits(overdraft_pb2.SetOverdraftLimitsRequest(currency="KES", limits=limits))
             await asyncio.gather(*(edge.manage_overdraft(_opt_in(one)) for one in chunk))
-        for chunk in _chunks(self._payers):
+        for chunk in chunks(self._payers, _AT_ONCE):
             await asyncio.gather(*(edge.manage_savings(_open_savings(one)) for one in chunk))
 
     async def pay(self, edge: Client, journeys: Journeys, others: Counter[str]) -> int:
@@ -112,7 +106,7 @@ class Customers:
         if (kind := next(self._kinds)) == "request":
             status = await journeys.one() or "ok"
         else:
-            outcome = await _pay_until_known(edge, pb.MakePaymentRequest(payment=self._payment(kind), pin=DEMO_PIN))
+            outcome = await _pay_until_known(edge, self._request(kind))
             status = outcome.status_name
             self.airtime_purchases += kind == "airtime" and status in _PAID
             self.confirmed_minor += outcome.amount_minor + outcome.fee_minor if outcome.receipt else 0
@@ -120,13 +114,11 @@ class Customers:
             others[f"{kind}: {status}"] += 1
         return int(status in _PAID)
 
-    def _payment(self, kind: str) -> pb.Payment:
+    def _request(self, kind: str) -> pb.MakePaymentRequest:
         lap, at = divmod(next(self._turns), len(self._payers))
         phone, business = self._payers[at], self._businesses[at % len(self._businesses)]
-        payment = pb.Payment(
-            payment_id=id_bytes(new_id()), kind=pb.PAYMENT_KIND_PAY_TILL, payer_msisdn=phone, payee=business,
-            amount_minor=(120 + lap) * 100, currency="KES",
-        )  # fmt: skip
+        request = payment_request(phone, business, (120 + lap) * 100, pb.PAYMENT_KIND_PAY_TILL)
+        payment = request.payment
         match kind:
             case "send":
                 payment.kind, payment.payee = pb.PAYMENT_KIND_SEND_MONEY, self._payers[at - 1]
@@ -144,12 +136,12 @@ class Customers:
             case "overdraft":
                 payment.payer_msisdn = next(self._next_borrowers)
                 payment.borrow_max_minor = payment.borrow_fee_max_minor = _LIMIT_MINOR
-        return payment
+        return request
 
     async def debited_minor(self, operator: Client) -> int:
         """Return what the ledger has charged or reserved for the payments that `confirmed_minor` counts."""
         total = 0
-        for chunk in _chunks(self._debited):
+        for chunk in chunks(self._debited, _AT_ONCE):
             found = await operator.lookup_accounts(ledger_pb2.LookupAccountsRequest(account_numbers=chunk))
             total += sum(one.debits_posted_minor + one.debits_pending_minor for one in found.accounts)
         return total
@@ -168,12 +160,9 @@ def _opt_in(phone: str) -> overdraft_pb2.ManageOverdraftRequest:
 
 
 def _open_savings(phone: str) -> savings_pb2.ManageSavingsRequest:
+    action = savings_pb2.SAVINGS_ACTION_OPEN
     return savings_pb2.ManageSavingsRequest(
-        request_id=id_bytes(new_id()),
-        msisdn=phone,
-        currency="KES",
-        pin=DEMO_PIN,
-        action=savings_pb2.SAVINGS_ACTION_OPEN,
+        request_id=id_bytes(new_id()), msisdn=phone, currency="KES", pin=DEMO_PIN, action=action
     )
 
 
@@ -197,17 +186,17 @@ class Backlogs(NamedTuple):
 
 
 def read_backlogs(layout: Layout) -> Backlogs:
-    nodes, sms, console = "", _metrics(layout, SMS), _metrics(layout, REVIEW)
+    nodes, sms, console = "", metrics_page(layout, SMS), metrics_page(layout, REVIEW)
     for node_id in layout.node_ids:
         with suppress(OSError):  # It may have been killed.
-            nodes += _metrics(layout, node_id)
-    outgoing = _values(nodes, "kibubu_outgoing_payments")
-    unsent = _values(sms, "kibubu_sms_(?:feed_lag_entries|queue_length)")
+            nodes += metrics_page(layout, node_id)
+    outgoing = metric_values(nodes, "kibubu_outgoing_payments")
+    unsent = metric_values(sms, "kibubu_sms_(?:feed_lag_entries|queue_length)")
     return Backlogs(
         int(sum(outgoing)),
-        int(sum(_values(nodes, 'kibubu_outgoing_payments{.*"needs_review"}'))),
+        int(sum(metric_values(nodes, 'kibubu_outgoing_payments{.*"needs_review"}'))),
         int(sum(unsent)),
-        min(_values(console, "kibubu_review_(?:index|compliance)_timestamp_seconds"), default=0.0),
+        min(metric_values(console, "kibubu_review_(?:index|compliance)_timestamp_seconds"), default=0.0),
         largest_memory(node_memory(layout)).anonymous_bytes,
         bool(outgoing and unsent),
     )
@@ -230,15 +219,6 @@ def provider_requests(layout: Layout) -> int:
     """Return how many orders the simulated providers have received, including duplicates."""
     with open_cluster_url(f"http://{layout.simulator_address}/", timeout_s=_TIMEOUT_S) as answer:
         return int(json.load(answer)["order_requests"])
-
-
-def _metrics(layout: Layout, name: str) -> str:
-    with open_cluster_url(f"http://{layout.metrics_address(name)}/metrics", timeout_s=_TIMEOUT_S) as answer:
-        return str(answer.read().decode())
-
-
-def _values(metrics: str, name: str) -> list[float]:
-    return [*map(float, re.findall(rf"^{name}(?:{{.*}})? (\S+)$", metrics, re.MULTILINE))]
 
 
 CALLERS, SHOPS, REPORT_EVERY_S = 256, 8, 30.0
@@ -277,8 +257,7 @@ def measure_mix(layout: Layout, plan: MixPlan, say: Say) -> MixResult:
         caller = stack.enter_context(operator_caller(layout, deadline_s=60))
         say(f"creating {plan.customers:,} customers")
         customers = Customers(caller, plan.customers)
-        listeners = [stack.enter_context(socket.create_server((LOOPBACK, 0))) for _ in range(SHOPS)]
-        shops = [open_shop(caller, str(910_001 + at), url_of(one)) for at, one in enumerate(listeners)]
+        shops, listeners = open_shops(caller, stack, SHOPS)
         tls = TlsFiles(*(layout.certificates / name for name in ("ca.crt", "edge-edge.crt", "edge-edge.key")))
 
         async def run(operator: Client) -> MixResult:
@@ -330,8 +309,7 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
 def _meter(layout: Layout, caller: Caller) -> Meter:
     meter = Meter.of_cluster(layout, find_leader(caller, layout))
     for name, role in _ROLES.items():
-        if (process := processes.find_process(layout.pid_file(name))) is None:
-            raise RuntimeError(f"{name} has ended: {processes.log_tail(layout.log_file(name))}")
+        process = running_process(layout, name)
         for one in (process, *process.children()):
             meter.watch(role, one)
     return meter

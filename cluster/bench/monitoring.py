@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,23 +25,18 @@ import sqlalchemy as sa
 from kibubu.compliance.v1 import compliance_pb2
 from kibubu.feed.v1 import feed_pb2
 
-from cluster.bench.accounts import make_customers, run_with_client
-from cluster.bench.console import FOLLOWED, PAYERS, database_in, pay_in_circle
-from cluster.harness.temporary_cluster import temporary_cluster
-from cluster.operations import documents
+from cluster.bench.console import FOLLOWED, catch_up_s, cluster_with_payments, database_in
+from cluster.harness.probes import cpu_s_of
 from console.compliance.monitoring.activity import Activity
 from console.compliance.monitoring.check import StateLog, TransactionMonitoring
 from console.compliance.monitoring.rules import DAY_S
 from console.compliance.worker import COMMIT_EVERY_S, Worker
 from console.compliance_supervisor import checked_until_ns
-from console.config import load_config
 from console.database.tables.compliance import case_alerts
 from console.index.tables import place_of
 from console.records import Records
 from kibubu_client.leader import LeaderCaller
-from kibubu_shared.admin.calls import operator_caller
-from kibubu_shared.admin.layout import REVIEW, Layout
-from kibubu_shared.admin.nodes import processes
+from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.vocabulary import LEDGER_KES, AccountKind
 from node.ledger.statuses import PaymentKind
 
@@ -84,17 +80,8 @@ def _fill(records: Records, accounts: int) -> None:
     ]
     for idle_days in (2, 1):
         for first in range(1, accounts + 1, 50_000):
-            activity = Activity(
-                1,
-                LEDGER_KES,
-                first,
-                250_000_00,
-                10**9,
-                now_s - 2 * DAY_S,
-                0,
-                now_s - idle_days * DAY_S,
-                received=receipts,
-            )
+            paid_s, active_s = now_s - 2 * DAY_S, now_s - idle_days * DAY_S
+            activity = Activity(1, LEDGER_KES, first, 250_000_00, 10**9, paid_s, 0, active_s, received=receipts)
             encoded = msgspec.msgpack.encode(activity)
             write = log.update(dict.fromkeys(range(first, min(first + 50_000, accounts + 1)), encoded))
             with records.transaction() as db:
@@ -145,37 +132,20 @@ async def _measure_generated(records: Records, accounts: int, payments: int, ser
     )
 
 
-async def _measure_following(layout: Layout, records: Records) -> None:
+def _measure_following(layout: Layout, records: Records) -> None:
     def nodes_cpu_s() -> float:
-        found = (processes.find_process(layout.pid_file(node)) for node in layout.node_ids)
-        return float(sum(sum(one.cpu_times()[:2]) for one in found if one is not None))
+        return sum(cpu_s_of(layout.pid_file(node)) for node in layout.node_ids)
 
-    config = load_config(layout.config_file(REVIEW))
-    leader, began_ns = LeaderCaller(config.file.nodes, config.tls), time.time_ns()
+    async def work(leader: LeaderCaller) -> None:
+        await Worker(records, leader, [TransactionMonitoring]).run()
+
     own_s, nodes_s = time.process_time(), nodes_cpu_s()
-    working = asyncio.create_task(Worker(records, leader, [TransactionMonitoring]).run())
-    while checked_until_ns(records) < began_ns:
-        await asyncio.sleep(0.1)
-    took_s, own_s, nodes_s = (time.time_ns() - began_ns) / 1e9, time.process_time() - own_s, nodes_cpu_s() - nodes_s
-    working.cancel()
-    await asyncio.gather(working, leader.close(), return_exceptions=True)
+    took_s = asyncio.run(catch_up_s(layout, work, partial(checked_until_ns, records)))
+    own_s, nodes_s = time.process_time() - own_s, nodes_cpu_s() - nodes_s
     print(
         f"a new worker checked {FOLLOWED:,} payments of a real cluster: {FOLLOWED / took_s:,.0f} a second; CPU for "
         f"each: {1e6 * own_s / FOLLOWED:.0f} us in the worker, {1e6 * nodes_s / FOLLOWED:.0f} us in the three nodes"
     )
-
-
-def _measure_with_cluster(folder: Path) -> None:
-    with (
-        temporary_cluster(Layout(home=folder, port_base=0), "monitoring", print) as layout,
-        operator_caller(layout) as caller,
-    ):
-        processes.stop(layout.pid_file(REVIEW))
-        documents.change_fraud_mode(caller, documents.WATCH, "bench")
-        phones = make_customers(caller, PAYERS)
-        run_with_client(layout, lambda client: pay_in_circle(client, phones))
-        with closing(Records(layout.home)) as records:
-            asyncio.run(_measure_following(layout, records))
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
@@ -194,7 +164,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
         with database_in(folder, given.postgresql) as (place, server_cpu_s), closing(Records(place)) as records:
             asyncio.run(_measure_generated(records, given.accounts, given.payments, server_cpu_s))
         if not given.no_cluster:
-            _measure_with_cluster(folder)
+            with cluster_with_payments(folder, "monitoring") as layout, closing(Records(layout.home)) as records:
+                _measure_following(layout, records)
 
 
 if __name__ == "__main__":

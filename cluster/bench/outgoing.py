@@ -14,25 +14,26 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
-from typing import Any
+from dataclasses import dataclass
 
 import psutil
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from cluster.bench.accounts import make_customers, run_with_client
-from cluster.bench.load import PAID_MINOR, CallLoad, Payers, payment_call
-from cluster.bench.measurement import ANSWER_S_MAX, Timing
+from cluster.bench.load import CallLoad, Payers, payment_call
+from cluster.bench.measurement import ANSWER_S_MAX
 from cluster.bench.meters import NOISE_CORES, Meter, cost
 from cluster.bench.run import WrongBooksError, check_books
 from cluster.bench.sms_gateway import BILLS, Gateway, mock_gateway
+from cluster.bench.workloads import Timing
+from cluster.harness.customers import PAID_MINOR, payment_request
+from cluster.harness.probes import running_process
 from cluster.setup import products
 from cluster.setup.config_files import tls_table
-from cluster.setup.demo import DEMO_PIN
 from cluster.setup.edges import CONNECTOR_ROLE
 from cluster.setup.initial_data import put_first
-from kibubu_client import Client, id_bytes, new_id
+from kibubu_client import Client
 from kibubu_shared.admin.access.certificates import ensure_certificates, write_secret
 from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import CONNECTORS, LOOPBACK, Layout
@@ -81,9 +82,6 @@ class LoadMedians:
         noise = f"; disturbed: other programs took {self.foreign_cores:.2f} cores" * (self.foreign_cores > NOISE_CORES)
         return f"{text}{f' {self.others}' if self.others else ''}{noise}"
 
-    def as_json(self) -> dict[str, Any]:
-        return asdict(self)
-
 
 class _Customers:
     def __init__(self, client: Client, payers: Payers, account: int) -> None:
@@ -112,13 +110,9 @@ class _Customers:
                 await asyncio.sleep(_POLL_S)
                 return 0
             payer = self._payers.take()[0]
-            payment = payments_pb2.Payment(
-                payment_id=id_bytes(new_id()), kind=payments_pb2.PAYMENT_KIND_PAY_UTILITY, payer_msisdn=payer,
-                institution=biller, payee=payer, amount_minor=PAID_MINOR, currency="KES",
-            )  # fmt: skip
-            status = (
-                await self._client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=DEMO_PIN))
-            ).status_name
+            request = payment_request(payer, payer, kind=payments_pb2.PAYMENT_KIND_PAY_UTILITY)
+            request.payment.institution = biller
+            status = (await self._client.pay(request)).status_name
             if status == _RESERVED:
                 self.reserved[biller] += 1
             else:
@@ -130,9 +124,8 @@ class _Customers:
     async def measure(self, meter: Meter, pace: Timing, *, is_paced: bool, hangs: bool) -> LoadMedians:
         loads = [self.load(_QUICK, TARGET_PER_SECOND * is_paced), *[self.load(_HANGING, HANGING_PER_SECOND)] * hangs]
         if is_paced:
-            loads.append(
-                CallLoad(payment_call(self._client, self._payers, scored=False), _CALLERS, ORDINARY_PER_SECOND)
-            )
+            ordinary = payment_call(self._client, self._payers.take, scored=False)
+            loads.append(CallLoad(ordinary, _CALLERS, ORDINARY_PER_SECOND))
         rates, costs, latencies, others = [], [], [], Counter[str]()
         for number, seconds in enumerate([pace.warm_up_s, *[pace.seconds] * pace.repeats]):
             charged, before, start_s = await self.read_charged(), meter.read(), time.monotonic()
@@ -209,8 +202,6 @@ def _connector(layout: Layout, ports: dict[str, int]) -> Iterator[psutil.Process
     file.write_text(start + tls_table(layout, CONNECTOR_ROLE, CONNECTORS) + tables, encoding="utf-8")
     start_service(layout, CONNECTORS)
     try:
-        if (process := processes.find_process(layout.pid_file(CONNECTORS))) is None:
-            raise RuntimeError(f"the connector has ended: {processes.log_tail(layout.log_file(CONNECTORS))}")
-        yield process
+        yield running_process(layout, CONNECTORS)
     finally:
         processes.kill(layout.pid_file(CONNECTORS))  # After SIGTERM, it would wait for the hanging provider.

@@ -4,24 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
-from dataclasses import asdict, dataclass, replace
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import uvloop
 
-from cluster.bench.accounts import Size, create_bench_accounts, make_accounts
+from cluster.bench.accounts import BenchAccounts
 from cluster.bench.load import CallLoad, TransferFeed, transfer_call
-from cluster.bench.measurement import ANSWER_S_MAX, CLIENT_DEADLINE_S, Measurement, Run, Timing, run_once, summary
+from cluster.bench.measurement import ANSWER_S_MAX, CLIENT_DEADLINE_S, Measurement, Run, run_once, summary
 from cluster.bench.meters import Meter, synced_records_per_second
 from cluster.bench.peers import RunningPeer
-from cluster.bench.run import check_books, line_of
-from cluster.bench.workloads import PEER_TIMES_MIN, REPLICAS, SYNCED_REPLICAS, TRANSFERS, Workload
+from cluster.bench.run import line_of, verified_accounts
+from cluster.bench.workloads import PEER_TIMES_MIN, REPLICAS, SYNCED_REPLICAS, TRANSFERS, Size, Timing, Workload
 from cluster.clients import operator_client
-from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.nodes.health import find_leader
 from kibubu_shared.admin.progress import Say
@@ -35,7 +33,6 @@ _SETTINGS = (
     Workload(TRANSFERS, 1_000, 4),
 )
 SETTINGS = {POSTGRESQL: _SETTINGS, TIGERBEETLE: (*_SETTINGS, Workload(TRANSFERS, 8_000, 4))}
-Start = Callable[[Path, int], AbstractContextManager[RunningPeer]]  # Takes the data folder and the number of accounts.
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,9 +46,6 @@ class Ratio:
     cpu_us_each: float
     p50_ms: float
     p99_ms: float  # 0 if either side made too few calls.
-
-    def as_json(self) -> dict[str, Any]:
-        return asdict(self)
 
     def line(self) -> str:
         p99 = f"{self.p99_ms:.2f}" if self.p99_ms else "-"
@@ -73,20 +67,15 @@ def ratios(rows: list[Measurement], acks: int) -> list[Ratio]:
     return found
 
 
-def postgresql_peer(acks: int, say: Say) -> Start:
-    from cluster.bench.postgresql import running
-    from cluster.bench.postgresql_load import PostgreSql
+def starter(binary: Path | None, acks: int, say: Say) -> Callable[[Path, int], AbstractContextManager[RunningPeer]]:
+    """Return a function that starts a peer in a folder, with a number of accounts: TigerBeetle if there is a binary.
 
-    @contextmanager
-    def start(folder: Path, accounts: int) -> Iterator[RunningPeer]:
-        with running(folder, accounts, acks, say) as servers:
-            yield PostgreSql(servers, accounts, acks)
+    Raises PeerError immediately if the binary is unsuitable.
+    """
+    if binary is None:
+        from cluster.bench.postgresql import running
 
-    return start
-
-
-def tigerbeetle_peer(binary: Path) -> Start:
-    """Return a function that starts TigerBeetle. Raises PeerError immediately if the binary is unsuitable."""
+        return partial(running, acks=acks, say=say)
     from cluster.bench.tigerbeetle import release_of, running_tigerbeetle
 
     return partial(running_tigerbeetle, binary, release_of(binary))
@@ -99,47 +88,31 @@ def measure(
     rows: list[Measurement] = []
     acknowledged = 0
     say(peer.description())
-    with operator_caller(layout, deadline_s=60) as caller:
-        people = create_bench_accounts(layout, caller, wanted, Size(accounts), say)
-        if accounts > len(people.accounts):
-            make_accounts(layout, people, accounts, say)
+    with verified_accounts(layout, wanted, Size(accounts), say) as people:
+        people.grow_to(accounts)
         for setting in wanted:
-            pair = _Pair(layout, find_leader(caller, layout), peer, setting, people.accounts)
-            with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-                ours, theirs = runner.run(pair.repeats(pace, lambda way: say(f"{name} is faster here with {way}")))
+            ours, theirs = uvloop.run(_take_turns(people, name, peer, setting, pace))
             for what, runs in ((setting, ours), (replace(setting, what=name), theirs)):
                 reference = synced_records_per_second(layout.home, setting.batch, min(pace.seconds, 1.0))
                 rows.append(summary(what, runs, reference, os.getloadavg()[0]))
                 say(line_of(rows[-1]))
             acknowledged += sum(run.tally.done for run in theirs)
-        check_books(layout, caller, say)
+
     say(peer.check(acknowledged))
     return rows
 
 
-@dataclass(frozen=True, slots=True)
-class _Pair:
-    layout: Layout
-    leader_id: str
-    peer: RunningPeer
-    setting: Workload
-    numbers: list[int]
-
-    async def repeats(self, pace: Timing, say_way: Say) -> tuple[list[Run], list[Run]]:
-        setting = self.setting
-        theirs = await self.peer.load(setting)
-        try:
-            async with operator_client(self.layout, deadline_s=CLIENT_DEADLINE_S) as client:
-                feed = TransferFeed(self.numbers, setting.batch)
-                ours = CallLoad(transfer_call(client, setting, feed), setting.clients)
-                runs: tuple[list[Run], list[Run]] = ([], [])
-                async with asyncio.timeout(5 * pace.warm_up_s + ANSWER_S_MAX):
-                    await ours.run(pace.warm_up_s)
-                    say_way(await theirs.take_quickest_way(pace.warm_up_s))
-                for _ in range(pace.repeats):
-                    meter = Meter.of_cluster(self.layout, self.leader_id)
-                    runs[0].append(await run_once(ours, meter, pace.seconds))
-                    runs[1].append(await run_once(theirs, Meter(self.peer.watched()), pace.seconds))
-                return runs
-        finally:
-            await theirs.close()
+async def _take_turns(
+    people: BenchAccounts, name: str, peer: RunningPeer, setting: Workload, pace: Timing
+) -> tuple[list[Run], list[Run]]:
+    layout, leader_id = people.layout, find_leader(people.caller, people.layout)
+    runs: tuple[list[Run], list[Run]] = ([], [])
+    async with await peer.load(setting) as theirs, operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
+        ours = CallLoad(transfer_call(client, setting, TransferFeed(people.accounts, setting.batch)), setting.clients)
+        async with asyncio.timeout(5 * pace.warm_up_s + ANSWER_S_MAX):
+            await ours.run(pace.warm_up_s)
+            people.say(f"{name} is faster here with {await theirs.take_quickest_way(pace.warm_up_s)}")
+        for _ in range(pace.repeats):
+            runs[0].append(await run_once(ours, Meter.of_cluster(layout, leader_id), pace.seconds))
+            runs[1].append(await run_once(theirs, Meter(peer.watched()), pace.seconds))
+    return runs

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Collection
 from typing import Protocol
 
 import psutil
 
-from cluster.bench.load import Load
+from cluster.bench.load import CallLoad
 from cluster.bench.workloads import Workload
 
 
@@ -14,9 +16,20 @@ class PeerError(Exception):
     """The peer is not installed, cannot be set up, or has a wrong ledger. The message gives the reason."""
 
 
-class PeerLoad(Load, Protocol):
+class PeerLoad(CallLoad):
+    """A peer's load, whose calls use whichever of the named `ways` is in `way`."""
+
+    ways: Collection[str]
+    way: str
+
     async def take_quickest_way(self, seconds: float) -> str:
-        """Try each of two calling methods twice for `seconds`, keep the faster one, and return its name."""
+        """Keep the fastest way and return its name. Each runs twice, because the first runs warm the server up."""
+        done = Counter[str]()
+        for way in (*self.ways, *reversed([*self.ways])):
+            self.way = way
+            done[way] += (await self.run(seconds)).done
+        self.way = done.most_common(1)[0][0]
+        return self.way
 
 
 class RunningPeer(Protocol):

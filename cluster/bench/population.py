@@ -8,27 +8,22 @@ not realistic. The population has its own accounts, so that holds and risk histo
 from __future__ import annotations
 
 import itertools
-from collections import Counter
 from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
-from kibubu.payments.v1 import payments_pb2
 
-from cluster.bench.load import Call, TransferFeed
+from cluster.bench.load import Call, TransferFeed, payment_call
+from cluster.harness.customers import create_alike, customer
 from cluster.harness.packed_transfers import fresh_batch
-from cluster.setup.demo import DEMO_PIN
-from cluster.setup.initial_data import FirstAccount, create_accounts
-from kibubu_client import Client, id_bytes, new_id
+from kibubu_client import Client
 from kibubu_client.records import Records
 from kibubu_shared.admin.calls import Caller
-from kibubu_shared.admin.vocabulary import AccountKind
 
 DAYS, SEED = 30, 11
 FIRST_PHONE = 254_748_000_000
 OPENING_MINOR = 10**11  # Replaces the deposits and wages, which are omitted.
-_IN_CALL = 500
-_DONE = frozenset({"ok", "held_for_review"})
+
 Ints = npt.NDArray[np.int64]
 
 
@@ -52,17 +47,9 @@ def sends_of(customers: int) -> Ints:
 
 
 def create_population(caller: Caller, customers: int) -> Population:
-    sends, accounts = sends_of(customers), list[int]()
-    for first in range(0, customers, _IN_CALL):
-        phones = [str(FIRST_PHONE + number) for number in range(first, min(first + _IN_CALL, customers))]
-        people = [
-            FirstAccount(
-                f"Citizen {one[-6:]}", "msisdn", one, AccountKind.CUSTOMER, pin=DEMO_PIN, opening_minor=OPENING_MINOR
-            )
-            for one in phones
-        ]
-        accounts += map(create_accounts(caller, people).__getitem__, phones)
-    return Population(accounts, sends)
+    sends = sends_of(customers)
+    phones = [str(FIRST_PHONE + number) for number in range(customers)]
+    return Population([*create_alike(caller, customer("Citizen", OPENING_MINOR), phones, digits=6).values()], sends)
 
 
 class PopulationFeed(TransferFeed):
@@ -82,20 +69,5 @@ class PopulationFeed(TransferFeed):
 
 def population_payment_call(client: Client, town: Population) -> Call:
     """Return a call that replays the population's payments. Only scored payments count, and held ones count as done."""
-    sends = itertools.cycle(
-        [(str(FIRST_PHONE + a), str(FIRST_PHONE + b), minor) for a, b, minor in town.sends.tolist()]
-    )
-
-    async def call(others: Counter[str]) -> int:
-        payer, payee, amount_minor = next(sends)
-        payment = payments_pb2.Payment(
-            payment_id=id_bytes(new_id()), kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee,
-            amount_minor=amount_minor, currency="KES",
-        )  # fmt: skip
-        outcome = await client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=DEMO_PIN))
-        name, is_done = outcome.status_name, bool(outcome.model_version) and outcome.status_name in _DONE
-        if name != "ok" or not is_done:
-            others[f"{name} (done)" if is_done else name if outcome.model_version else f"{name} unscored"] += 1
-        return int(is_done)
-
-    return call
+    sends = [(str(FIRST_PHONE + a), str(FIRST_PHONE + b), minor) for a, b, minor in town.sends.tolist()]
+    return payment_call(client, itertools.cycle(sends).__next__)

@@ -10,20 +10,29 @@ import os
 import pwd
 import shutil
 import signal
+import struct
 import subprocess
-import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 from urllib.parse import quote
 
+import numpy as np
+import numpy.typing as npt
 import psutil
 import psycopg
+from psycopg.adapt import Dumper
 
+from cluster.bench.load import TransferFeed
 from cluster.bench.meters import FOLLOWERS, LEADER
-from cluster.bench.peers import PeerError
+from cluster.bench.peers import PeerError, PeerLoad
+from cluster.bench.workloads import Workload
+from cluster.harness.probes import wait_for
 from cluster.packages import ensure_packages
+from kibubu_client.records import TRANSFER
 from kibubu_shared.admin.layout import LOOPBACK, free_port_base
 from kibubu_shared.admin.nodes.processes import kill_group, log_tail, wait_ended
 from kibubu_shared.admin.progress import Say
@@ -38,7 +47,6 @@ _PROGRAMS = Path("/usr/lib/postgresql")  # Debian does not put them on the PATH.
 _COMMAND_TIMEOUT_S = 120.0
 _READY_TIMEOUT_S = 60.0
 _STOP_GRACE_S = 20.0
-_POLL_S = 0.1
 _SOCKET_PORT = 5_432  # Only part of the socket's file name.
 _SETTINGS = """
 listen_addresses = '127.0.0.1'
@@ -146,6 +154,35 @@ class Peer:
     primary: DatabaseServer
     standbys: tuple[DatabaseServer, ...]
     version: str
+    accounts: int
+    acks: int
+
+    def description(self) -> str:
+        standbys = len(self.standbys)
+        return f"postgresql {self.version}: a primary, {standbys} standbys, {self.acks} of them synced before a reply"
+
+    async def load(self, setting: Workload) -> PostgreSqlLoad:
+        connect = psycopg.AsyncConnection.connect
+        connections = [await connect(self.conninfo, autocommit=True) for _ in range(setting.clients)]
+        return PostgreSqlLoad(connections, TransferFeed(list(range(1, self.accounts + 1)), setting.batch))
+
+    def check(self, done: int) -> str:
+        """Verify the sums and that at least `done` transfers exist, and return a summary line. Raises PeerError."""
+        with psycopg.connect(self.conninfo) as connection:
+            row = connection.execute(
+                "SELECT sum(debits_minor)::bigint, sum(credits_minor)::bigint, (SELECT count(*) FROM transfers), "
+                "(SELECT coalesce(sum(amount_minor), 0)::bigint FROM transfers) FROM accounts"
+            ).fetchone()
+        if row is None:
+            raise PeerError("PostgreSQL: there are no accounts")
+        debited, credited, count, moved = (int(value) for value in row)
+        if debited != moved or credited != moved + self.accounts * OPENING_MINOR or count < done:
+            raise PeerError(
+                f"PostgreSQL's books are wrong: debits {debited}, credits {credited}, {count} transfers of "
+                f"{moved}, {done} were acknowledged"
+            )
+        totals = f"{count:,} transfers, {self.accounts:,} accounts"
+        return f"postgresql {self.version}: {totals}, debits and credits agree with them"
 
     @property
     def conninfo(self) -> str:
@@ -194,19 +231,20 @@ def running(folder: Path, accounts: int, acks: int, say: Say) -> Iterator[Peer]:
 
     `acks` standbys must sync before each reply.
     """
-    servers = _Servers(folder, programs(say), unprivileged_user())
+    servers = _Servers(folder, say)
     try:
         yield servers.up(accounts, acks)
     except psycopg.Error as error:
         raise PeerError(f"PostgreSQL: {error}") from error
     finally:
-        servers.down()
+        servers.stop()
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 @contextmanager
 def single_server(folder: Path, settings: Sequence[str], say: Say) -> Iterator[DatabaseServer]:
     """Run one server that listens only on a socket in `folder`, and keep its data there. Raises PeerError."""
-    servers = _Servers(folder, programs(say), unprivileged_user())
+    servers = _Servers(folder, say)
     try:
         yield servers.single(settings)
     finally:
@@ -219,10 +257,11 @@ def socket_url(folder: Path, database: str = DATABASE) -> str:
 
 
 class _Servers:
-    def __init__(self, folder: Path, bin_folder: Path, user: str | None) -> None:
+    def __init__(self, folder: Path, say: Say) -> None:
         self._folder = folder
-        self._bin = bin_folder
-        self._user = user
+        self._bin = programs(say)
+        self._user = unprivileged_user()
+        self._groups: list[int] | None = [] if self._user is not None else None
         self._started: list[DatabaseServer] = []
 
     def _create(self, *options: str) -> None:
@@ -256,7 +295,7 @@ class _Servers:
             )
             connection.execute("VACUUM ANALYZE")
             version = str(connection.info.server_version // 10_000)
-        return Peer(primary, standbys, version)
+        return Peer(primary, standbys, version, accounts, acks)
 
     def _add_standby(self, name: str, primary_port: int, at: int) -> DatabaseServer:
         source = f"{_conninfo(primary_port)} application_name={name}"
@@ -267,7 +306,7 @@ class _Servers:
         command = [str(self._bin / program), *arguments]
         try:
             done = subprocess.run(
-                command, cwd=self._folder, user=self._user, extra_groups=self._groups(), capture_output=True, text=True,
+                command, cwd=self._folder, user=self._user, extra_groups=self._groups, capture_output=True, text=True,
                 timeout=_COMMAND_TIMEOUT_S, check=False,
             )  # fmt: skip
         except (OSError, subprocess.SubprocessError) as error:
@@ -278,15 +317,12 @@ class _Servers:
         if done.returncode:
             raise PeerError(f"{program}: {done.stderr.strip()}")
 
-    def _groups(self) -> list[int] | None:
-        return [] if self._user is not None else None
-
     def _start(self, name: str, port: int, *options: str, conninfo: str = "") -> DatabaseServer:
         log_file = self._folder / f"{name}.log"
         with log_file.open("ab") as log:
             child = subprocess.Popen(
                 [str(self._bin / "postgres"), "-D", str(self._folder / name), "-p", str(port), *options],
-                cwd=self._folder, user=self._user, extra_groups=self._groups(), stdin=subprocess.DEVNULL, stdout=log,
+                cwd=self._folder, user=self._user, extra_groups=self._groups, stdin=subprocess.DEVNULL, stdout=log,
                 stderr=subprocess.STDOUT, start_new_session=True,
             )  # fmt: skip
         server = DatabaseServer(name, port, psutil.Process(child.pid))
@@ -294,10 +330,6 @@ class _Servers:
         self._started.append(server)
         _wait(lambda: _answers(server, conninfo or _conninfo(port), log_file), f"{name} answers")
         return server
-
-    def down(self) -> None:
-        self.stop()
-        shutil.rmtree(self._folder, ignore_errors=True)
 
     def stop(self) -> None:
         """Shut the servers down, standbys first, and kill any that do not exit."""
@@ -332,26 +364,79 @@ def _synced(connection: psycopg.Connection[tuple[object, ...]]) -> int:
 
 
 def _wait(is_so: Callable[[], bool], what: str) -> None:
-    end_s = time.monotonic() + _READY_TIMEOUT_S
-    while not is_so():
-        if time.monotonic() > end_s:
-            raise PeerError(f"PostgreSQL: timed out after {_READY_TIMEOUT_S:g} s waiting until {what}")
-        time.sleep(_POLL_S)
+    if not wait_for(is_so, _READY_TIMEOUT_S):
+        raise PeerError(f"PostgreSQL: timed out after {_READY_TIMEOUT_S:g} s waiting until {what}")
 
 
-def check(peer: Peer, accounts: int, done: int) -> str:
-    """Verify the sums and that at least `done` transfers exist, and return a summary line. Raises PeerError."""
-    with psycopg.connect(peer.conninfo) as connection:
-        row = connection.execute(
-            "SELECT sum(debits_minor)::bigint, sum(credits_minor)::bigint, (SELECT count(*) FROM transfers), "
-            "(SELECT coalesce(sum(amount_minor), 0)::bigint FROM transfers) FROM accounts"
-        ).fetchone()
-    if row is None:
-        raise PeerError("PostgreSQL: there are no accounts")
-    debited, credited, count, moved = (int(value) for value in row)
-    if debited != moved or credited != moved + accounts * OPENING_MINOR or count < done:
-        raise PeerError(
-            f"PostgreSQL's books are wrong: debits {debited}, credits {credited}, {count} transfers of "
-            f"{moved}, {done} were acknowledged"
-        )
-    return f"postgresql {peer.version}: {count:,} transfers, {accounts:,} accounts, debits and credits agree with them"
+Connection = psycopg.AsyncConnection[tuple[Any, ...]]
+_ARRAY_HEADER = struct.Struct(">5i")  # dimensions, has nulls, the elements' type, their number, the first index
+
+
+class _Array(bytes):
+    """An array in PostgreSQL's binary format."""
+
+    ELEMENT: str
+
+    @classmethod
+    def of(cls, *words: npt.NDArray[Any]) -> _Array:
+        """Build an array from the 64-bit words of its elements, most significant word first."""
+        rows = np.empty(len(words[0]), [("length", ">i4"), ("words", ">u8", (len(words),))])
+        rows["length"], rows["words"] = 8 * len(words), np.column_stack(words)
+        return cls(_ARRAY_HEADER.pack(1, 0, psycopg.adapters.types[cls.ELEMENT].oid, len(rows), 1) + rows.tobytes())
+
+
+class _Uuids(_Array):
+    ELEMENT = "uuid"
+
+
+class _Bigints(_Array):
+    ELEMENT = "int8"
+
+
+class _AsItIs(Dumper):
+    format = psycopg.pq.Format.BINARY
+
+    def __init__(self, cls: type[_Array], context: Any = None) -> None:
+        super().__init__(cls, context)
+        self.oid = psycopg.adapters.types[cls.ELEMENT].array_oid
+
+    def dump(self, obj: bytes) -> bytes:
+        return obj
+
+
+psycopg.adapters.register_dumper(_Array, _AsItIs)
+
+
+def arguments(packed: bytes) -> tuple[bytes, ...]:
+    """Convert packed transfers into arrays of IDs, debit accounts, credit accounts and amounts.
+
+    NumPy packs the arrays, so that this load generator costs no more than Kibubu's.
+    """
+    records = np.frombuffer(packed, TRANSFER)
+    numbers = (_Bigints.of(records[name]) for name in ("debit_account", "credit_account", "amount_minor"))
+    return _Uuids.of(records["id_hi"], records["id_lo"]), *numbers
+
+
+class PostgreSqlLoad(PeerLoad):
+    """Gives each caller a connection. Each call is one prepared statement in one transaction."""
+
+    def __init__(self, connections: list[Connection], feed: TransferFeed) -> None:
+        super().__init__(self._call, len(connections))
+        self._connections, self._feed = connections, feed
+        self._free = [connection.cursor(binary=True) for connection in connections]
+        self.ways, self.way = FUNCTIONS, FUNCTIONS[0]
+
+    async def _call(self, others: Counter[str]) -> int:
+        cursor = self._free.pop()
+        await cursor.execute(f"SELECT {self.way}(%b, %b, %b, %b)", arguments(self._feed.take()), prepare=True)
+        row = await cursor.fetchone()
+        self._free.append(cursor)
+        verdicts = row[0] if row else []
+        done = int(verdicts.count(0))
+        if done < len(verdicts):
+            others["refused"] += len(verdicts) - done
+        return done
+
+    async def close(self) -> None:
+        for connection in self._connections:
+            await connection.close()

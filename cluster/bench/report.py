@@ -12,10 +12,12 @@ import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from matplotlib.figure import Figure
 from rich.table import Table
 
 from cluster.bench.measurement import Measurement, Spread
@@ -42,6 +44,13 @@ CONDITIONS = (
     f"{BESIDE_PER_SECOND:,} concurrent payments a second, whose CPU is included; ratio to target: 1 is "
     "reached, more is better"
 )
+_TARGET_FORMS = {
+    "per_second": "{:,.0f}/s",
+    "cpu_us_each": "{:g} us",
+    "p50_ms": "p50 {:g} ms",
+    "p99_ms": "p99 {:g} ms",
+    "p99_times": "others' p99 x{:g}",
+}
 _COLUMNS = (
     "what", "batch", "clients", "fraud", "per second", "CPU us each", "bytes each", "calls", "p50 ms", "p99 ms",
     "silence ms",
@@ -99,18 +108,8 @@ def _ranged(value: Spread, form: str) -> str:
 
 
 def target_text(target: Target) -> str:
-    parts = []
-    if target.per_second is not None:
-        parts.append(f"{target.per_second:,.0f}/s")
-    if target.cpu_us_each is not None:
-        parts.append(f"{target.cpu_us_each:g} us")
-    if target.p50_ms is not None:
-        parts.append(f"p50 {target.p50_ms:g} ms")
-    if target.p99_ms is not None:
-        parts.append(f"p99 {target.p99_ms:g} ms")
-    if target.p99_times is not None:
-        parts.append(f"others' p99 x{target.p99_times:g}")
-    return ", ".join(parts) or "-"
+    wanted = asdict(target).items()
+    return ", ".join(_TARGET_FORMS[name].format(value) for name, value in wanted if value is not None) or "-"
 
 
 def commit() -> str:
@@ -141,12 +140,12 @@ def about() -> dict[str, Any]:
 
 
 def write(rows: list[Measurement], folder: Path, **more: Any) -> list[Path]:
-    """Write the JSON file and the plots, and return their paths, JSON first. `more` is added to the JSON."""
+    """Write the JSON file and the plots, and return their paths, JSON first. `more` may hold dataclasses."""
 
     folder.mkdir(parents=True, exist_ok=True)
     stem = _free_stem(folder)
     path = stem.with_suffix(".json")
-    text = json.dumps({**about(), **more, "results": [row.as_json() for row in rows]}, indent=2)
+    text = json.dumps({**about(), **more, "results": [row.as_json() for row in rows]}, indent=2, default=asdict)
     path.write_text(text + "\n", encoding="utf-8")
     return [path, *write_plots(rows, stem)]
 
@@ -185,15 +184,17 @@ Curve = list[tuple[int, Measurement]]
 
 
 def write_plots(rows: list[Measurement], stem: Path) -> list[Path]:
-    import matplotlib as mpl
-
-    mpl.use("Agg")
     paths = [_bars(rows, stem.with_suffix(".png"))] if rows else []
-    for axis in AXES:
-        found = curves(rows, axis)
-        if found:
-            paths.append(_axis(found, axis, stem.with_name(f"{stem.name}-{axis}.png")))
-    return paths
+    drawn = {axis: found for axis in AXES if (found := curves(rows, axis))}
+    return paths + [_axis(found, axis, stem.with_name(f"{stem.name}-{axis}.png")) for axis, found in drawn.items()]
+
+
+@contextmanager
+def plot_file(path: Path, width: float, height: float) -> Iterator[Figure]:
+    """Yield an empty figure of this size in inches, and save it after the block."""
+    figure = Figure((width, height), layout="constrained")
+    yield figure
+    figure.savefig(path, dpi=120)
 
 
 def curves(rows: list[Measurement], axis: str) -> dict[str, Curve]:
@@ -212,41 +213,35 @@ def curves(rows: list[Measurement], axis: str) -> dict[str, Curve]:
 
 
 def _bars(rows: list[Measurement], path: Path) -> Path:
-    from matplotlib import pyplot
-
-    figure, axes = pyplot.subplots(figsize=(9, 0.5 * len(rows) + 1.5), layout="constrained")
-    names = [row.setting.name for row in rows]
-    bars = axes.barh(names, [row.per_second.median for row in rows], color=_COLOUR)
-    axes.bar_label(bars, labels=[f"{row.per_second.median:,.0f}" for row in rows], padding=3)
-    for at, row in enumerate(rows):
-        if row.setting.target.per_second is not None:
-            axes.plot([row.setting.target.per_second] * 2, [at - 0.4, at + 0.4], color="black", linewidth=2)
-    axes.set_xscale("log")
-    axes.margins(x=0.15)
-    axes.invert_yaxis()
-    axes.set_xlabel("per second, three synced replicas (black: target)")
-    figure.savefig(path, dpi=120)
-    pyplot.close(figure)
+    with plot_file(path, 9, 0.5 * len(rows) + 1.5) as figure:
+        axes = figure.subplots()
+        names = [row.setting.name for row in rows]
+        bars = axes.barh(names, [row.per_second.median for row in rows], color=_COLOUR)
+        axes.bar_label(bars, labels=[f"{row.per_second.median:,.0f}" for row in rows], padding=3)
+        for at, row in enumerate(rows):
+            if row.setting.target.per_second is not None:
+                axes.plot([row.setting.target.per_second] * 2, [at - 0.4, at + 0.4], color="black", linewidth=2)
+        axes.set_xscale("log")
+        axes.margins(x=0.15)
+        axes.invert_yaxis()
+        axes.set_xlabel("per second, three synced replicas (black: target)")
     return path
 
 
 def _axis(found: dict[str, Curve], axis: str, path: Path) -> Path:
-    from matplotlib import pyplot
-
-    figure, (rate, delay) = pyplot.subplots(1, 2, figsize=(11, 4.5), layout="constrained")
-    for name, curve in found.items():
-        at = [point for point, _ in curve]
-        medians = [row.per_second.median for _, row in curve]
-        below = [row.per_second.median - row.per_second.low for _, row in curve]
-        above = [row.per_second.high - row.per_second.median for _, row in curve]
-        rate.errorbar(at, medians, yerr=[below, above], marker="o", capsize=3, label=name)
-        delay.plot(at, [row.silence_ms for _, row in curve], marker="o", label=name)
-    for axes, title in ((rate, "per second"), (delay, "longest stall (ms)")):
-        axes.set(xscale="symlog" if axis == "stored" else "log", yscale="log", xlabel=axis, ylabel=title)
-        axes.grid(visible=True, alpha=0.3)
-    rate.legend(fontsize="small")
-    figure.savefig(path, dpi=120)
-    pyplot.close(figure)
+    with plot_file(path, 11, 4.5) as figure:
+        rate, delay = figure.subplots(1, 2)
+        for name, curve in found.items():
+            at = [point for point, _ in curve]
+            medians = [row.per_second.median for _, row in curve]
+            below = [row.per_second.median - row.per_second.low for _, row in curve]
+            above = [row.per_second.high - row.per_second.median for _, row in curve]
+            rate.errorbar(at, medians, yerr=[below, above], marker="o", capsize=3, label=name)
+            delay.plot(at, [row.silence_ms for _, row in curve], marker="o", label=name)
+        for axes, title in ((rate, "per second"), (delay, "longest stall (ms)")):
+            axes.set(xscale="symlog" if axis == "stored" else "log", yscale="log", xlabel=axis, ylabel=title)
+            axes.grid(visible=True, alpha=0.3)
+        rate.legend(fontsize="small")
     return path
 
 

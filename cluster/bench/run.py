@@ -10,7 +10,8 @@ import asyncio
 import os
 import time
 from collections import Counter
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -19,7 +20,7 @@ import uvloop
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.bench import unary
-from cluster.bench.accounts import BenchAccounts, Size, create_bench_accounts, fill, grow
+from cluster.bench.accounts import BenchAccounts
 from cluster.bench.api.rows import ApiRows
 from cluster.bench.bare import baseline_server
 from cluster.bench.load import CallLoad, Load, TransferFeed, payment_call, transfer_call
@@ -29,8 +30,7 @@ from cluster.bench.measurement import (
     Baseline,
     Measurement,
     Run,
-    Timing,
-    run_once,
+    run_repeats,
     summary,
     warm_up,
 )
@@ -49,7 +49,19 @@ from cluster.bench.meters import (
 from cluster.bench.population import PopulationFeed, population_payment_call
 from cluster.bench.salaries.row import measure_salaries
 from cluster.bench.ussd import UssdLoad
-from cluster.bench.workloads import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, USSD_SESSIONS, Target, Workload
+from cluster.bench.workloads import (
+    API_ROWS,
+    BULK,
+    PAYMENTS,
+    TRANSFERS,
+    UNARY,
+    USSD,
+    USSD_SESSIONS,
+    Size,
+    Target,
+    Timing,
+    Workload,
+)
 from cluster.clients import operator_client
 from cluster.operations import inspection
 from kibubu_client import Client
@@ -74,9 +86,6 @@ class Restart:
     stored: int
     first_transfer_s: float  # Until a transfer is committed on a majority and answered.
     all_nodes_s: float  # Until every node serves requests.
-
-    def as_json(self) -> dict[str, Any]:
-        return asdict(self)
 
     def line(self) -> str:
         return (
@@ -142,54 +151,45 @@ def measure(
     layout: Layout, wanted: list[Workload], pace: Timing, say: Say, *, size: Size = SIZE, restart: bool = False
 ) -> Results:
     """Measure every workload at each ledger size. Raises WrongBooksError if the ledger is wrong afterwards."""
-    results = Results()
     present = available(wanted, say)
-    with operator_caller(layout, deadline_s=60) as caller, closing(ApiRows(layout, caller, pace)) as api:
-        people = create_bench_accounts(layout, caller, present, size, say)
-        is_large = size.accounts > len(people.accounts)
-        if is_large:  # the baseline for the large ledger's speed
-            _measure_all(layout, caller, present, people, pace, say, results, api)
-            grow(layout, people, size.accounts, say)
+    with verified_accounts(layout, present, size, say) as people, ExitStack() as stack:
+        results, api = Results(memory=people.memory), ApiRows(people, pace, stack)
+
+        def measure_all() -> None:
+            for setting in present:
+                with MemoryPeak(layout) as peak:
+                    results.rows.append(measure_one(people, replace(setting, stored=people.stored), pace, api))
+                results.peaks.append(peak.anonymous_bytes)
+
+        if size.accounts > len(people.accounts):
+            measure_all()  # the baseline for the large ledger's speed
+            people.grow(size.accounts)
             present = [replace(setting, accounts=size.accounts) for setting in present]
-        results.memory += people.memory
         for stored in sorted(size.stored):
-            fill(layout, people, stored, say)
+            people.fill(stored)
             results.memory.append(footprint(largest_memory(node_memory(layout)), size.accounts, stored))
             say(results.memory[-1].line())
-            _measure_all(layout, caller, present, people, pace, say, results, api)
-            if restart:
-                results.restarts += _restarts(layout, caller, people, pace.repeats, say)
-        check_books(layout, caller, say)
+            measure_all()
+            for _ in range(pace.repeats if restart else 0):
+                results.restarts.append(measure_restart(layout, people.caller, people.accounts, people.stored))
+                say(results.restarts[-1].line())
     return results
 
 
-def _measure_all(
-    layout: Layout, caller: Caller, wanted: list[Workload], people: BenchAccounts, pace: Timing, say: Say,
-    results: Results, api: ApiRows,
-) -> None:  # fmt: skip
-    for setting in wanted:
-        with MemoryPeak(layout) as peak:
-            row = measure_one(layout, caller, replace(setting, stored=people.stored), people, pace, say, api)
-        results.rows.append(row)
-        results.peaks.append(peak.anonymous_bytes)
-
-
-def _restarts(layout: Layout, caller: Caller, people: BenchAccounts, repeats: int, say: Say) -> list[Restart]:
-    found = []
-    for _ in range(repeats):
-        found.append(measure_restart(layout, caller, people.accounts, people.stored))
-        say(found[-1].line())
-    return found
+@contextmanager
+def verified_accounts(layout: Layout, wanted: list[Workload], size: Size, say: Say) -> Iterator[BenchAccounts]:
+    """Yield the workloads' accounts. Raises WrongBooksError if the ledger is wrong after the block."""
+    with operator_caller(layout, deadline_s=60) as caller:
+        yield BenchAccounts(layout, caller, wanted, size, say)
+        check_books(layout, caller, say)
 
 
 def available(wanted: list[Workload], say: Say) -> list[Workload]:
     """Return the workloads, without those that need a program that this machine lacks."""
-    if not any(setting.what == UNARY for setting in wanted):
-        return wanted
-    reason = unary.ready()
-    if reason:
+    if any(setting.what == UNARY for setting in wanted) and (reason := unary.ready()):
         say(reason)
-    return [setting for setting in wanted if setting.what != UNARY or not reason]
+        return [setting for setting in wanted if setting.what != UNARY]
+    return wanted
 
 
 def check_books(layout: Layout, caller: Caller, say: Say) -> None:
@@ -198,27 +198,20 @@ def check_books(layout: Layout, caller: Caller, say: Say) -> None:
         raise WrongBooksError("the books are not right: " + "; ".join(verdict.problems))
 
 
-def measure_one(
-    layout: Layout,
-    caller: Caller,
-    setting: Workload,
-    people: BenchAccounts,
-    pace: Timing,
-    say: Say,
-    api: ApiRows | None = None,
-) -> Measurement:
+def measure_one(people: BenchAccounts, setting: Workload, pace: Timing, api: ApiRows | None = None) -> Measurement:
+    layout, caller, say = people.layout, people.caller, people.say
     reference = synced_records_per_second(layout.home, setting.batch, min(pace.seconds, 1.0))
     load_average_before = os.getloadavg()[0]
     leader_id, bare, beside = find_leader(caller, layout), None, None
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         before = decisions(layout, leader_id) if setting.fraud_in_path else Counter[str]()
-        if setting.what in API_ROWS and api is not None and people.payers is not None:
-            runs, bare = runner.run(api.measure(setting, people.payers))
-        elif setting.what == BULK and people.payers is not None:
+        if setting.what in API_ROWS and api is not None:
+            runs, bare = runner.run(api.measure(setting))
+        elif setting.what == BULK:
             runs, beside = runner.run(measure_salaries(layout, caller, leader_id, setting, people.payers, pace))
         else:
-            runs = runner.run(_repeats(layout, leader_id, setting, people, pace))
-            bare = runner.run(_bare(layout, setting, people, pace)) if _is_a_call_each(setting) else None
+            runs = runner.run(_repeats(people, leader_id, setting, pace))
+            bare = runner.run(_bare(people, setting, pace)) if _is_a_call_each(setting) else None
     if find_leader(caller, layout) != leader_id:
         say(f"{setting.name}: the leader changed during the run, so the CPU times of leader and followers are mixed")
     if setting.fraud_in_path:
@@ -258,70 +251,57 @@ def _is_a_call_each(setting: Workload) -> bool:
     return setting.what == UNARY or (setting.what == TRANSFERS and setting.batch == setting.clients == 1)
 
 
-async def _bare(layout: Layout, setting: Workload, people: BenchAccounts, pace: Timing) -> Baseline:
+async def _bare(people: BenchAccounts, setting: Workload, pace: Timing) -> Baseline:
     async with (
-        baseline_server(layout) as address,
-        operator_client(layout, deadline_s=CLIENT_DEADLINE_S, address=address) as client,
+        baseline_server(people.layout) as address,
+        operator_client(people.layout, deadline_s=CLIENT_DEADLINE_S, address=address) as client,
+        await load_of(people, address, client, setting) as load,
     ):
-        load = await load_of(layout, address, client, setting, people)
-        try:
-            await load.run(pace.warm_up_s * UNARY_WARM_UP_TIMES)
-            tally = await load.run(pace.seconds)
-        finally:
-            await load.close()
+        await load.run(pace.warm_up_s * UNARY_WARM_UP_TIMES)
+        tally = await load.run(pace.seconds)
     return Baseline(tally.done / pace.seconds, tally.latencies.quantile_ms(0.5))
 
 
-async def _repeats(layout: Layout, leader_id: str, setting: Workload, people: BenchAccounts, pace: Timing) -> list[Run]:
-    async with operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
-        make_load = partial(load_of, layout, layout.api_address(leader_id), client, setting, people)
+async def _repeats(people: BenchAccounts, leader_id: str, setting: Workload, pace: Timing) -> list[Run]:
+    if setting.what == UNARY:
+        pace = replace(pace, warm_up_s=pace.warm_up_s * UNARY_WARM_UP_TIMES)
+    meter = Meter.of_cluster(people.layout, leader_id)
+    async with operator_client(people.layout, deadline_s=CLIENT_DEADLINE_S) as client:
+        make_load = partial(load_of, people, people.layout.api_address(leader_id), client, setting)
         best_per_s = await _best_per_second(await make_load(), pace) if setting.rate_share else 0.0
-        load = await make_load(best_per_s * setting.rate_share)
-        try:
-            await warm_up(load, pace.warm_up_s * (UNARY_WARM_UP_TIMES if setting.what == UNARY else 1))
-            meter = Meter.of_cluster(layout, leader_id)  # After the warm-up, which starts the load's own processes.
-            return [await run_once(load, meter, pace.seconds) for _ in range(pace.repeats)]
-        finally:
-            await load.close()
+        async with await make_load(best_per_s * setting.rate_share) as load:
+            return await run_repeats(load, meter, pace)
 
 
 async def _best_per_second(load: Load, pace: Timing) -> float:
     """Return the highest rate that the load reaches. Raises RuntimeError if it completes nothing."""
-    try:
+    async with load:
         await warm_up(load, pace.warm_up_s)
         tally = await asyncio.wait_for(load.run(pace.seconds), pace.seconds + ANSWER_S_MAX)
-    finally:
-        await load.close()
     if not tally.done:
         raise RuntimeError(f"no rate was found for the open-loop load; answers: {dict(tally.others)}")
     return tally.done / pace.seconds
 
 
 async def load_of(
-    layout: Layout, address: str, client: Client, setting: Workload, people: BenchAccounts, per_second: float = 0.0
+    people: BenchAccounts, address: str, client: Client, setting: Workload, per_second: float = 0.0
 ) -> Load:
     """Create the load generator for a workload. `per_second` makes payments and USSD screens open-loop."""
+    clients, town = setting.clients, people.town if setting.of_town else None
     if setting.what == UNARY:
-        return await unary.UnaryLoad.start(layout, address, people.accounts, setting.clients)
-    if setting.of_town and (town := people.town) is not None:
-        if setting.what == PAYMENTS:
-            return CallLoad(population_payment_call(client, town), setting.clients, per_second)
-        return CallLoad(transfer_call(client, setting, PopulationFeed(town, setting.batch)), setting.clients)
-    if setting.what in (PAYMENTS, USSD, USSD_SESSIONS):
-        if people.payers is None:
-            raise ValueError(f"{setting.name}: no customers were made")
-        if setting.what == USSD_SESSIONS:
-            return UssdLoad(layout.edge_address, people.payers, setting.clients, counts_sessions=True)
-        if setting.what == USSD:
-            return UssdLoad(layout.edge_address, people.payers, setting.clients, setting.think_s, per_second)
-        return CallLoad(payment_call(client, people.payers, scored=setting.fraud_in_path), setting.clients, per_second)
+        return await unary.UnaryLoad.start(people.layout, address, people.accounts, clients)
+    if setting.what in (USSD, USSD_SESSIONS):
+        edge = people.layout.edge_address
+        return UssdLoad(edge, people.payers, clients, setting.think_s, per_second, setting.what == USSD_SESSIONS)
+    if setting.what == PAYMENTS and town:
+        return CallLoad(population_payment_call(client, town), clients, per_second)
+    if setting.what == PAYMENTS:
+        return CallLoad(payment_call(client, people.payers.take, scored=setting.fraud_in_path), clients, per_second)
+    if town:
+        return CallLoad(transfer_call(client, setting, PopulationFeed(town, setting.batch)), clients)
     feed = TransferFeed(people.accounts, setting.batch, scored=setting.fraud_in_path)
-    return CallLoad(transfer_call(client, setting, feed), setting.clients)
+    return CallLoad(transfer_call(client, setting, feed), clients)
 
-
-# Measures overload, by running the same work with ten and a hundred times as many callers.
-#
-# It reports the share of the best throughput that remains, and the latency of accepted calls.
 
 OVERLOAD_TIMES = (1, 10, 100)
 CALLERS_MAX = 10_000
@@ -331,6 +311,11 @@ GOODPUT_SHARE_MIN = 0.9  # the target
 
 @dataclass(frozen=True, slots=True)
 class Overload:
+    """Measures overload, by running the same work with ten and a hundred times as many callers.
+
+    It reports the share of the best throughput that remains, and the latency of accepted calls.
+    """
+
     name: str
     callers: int
     best_per_second: float  # At any number of callers.

@@ -20,11 +20,6 @@ from console.compliance.sanctions.matching import Listed, Matcher, Subject
 from console.compliance.sanctions.subjects import subject_of
 from kibubu_shared.admin.vocabulary import AccountKind
 
-# Generates people of several naming traditions, and the ways in which their names are written differently.
-#
-# No real person is used. Common names come from the short tables below, and rare ones are made of syllables. The tables
-# are dealt into two halves: the matcher was tuned on one, and figures are reported for the other.
-
 TUNING, REPORTED = 0, 1
 Spellings = tuple[str, ...]  # of one name; the first is the usual one
 
@@ -128,7 +123,11 @@ class Person(NamedTuple):
 
 
 class People:
-    """A seeded source of people from one half of the tables. Earlier names in a table are more common."""
+    """A seeded source of people from one half of the tables. Earlier names in a table are more common.
+
+    No real person is used. Common names come from the short tables below, and rare ones are made of syllables. The
+    tables are dealt into two halves: the matcher was tuned on one, and figures are reported for the other.
+    """
 
     def __init__(self, half: int, seed: int) -> None:
         self.random = random.Random(f"{half}/{seed}")

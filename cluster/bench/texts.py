@@ -16,26 +16,25 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
-from pathlib import Path
 
 import click
-from kibubu.payments.v1 import payments_pb2
 
 from cluster.bench.accounts import run_with_client
-from cluster.bench.load import PAID_MINOR, Payers
+from cluster.bench.load import Payers
 from cluster.bench.meters import FOLLOWERS, LEADER, NOISE_CORES, Meter, Reading, cost
 from cluster.bench.run import check_books
 from cluster.bench.sms_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Arrival, Gateway, mock_gateway
 from cluster.environment import layout_from_environment
+from cluster.harness.customers import create_alike, customer, payment_request
+from cluster.harness.probes import cpu_s_of
 from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.setup.config_files import tls_table
-from cluster.setup.demo import DEMO_PIN, TIER_OF_KENYA, DemoAccount, create_accounts
-from kibubu_client import Client, id_bytes, new_id
+from cluster.setup.demo import TIER_OF_KENYA
+from kibubu_client import Client
 from kibubu_shared.admin.calls import Caller, operator_caller
 from kibubu_shared.admin.layout import LOOPBACK, NODE_IDS, PROJECT_ROOT, SMS, Layout
 from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import listens
-from kibubu_shared.admin.vocabulary import AccountKind
 from ussd_edge.sms.formatting import GRAMMARS, SHORT
 from ussd_edge.sms.limits import SENDERS_MAX, SHARDS_MAX, WINDOW_MAX
 from ussd_edge.sms.store import OutboxStore
@@ -62,11 +61,11 @@ class Outboxes:
         processes.start(SMS, command, pid_file=folder / "pid", log_file=folder / "log", cwd=PROJECT_ROOT)
 
     def kill(self, number: int) -> None:
-        self._ended_cpu_s += _cpu_s(self._folders[number])
+        self._ended_cpu_s += cpu_s_of(self._folders[number] / "pid")
         processes.kill(self._folders[number] / "pid")
 
     def stop(self, number: int) -> None:
-        self._ended_cpu_s += _cpu_s(self._folders[number])
+        self._ended_cpu_s += cpu_s_of(self._folders[number] / "pid")
         processes.stop(self._folders[number] / "pid")
 
     def close(self) -> None:
@@ -84,7 +83,7 @@ class Outboxes:
                 raise processes.ProcessError(f"an outbox has ended: {processes.log_tail(folder / 'log')}")
 
     def cpu_s(self) -> float:
-        return self._ended_cpu_s + sum(map(_cpu_s, self._folders))
+        return self._ended_cpu_s + sum(cpu_s_of(folder / "pid") for folder in self._folders)
 
     def _config(self, number: int, shards: int) -> str:
         gateway, address = self._gateway, f"{LOOPBACK}:{self._gateway.port}"
@@ -124,11 +123,6 @@ def seed_outbox_state(layout: Layout, position: int) -> None:
             store.append(position, 0, [])
 
 
-def _cpu_s(folder: Path) -> float:
-    process = processes.find_process(folder / "pid")
-    return sum(process.cpu_times()[:2]) if process is not None else 0.0
-
-
 def _free_address() -> str:
     with socket.socket() as probe:
         probe.bind((LOOPBACK, 0))
@@ -142,14 +136,12 @@ UNREPORTED_S = 2.0  # The gap between a busy outbox's progress reports: a second
 _PAYMENTS_IN_FLIGHT = 256
 _POLL_S = 0.1
 _OPENING_MINOR = 10_000_000
-_ACCOUNTS_IN_CALL = 500
 Owed = Mapping[tuple[bytes, bytes], int]  # phone and receipt -> position of the payment in the log
 COUNTED_SHARE = 0.9  # The rate uses this share of the messages, because the last ones wait for slow answers.
 
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    payments: int
     outboxes: int
     shards: int
     senders: int
@@ -159,16 +151,8 @@ class Work:
 
 def make_customers(caller: Caller, count: int) -> list[str]:
     """Create customers with a KYC tier, as real ones have, so that the feed includes their remaining limits."""
-    people = [
-        DemoAccount(
-            f"Customer {number}", "msisdn", f"254711{number:06d}", AccountKind.CUSTOMER, pin=DEMO_PIN,
-            opening_minor=_OPENING_MINOR, tier=TIER_OF_KENYA,
-        )
-        for number in range(count)
-    ]  # fmt: skip
-    for at in range(0, count, _ACCOUNTS_IN_CALL):
-        create_accounts(caller, people[at : at + _ACCOUNTS_IN_CALL])
-    return [f"254711{number:06d}" for number in range(count)]
+    phones = [f"254711{number:06d}" for number in range(count)]
+    return [*create_alike(caller, customer("Customer", _OPENING_MINOR, TIER_OF_KENYA), phones, digits=5)]
 
 
 async def pay(client: Client, payers: Payers, count: int) -> Owed:
@@ -177,11 +161,7 @@ async def pay(client: Client, payers: Payers, count: int) -> Owed:
     async def caller() -> None:
         for _ in turns:
             payer, payee = payers.take()
-            payment = payments_pb2.Payment(
-                payment_id=id_bytes(new_id()), kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer,
-                payee=payee, amount_minor=PAID_MINOR, currency="KES",
-            )  # fmt: skip
-            outcome = await client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=DEMO_PIN))
+            outcome = await client.pay(payment_request(payer, payee))
             if outcome.status_name not in ("ok", "held_for_review"):
                 raise click.ClickException(f"a payment was not made: {outcome.status_name}")
             for phone in (payer, payee) if outcome.status_name == "ok" else (payer,):
@@ -191,7 +171,7 @@ async def pay(client: Client, payers: Payers, count: int) -> Owed:
     return owed
 
 
-def wait_for(count: int, gateway: Gateway, outboxes: Outboxes) -> None:
+def wait_for_messages(count: int, gateway: Gateway, outboxes: Outboxes) -> None:
     """Wait until `count` distinct messages have arrived, or until they stop arriving."""
     came, came_s = 0, time.monotonic()
     while came < count and time.monotonic() - came_s < SILENCE_S_MAX:
@@ -241,9 +221,9 @@ def measure(layout: Layout, owed: Owed, work: Work, kind: str, answers: str) -> 
         read = cpu_meter(layout, gateway, outboxes)
         before = read()
         if work.fault:
-            wait_for(len(owed) // 3, gateway, outboxes)
+            wait_for_messages(len(owed) // 3, gateway, outboxes)
             strike(work, outboxes)
-        wait_for(len(owed), gateway, outboxes)
+        wait_for_messages(len(owed), gateway, outboxes)
         spent = cost(before, read())
         time.sleep(SLOW_ANSWER_S + ANSWER_S)  # Otherwise the next run would resend the last messages.
         outboxes.close()
@@ -289,7 +269,7 @@ def main(
     shards: int | None, senders: int, grammar: str, fault: str | None,
 ) -> None:  # fmt: skip
     """Measure SMS messages per second, and the CPU time of each."""
-    work, problems = Work(payments, outboxes, shards or outboxes, senders, grammar, fault), list[str]()
+    work, problems = Work(outboxes, shards or outboxes, senders, grammar, fault), list[str]()
     with (
         temporary_cluster(layout_from_environment(), "texts", click.echo) as layout,
         operator_caller(layout, deadline_s=60) as caller,
@@ -304,11 +284,10 @@ def main(
         raise click.ClickException("; ".join(problems))
 
 
-# Checks the SMS messages that a gateway received: none missing, each phone's in order, and how many duplicated.
-
-
 @dataclass(frozen=True, slots=True)
 class DeliveryCheck:
+    """Checks the SMS messages that a gateway received: none missing, each phone's in order, and how many duplicated."""
+
     lost: int
     twice: int
     out_of_order: int  # First arrived after a later message to the same phone.

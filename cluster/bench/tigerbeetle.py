@@ -15,10 +15,9 @@ import itertools
 import re
 import shutil
 import subprocess
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from importlib import metadata
@@ -31,26 +30,21 @@ from tigerbeetle import bindings
 from tigerbeetle.bindings import AccountFlags, Operation
 
 from cluster.bench.accounts import WALLET_OPENING_MINOR
-from cluster.bench.load import AMOUNT_MINOR, CallLoad, Tally, TransferFeed
+from cluster.bench.load import AMOUNT_MINOR, TransferFeed
 from cluster.bench.meters import FOLLOWERS, LEADER
-from cluster.bench.peers import PeerError
+from cluster.bench.peers import PeerError, PeerLoad
 from cluster.bench.workloads import REPLICAS, SYNCED_REPLICAS, Workload
-from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from cluster.harness.packed_transfers import IdSource, funding
+from cluster.harness.probes import wait_for
 from kibubu_client.records import TRANSFER, Records
 from kibubu_shared.admin.layout import LOOPBACK, free_port_base
 from kibubu_shared.admin.nodes.processes import log_tail
-from kibubu_shared.admin.vocabulary import CODE_ISSUE, LEDGER_KES
-
-# Formats and starts three TigerBeetle replicas on loopback, in production mode.
-#
-# TigerBeetle's makers rule out `--development` for benchmarks, so the file system must support direct I/O and the
-# kernel io_uring.
+from kibubu_shared.admin.vocabulary import LEDGER_KES
 
 CLUSTER_ID = 25  # 0 is reserved for tests, and a replica warns of it
 VERSION_WAIT_S = 10.0
 FORMAT_WAIT_S = 300.0  # it writes a gigabyte
 LISTEN_WAIT_S = 120.0
-_POLL_S = 0.05
 _RELEASE = r"([0-9]+)\.([0-9]+)\.([0-9]+)"
 
 
@@ -83,6 +77,12 @@ def _run(binary: Path, *arguments: str, wait_s: float) -> str:
 
 @dataclass(slots=True)
 class Replicas:
+    """Formats and starts three TigerBeetle replicas on loopback, in production mode.
+
+    TigerBeetle's makers rule out `--development` for benchmarks, so the file system must support direct I/O and the
+    kernel io_uring.
+    """
+
     folder: Path
     ports: range
     children: list[subprocess.Popen[bytes]] = field(default_factory=list)
@@ -111,11 +111,8 @@ class Replicas:
                     stderr=subprocess.STDOUT, start_new_session=True,
                 )  # fmt: skip
             self.children.append(child)
-        end_s = time.monotonic() + LISTEN_WAIT_S
-        while not self._listen():
-            if time.monotonic() > end_s:
-                raise PeerError(f"TigerBeetle does not listen on {self.addresses} after {LISTEN_WAIT_S:g} s")
-            time.sleep(_POLL_S)
+        if not wait_for(self._listen, LISTEN_WAIT_S):
+            raise PeerError(f"TigerBeetle does not listen on {self.addresses} after {LISTEN_WAIT_S:g} s")
 
     def _listen(self) -> bool:
         self.check_running()
@@ -142,11 +139,6 @@ def running_replicas(binary: Path, folder: Path) -> Iterator[Replicas]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-# Calls TigerBeetle's native client library directly, with records packed by NumPy.
-#
-# The package's `ClientAsync` creates and checks Python objects for each event and result. That costs more than a
-# replica needs for a transfer, so it would measure the load generator instead.
-
 EVENTS_MAX = 8_000  # Events per request; the limit is 8,189.
 CREATED = int(bindings.CreateTransferStatus.CREATED)
 TRANSFER_RECORD, ACCOUNT_RECORD = np.dtype(bindings.CTransfer), np.dtype(bindings.CAccount)
@@ -166,6 +158,9 @@ class Session(Protocol):
 
 class NativeSession:
     """A client session with one request in flight, which batches the calls waiting behind it.
+
+    The package's `ClientAsync` creates and checks Python objects for each event and result. That costs more than a
+    replica needs for a transfer, so it would measure the load generator instead.
 
     It is tied to one event loop.
     """
@@ -271,40 +266,24 @@ class RequestBatcher:
                 answer.set_result(results[first:at])
 
 
-class TransferLoad:
+class TransferLoad(PeerLoad):
+    """Sends large requests on one session, or spreads the calls over several sessions with more in flight."""
+
     def __init__(self, sessions: Sequence[Session], setting: Workload, feed: TransferFeed) -> None:
         """Create the load. `feed` must produce transfers converted by `packed`."""
+        super().__init__(self._call, setting.clients)
         self._sessions, self._setting, self._feed = sessions, setting, feed
-        self._create = self._spread()
-        self.calls = 0
-
-    async def take_quickest_way(self, seconds: float) -> str:
-        """Keep the faster method and return its name: one session with large requests, or several with more in
-        flight.
-        """
-        ways = {
-            "one session, its calls joined": RequestBatcher(self._sessions[0]).create,
-            f"{len(self._sessions)} sessions, the calls spread over them": self._spread(),
+        self.way = f"{len(sessions)} sessions, the calls spread over them"
+        self.ways = self._batchers = {
+            "one session, its calls joined": itertools.repeat(RequestBatcher(sessions[0])),
+            self.way: itertools.cycle(map(RequestBatcher, sessions)),
         }
-        done = Counter[str]()
-        for name in (*ways, *reversed(ways)):
-            self._create = ways[name]
-            done[name] += (await self.run(seconds)).done
-        ((quickest, _),) = done.most_common(1)
-        self._create = ways[quickest]
-        return quickest
-
-    def _spread(self) -> Callable[[bytes], asyncio.Future[bytes]]:
-        turns = itertools.cycle([RequestBatcher(one).create for one in self._sessions])
-        return lambda transfers: next(turns)(transfers)
-
-    async def run(self, seconds: float) -> Tally:
-        return await CallLoad(self._call, self._setting.clients).run(seconds)
+        self.calls = 0
 
     async def _call(self, _others: Counter[str]) -> int:
         """Send one batch. Raises PeerError if a transfer is refused, since no account can run out of money."""
         self.calls += 1
-        results, batch = await self._create(self._feed.take()), self._setting.batch
+        results, batch = await next(self._batchers[self.way]).create(self._feed.take()), self._setting.batch
         if batch == 1 and results[_STATUS_AT : _STATUS_AT + len(_ONE_CREATED)] == _ONE_CREATED:
             return 1  # Avoids NumPy, which would dominate the cost of one transfer.
         check_created(results)
@@ -342,8 +321,7 @@ class PeerLedger:
         accounts["id"]["_low"], accounts["ledger"], accounts["code"] = np.arange(1, count + 2), LEDGER_KES, 1
         accounts["flags"][:count] = AccountFlags.DEBITS_MUST_NOT_EXCEED_CREDITS
         check_created(self._ask(Operation.CREATE_ACCOUNTS, accounts, np.ndarray.tobytes))
-        form = template(count, amount_minor=WALLET_OPENING_MINOR, ledger=LEDGER_KES, code=CODE_ISSUE)
-        money = fresh_batch(form, self._ids, np.full(count, count + 1, np.uint64), np.array(self._numbers, np.uint64))
+        money = funding(self._ids, count + 1, self._numbers, WALLET_OPENING_MINOR)
         check_created(self._ask(Operation.CREATE_TRANSFERS, money, packed))
 
     def load(self, setting: Workload) -> TransferLoad:
@@ -380,12 +358,9 @@ class PeerLedger:
 
     def _ask(self, operation: Operation, events: Records, pack: Callable[[Records], bytes]) -> bytes:
         async def by_pages() -> bytes:
-            session = self._connect()
-            try:
+            with closing(self._connect()) as session:
                 pages = (pack(events[at : at + EVENTS_MAX]) for at in range(0, len(events), EVENTS_MAX))
                 return b"".join([await asyncio.wait_for(session.ask(operation, one), ANSWER_WAIT_S) for one in pages])
-            finally:
-                session.close()
 
         return asyncio.run(by_pages())
 

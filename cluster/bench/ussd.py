@@ -6,11 +6,12 @@ import asyncio
 import random
 import secrets
 import time
+from dataclasses import dataclass
 from functools import partial
 from typing import cast
 from urllib.parse import urlencode
 
-from cluster.bench.load import ArrivalSchedule, Payers, Tally
+from cluster.bench.load import ArrivalSchedule, Load, Payers, Tally
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
 from kibubu_shared.process.settings import host_and_port
@@ -26,9 +27,12 @@ _AGAIN = b"\n1 Yes"  # The duplicate-payment prompt, shown if a payer repeats wi
 _HELD = b"END Your payment is being checked"  # Replaces the last screen if the payment is held.
 
 
-def request(session: str, msisdn: str, text: str) -> bytes:
-    """Build a USSD request. The arguments must be letters, digits and `*`, which keeps encoding cheap."""
-    body = f"sessionId={session}&{_CODE_AND_NETWORK}&phoneNumber=%2B{msisdn}&text={text.replace('*', '%2A')}".encode()
+def form(session: str, msisdn: str, text: str) -> bytes:
+    """Return the body of a USSD request. The arguments must be letters, digits and `*`, which keeps encoding cheap."""
+    return f"sessionId={session}&{_CODE_AND_NETWORK}&phoneNumber=%2B{msisdn}&text={text.replace('*', '%2A')}".encode()
+
+
+def request(body: bytes) -> bytes:
     return (
         f"POST {PATH} HTTP/1.1\r\nHost: edge\r\nContent-Type: application/x-www-form-urlencoded\r\n"
         f"Content-Length: {len(body)}\r\n\r\n"
@@ -41,7 +45,7 @@ def journey(session: str, payer: str, payee: str, amount_kes: str = AMOUNT_KES, 
     for given in ("1", payee, amount_kes, *("1",) * again, DEMO_PIN):
         path.append(given)
         texts.append("*".join(path))
-    return [request(session, payer, text) for text in texts]
+    return [request(form(session, payer, text)) for text in texts]
 
 
 def whole_answer(received: bytes) -> bytes | None:
@@ -68,20 +72,8 @@ class Phone(asyncio.Protocol):
     vary to avoid duplicate payments.
     """
 
-    def __init__(
-        self,
-        payers: Payers,
-        tally: Tally,
-        schedule: ArrivalSchedule,
-        think_s: float = 0.0,
-        *,
-        counts_sessions: bool = False,
-    ) -> None:
-        self._counts_sessions = counts_sessions
-        self._payers = payers
-        self._tally = tally
-        self._schedule = schedule
-        self._think_s = think_s
+    def __init__(self, load: UssdLoad, tally: Tally, schedule: ArrivalSchedule) -> None:
+        self._load, self._tally, self._schedule = load, tally, schedule
         self._received = b""
         self._requests: list[bytes] = []
         self._step = 0
@@ -90,18 +82,18 @@ class Phone(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # a stream; uvloop's has another base class
-        self._begin(random.uniform(0, len(_EXPECTED) * self._think_s))
+        self._begin(random.uniform(0, len(_EXPECTED) * self._load.think_s))
 
     def _begin(self, think_s: float | None = None) -> None:
-        amount_kes = str(random.randrange(101, 150)) if self._counts_sessions else AMOUNT_KES
-        self._journey = partial(journey, secrets.token_hex(8), *self._payers.take(), amount_kes)
+        amount_kes = str(random.randrange(101, 150)) if self._load.counts_sessions else AMOUNT_KES
+        self._journey = partial(journey, secrets.token_hex(8), *self._load.payers.take(), amount_kes)
         self._requests, self._step = self._journey(), 0
         self._ask(think_s)
 
     def _ask(self, think_s: float | None = None) -> None:
         due_s = self._schedule.next_due_s()
-        if due_s is not None and self._think_s:
-            due_s += self._think_s * random.uniform(0.5, 1.5) if think_s is None else think_s
+        if due_s is not None and self._load.think_s:
+            due_s += self._load.think_s * random.uniform(0.5, 1.5) if think_s is None else think_s
         if due_s is None or due_s >= self._schedule.end_s:
             self._end(None)
         elif (early_s := due_s - time.perf_counter()) > 0:
@@ -121,10 +113,9 @@ class Phone(asyncio.Protocol):
         except ValueError as error:
             self._end(error)
             return
-        if answer is None:
-            return
-        self._received = self._received[len(answer) :]
-        self._note(answer)
+        if answer is not None:
+            self._received = self._received[len(answer) :]
+            self._note(answer)
 
     def _note(self, answer: bytes) -> None:
         body = answer[answer.find(_HEADER_END) + len(_HEADER_END) :]
@@ -138,7 +129,7 @@ class Phone(asyncio.Protocol):
             return
         if is_held:
             self._tally.others["held_for_review (done)"] += 1
-        if self._schedule.counts(self._tally.note_answer(self._due_s)) and (is_last or not self._counts_sessions):
+        if self._schedule.counts(self._tally.note_answer(self._due_s)) and (is_last or not self._load.counts_sessions):
             self._tally.done += 1
         if is_last:
             self._begin()
@@ -161,27 +152,19 @@ class Phone(asyncio.Protocol):
         self._transport.close()
 
 
-class UssdLoad:
-    def __init__(
-        self, address: str, payers: Payers, phones: int, think_s: float = 0.0, per_second: float = 0.0, *,
-        counts_sessions: bool = False,
-    ) -> None:  # fmt: skip
-        self._counts_sessions = counts_sessions
-        self._host, self._port = host_and_port(address)
-        self._payers = payers
-        self._phones = phones
-        self._per_second = per_second
-        self._think_s = think_s
+@dataclass
+class UssdLoad(Load):
+    address: str
+    payers: Payers
+    phones: int
+    think_s: float = 0.0
+    per_second: float = 0.0
+    counts_sessions: bool = False
 
     async def run(self, seconds: float) -> Tally:
         tally, loop = Tally(), asyncio.get_running_loop()
-        schedule = ArrivalSchedule(seconds, self._per_second)
-        make = partial(Phone, self._payers, tally, schedule, self._think_s, counts_sessions=self._counts_sessions)
-        opened = await asyncio.gather(
-            *(loop.create_connection(make, self._host, self._port) for _ in range(self._phones))
-        )
+        make = partial(Phone, self, tally, ArrivalSchedule(seconds, self.per_second))
+        host, port = host_and_port(self.address)
+        opened = await asyncio.gather(*(loop.create_connection(make, host, port) for _ in range(self.phones)))
         await asyncio.gather(*(phone.finished for _, phone in opened))
         return tally
-
-    async def close(self) -> None:
-        """Do nothing, since each run opens its own connections."""

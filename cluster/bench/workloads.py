@@ -9,6 +9,7 @@ BATCHES = (1, 10, 100, 1_000, 8_000)
 CLIENTS = (1, 8, 64)
 JOINED_BATCH_MAX = 1_000  # Batches up to this size share an RPC with other callers.
 SIZE_SHARE_MIN = 0.9  # The target for a large ledger, as a share of an empty ledger's speed.
+WARM_UP_S = 1.0
 ACCOUNTS = 10_000
 CUSTOMERS = 20_000
 REPLICAS = 3
@@ -63,6 +64,22 @@ class Workload:
         schedule = " timetable" if self.rate_share and self.what != API_TIMETABLE else ""
         what = f"{self.what} of the town" if self.of_town else self.what
         return f"{what} batch {self.batch:,} clients {self.clients:,}{schedule}{think}{fraud}{accounts}{stored}"
+
+
+@dataclass(frozen=True, slots=True)
+class Size:
+    """The ledger sizes to benchmark: the number of accounts, and each number of stored transfers."""
+
+    accounts: int = ACCOUNTS
+    stored: tuple[int, ...] = (0,)
+    customers: int = CUSTOMERS
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    seconds: float  # The length of one repeat.
+    repeats: int
+    warm_up_s: float = WARM_UP_S
 
 
 TABLE = (

@@ -9,16 +9,14 @@ import bisect
 import contextlib
 import dataclasses
 import os
-import random
 import shutil
 import subprocess
 import threading
 import time
-from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TypeVar
+from random import Random
 
 import psutil
 
@@ -26,6 +24,7 @@ from cluster.chaos.history import Event
 from cluster.chaos.network import Network
 from cluster.chaos.testbed import ChaosTestbed
 from cluster.chaos.traffic import Preload
+from cluster.harness.probes import Monitor, memory_bytes, wait_for
 from kibubu_shared.admin.calls import Caller, operator_caller
 from kibubu_shared.admin.layout import NODE_IDS, Launch, Layout
 from kibubu_shared.admin.nodes import processes, services
@@ -37,32 +36,11 @@ _MEMORY_EVERY_S = 0.5
 Samples = list[tuple[int, int]]  # (monotonic ns, bytes)
 
 
-class Monitor(threading.Thread, ABC):
-    """A thread that takes a sample at a fixed interval until it is stopped."""
-
-    def __init__(self, name: str, every_s: float) -> None:
-        super().__init__(name=name, daemon=True)
-        self._every_s = every_s
-        self._stopping = threading.Event()
-
-    def run(self) -> None:
-        while not self._stopping.wait(self._every_s):
-            self._look()
-
-    @abstractmethod
-    def _look(self) -> None: ...
-
-    def stop(self) -> None:
-        self._stopping.set()
-        self.join()
-
-
 class LeaderMonitor(Monitor):
     """Records the time of every change of leader."""
 
     def __init__(self, layout: Layout) -> None:
-        super().__init__("leader-watch", _LEADER_EVERY_S)
-        self._layout = layout
+        super().__init__(layout, _LEADER_EVERY_S)
         self.changes_ns: list[int] = []
         self._term = 0
 
@@ -70,7 +48,7 @@ class LeaderMonitor(Monitor):
         with operator_caller(self._layout) as self._caller:
             super().run()
 
-    def _look(self) -> None:
+    def _sample(self) -> None:
         for node_id in self._layout.node_ids:
             status = node_status(self._caller, self._layout.api_address(node_id), timeout_s=_LEADER_EVERY_S)
             if status is not None and status.role == "leader" and status.term > self._term:
@@ -85,32 +63,20 @@ class MemoryMonitor(Monitor):
     """Samples the memory of every running process of the cluster."""
 
     def __init__(self, layout: Layout) -> None:
-        super().__init__("memory-watch", _MEMORY_EVERY_S)
-        self._layout = layout
+        super().__init__(layout, _MEMORY_EVERY_S)
         self.samples: dict[str, Samples] = defaultdict(list)
 
-    def _look(self) -> None:
+    def _sample(self) -> None:
         for path in sorted((self._layout.home / "run").glob("*.json")):
             with contextlib.suppress(psutil.NoSuchProcess):
                 if size := memory_bytes(self._layout, path.stem):
                     self.samples[path.stem].append((time.monotonic_ns(), size))
 
 
-def memory_bytes(layout: Layout, name: str) -> int:
-    """Return a process's anonymous memory, or 0 if it is not running. File pages are charged to their first reader."""
-    process = processes.find_process(layout.pid_file(name))
-    if process is None:
-        return 0
-    memory = process.memory_info()
-    return int(memory.rss - memory.shared)
-
-
 LEADER_WAIT_S = 30.0
 RECOVERY_WAIT_S = 120.0
 ADDRESS_WAIT_S = 15.0
 TRACER_WAIT_S, TRACED_WAIT_S = 2.0, 20.0
-_POLL_S = 0.05
-T = TypeVar("T")
 
 
 class NotRecoveredError(Exception):
@@ -121,33 +87,26 @@ class RunStoppedError(Exception):
     """The chaos run was stopped early."""
 
 
+@dataclasses.dataclass
 class ClusterUnderTest:
-    def __init__(
-        self,
-        testbed: ChaosTestbed,
-        caller: Caller,
-        leaders: LeaderMonitor,
-        memory: MemoryMonitor,
-        say: Say,
-        rng: random.Random,
-        preload: Preload,
-    ) -> None:
-        self.layout = testbed.layout
-        self.shims, self.volumes = testbed.shims, testbed.volumes
-        self._network = testbed.network
-        self.caller = caller
-        self.random = rng
+    testbed: ChaosTestbed
+    caller: Caller
+    leaders: LeaderMonitor
+    memory: MemoryMonitor
+    say: Say
+    random: Random
+    preload: Preload
+
+    def __post_init__(self) -> None:
+        self.layout, self.shims, self.volumes = self.testbed.layout, self.testbed.shims, self.testbed.volumes
         self.events: list[Event] = []
-        self.preload = preload
         self._stopping = threading.Event()
-        self.leaders, self.memory = leaders, memory
-        self.say = say
 
     @property
     def network(self) -> Network:
-        if self._network is None:
+        if self.testbed.network is None:
             raise RuntimeError("this cluster has no network of its own")
-        return self._network
+        return self.testbed.network
 
     def leader(self) -> str:
         """Return the leader's ID. Raises NotRecoveredError if there is no leader for LEADER_WAIT_S."""
@@ -163,14 +122,17 @@ class ClusterUnderTest:
     def any_follower(self) -> str:
         return self.random.choice(self.followers())
 
-    def kill(self, name: str) -> None:
-        processes.kill(self.layout.pid_file(name))
+    def kill(self, *names: str) -> None:
+        for name in names:
+            processes.kill(self.layout.pid_file(name))
 
-    def pause(self, name: str) -> None:
+    @contextlib.contextmanager
+    def paused(self, name: str) -> Iterator[None]:
         processes.pause(self.layout.pid_file(name))
-
-    def resume(self, name: str) -> None:
-        processes.resume(self.layout.pid_file(name))
+        try:
+            yield
+        finally:
+            processes.resume(self.layout.pid_file(name))
 
     def start(self, name: str, launch: Launch | None = None) -> None:
         """Start a process, with special `launch` settings for this start only.
@@ -223,6 +185,14 @@ class ClusterUnderTest:
         if not wait_for(lambda: self.role(node_id) in ("leader", "follower"), RECOVERY_WAIT_S):
             raise NotRecoveredError(f"{node_id} does not join: it is {self.role(node_id) or 'silent'}")
 
+    def restart_empty(self, node_id: str) -> float:
+        """Kill a node if it runs, and start it with an empty disk. Return the monotonic time of the start."""
+        self.kill(node_id)
+        self.empty_disk(node_id)
+        started_s = time.monotonic()
+        self.start(node_id)
+        return started_s
+
     def empty_disk(self, node_id: str) -> None:
         """Delete everything in a node's data folder, as if its disk were replaced."""
         for path in self.layout.data_dir(node_id).iterdir():
@@ -230,9 +200,6 @@ class ClusterUnderTest:
                 shutil.rmtree(path)
             else:
                 path.unlink()
-
-    def memory_bytes(self, name: str) -> int:
-        return memory_bytes(self.layout, name)
 
     def hold(self, seconds: float) -> None:
         """Wait for this long. Raises RunStoppedError if the run is stopped, so faults must heal in a `finally`."""
@@ -287,29 +254,12 @@ def _is_traced(pid: int, tracer_pid: int) -> bool:
         return False
 
 
-def wait_for(probe: Callable[[], T], timeout_s: float) -> T | None:
-    """Poll until the probe returns a true value, and return it. Return None on a timeout."""
-    end_s = time.monotonic() + timeout_s
-    while time.monotonic() < end_s:
-        found = probe()
-        if found:
-            return found
-        time.sleep(_POLL_S)
-    return None
-
-
 @contextlib.contextmanager
 def open_cluster(testbed: ChaosTestbed, say: Say, seed: int, preload: Preload) -> Iterator[ClusterUnderTest]:
-    leaders, memory = LeaderMonitor(testbed.layout), MemoryMonitor(testbed.layout)
-    leaders.start()
-    memory.start()
-    try:
-        with operator_caller(testbed.layout) as caller:
-            cluster = ClusterUnderTest(testbed, caller, leaders, memory, say, random.Random(seed), preload)
-            try:
-                yield cluster
-            finally:
-                cluster.stop()
-    finally:
-        leaders.stop()
-        memory.stop()
+    layout = testbed.layout
+    with LeaderMonitor(layout) as leaders, MemoryMonitor(layout) as memory, operator_caller(layout) as caller:
+        cluster = ClusterUnderTest(testbed, caller, leaders, memory, say, Random(seed), preload)
+        try:
+            yield cluster
+        finally:
+            cluster.stop()

@@ -7,11 +7,8 @@ requests, as real ones do. Afterwards, every confirmed payment must have moved i
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import time
-import urllib.error
-import urllib.parse
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -19,19 +16,23 @@ from dataclasses import dataclass
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2
 
-from cluster.chaos.checker import Outcome
-from cluster.chaos.checker.payment_evidence import CHALLENGED
+from cluster.bench import ussd
+from cluster.chaos.checker.payments import CHALLENGED
+from cluster.chaos.checker.records import Outcome
+from cluster.chaos.history import Activity, outcome_of
 from cluster.chaos.trader import answer_to
+from cluster.harness.customers import create_alike, customer, payment_request
 from cluster.setup import demo
-from cluster.setup.config_files import SERVICE_CODE
-from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
+from kibubu_client import Client, KibubuError
 from kibubu_client.proxies import open_cluster_url
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import Layout
-from kibubu_shared.admin.vocabulary import CODE_PRINCIPAL, STATUS_OK, AccountKind
+from kibubu_shared.admin.vocabulary import CODE_PRINCIPAL, STATUS_OK
 
 PEOPLE = 60
+PHONES = [f"25473{n:07d}" for n in range(1, PEOPLE + 1)]
+NEVER_CHALLENGED = PHONES[: PEOPLE // 2]  # The fraud check challenges only payments that involve none of them.
 OPENING_MINOR = 50_000_000
 THINK_S = 8.0  # The fraud check would rightly stop a customer who pays constantly.
 AGAIN_S = 0.25
@@ -69,48 +70,28 @@ class CustomerPayment:
 
 def customers(caller: Caller) -> dict[str, int]:
     """Create the customers if needed, and return their account numbers by phone number."""
-    accounts = [
-        demo.DemoAccount(
-            f"Phone {n}",
-            "msisdn",
-            f"25473{n:07d}",
-            AccountKind.CUSTOMER,
-            pin=demo.DEMO_PIN,
-            opening_minor=OPENING_MINOR,
-        )
-        for n in range(1, PEOPLE + 1)
-    ]
-    return demo.create_accounts(caller, accounts)
+    return create_alike(caller, customer("Phone", OPENING_MINOR), PHONES, digits=2)
 
 
-def never_challenged() -> list[str]:
-    """Return the first half of the customers. The fraud check challenges only payments that involve none of them."""
-    return [f"25473{n:07d}" for n in range(1, PEOPLE // 2 + 1)]
-
-
-class CustomerTraffic:
-    def __init__(self, layout: Layout, client: Client, numbers: dict[str, int]) -> None:
+class CustomerTraffic(Activity):
+    def __init__(self, layout: Layout, client: Client) -> None:
+        super().__init__()
         self._layout = layout
         self._client = client
-        self._msisdns = list(numbers)
         self._amounts = itertools.count(10)  # shillings
         self._last: dict[str, str] = {}  # Each payer's most recent payee.
-        self._stopping = asyncio.Event()
         self.paid: list[CustomerPayment] = []
-
-    def stop(self) -> None:
-        self._stopping.set()
 
     async def run(self) -> None:
         await asyncio.gather(*(self._live(number) for number in range(PEOPLE)))
 
     async def _live(self, number: int) -> None:
         """Run one customer, who pays the others in rotation. Half of the customers use USSD, and half the API."""
-        payer, way = self._msisdns[number], "ussd" if number % 2 else "api"
-        await self._think(THINK_S * number / PEOPLE)
+        payer, way = PHONES[number], "ussd" if number % 2 else "api"
+        await self.pause(THINK_S * number / PEOPLE)
         while not self._stopping.is_set():
             amount_minor = (10 + next(self._amounts) % 290) * 100
-            payee = self._msisdns[(number + 1 + len(self.paid) % (PEOPLE - 1)) % PEOPLE]
+            payee = PHONES[(number + 1 + len(self.paid) % (PEOPLE - 1)) % PEOPLE]
             paid = CustomerPayment(payer, payee, amount_minor, way)
             self.paid.append(paid)
             started_s = time.monotonic()
@@ -118,28 +99,18 @@ class CustomerTraffic:
             paid.waited_s = time.monotonic() - started_s
             if paid.moved:
                 self._last[payer] = payee
-            await self._think(THINK_S)
-
-    async def _think(self, seconds: float) -> None:
-        """Wait for this long, or until the traffic is stopped."""
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._stopping.wait(), seconds)
+            await self.pause(THINK_S)
 
     async def _pay(self, paid: CustomerPayment) -> None:
-        payment = payments_pb2.Payment(
-            payment_id=new_id(), kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=paid.payer, payee=paid.payee,
-            amount_minor=paid.amount_minor, currency="KES",
-        )  # fmt: skip
+        request = payment_request(*paid.key)
         try:
-            answer = await self._client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=demo.DEMO_PIN))
+            answer = await self._client.pay(request)
             if answer.status_name == CHALLENGED and not self._gives_up(paid):
                 last = self._last.get(paid.payer, "")
                 typed, _ = answer_to(answer.question, "right", paid.payee, last)
-                answer = await self._client.pay(payments_pb2.MakePaymentRequest(payment=payment, answer=typed))
-        except (NotAppliedError, InvalidRequestError):
-            paid.outcome = Outcome.NOT_APPLIED
-        except KibubuError:
-            paid.outcome = Outcome.UNKNOWN
+                answer = await self._client.pay(payments_pb2.MakePaymentRequest(payment=request.payment, answer=typed))
+        except KibubuError as error:
+            paid.outcome = outcome_of(error)
         else:
             paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, answer.status == STATUS_OK
 
@@ -180,16 +151,11 @@ class CustomerTraffic:
 
 def _post(edge: str, msisdn: str, session: str, text: str) -> str:
     """Send one USSD request and return the screen, or "" if there was no response."""
-    form = {
-        "sessionId": session, "serviceCode": SERVICE_CODE, "phoneNumber": f"+{msisdn}", "networkCode": "63902",
-        "text": text,
-    }  # fmt: skip
-    data = urllib.parse.urlencode(form).encode()
-    url = f"http://{edge}/ussd/africastalking"
+    url, data = f"http://{edge}{ussd.PATH}", ussd.form(session, msisdn, text)
     try:
         with open_cluster_url(url, data, timeout_s=_USSD_TIMEOUT_S) as answer:
             return str(answer.read().decode())
-    except (urllib.error.URLError, OSError):
+    except OSError:
         return ""
 
 

@@ -8,20 +8,46 @@ because it may take effect at any later time.
 
 from __future__ import annotations
 
+import asyncio
 import threading
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.chaos.checker import NEVER_NS, OPERATION, READ, Outcome
-from cluster.chaos.checker.records import CONTENT, RESULT, Records
+from cluster.chaos.checker.records import CONTENT, NEVER_NS, OPERATION, READ, RESULT, Outcome, Records
+from kibubu_client import InvalidRequestError, KibubuError, NotAppliedError
 from kibubu_client.records import DUPLICATE
 
 OPERATIONS_MAX = 20_000_000  # some 2.6 GB: more than a day of ordinary chaos
+
+
+class Activity(ABC):
+    """A part of the load, or a check, that runs beside the faults until it is stopped."""
+
+    def __init__(self) -> None:
+        self._stopping = asyncio.Event()
+
+    @abstractmethod
+    async def run(self) -> None: ...
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    async def pause(self, seconds: float) -> None:
+        """Wait for this long, or until the activity is stopped."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._stopping.wait(), seconds)
+
+
+def outcome_of(error: KibubuError) -> Outcome:
+    """Return what a call's error says about its effect."""
+    return Outcome.NOT_APPLIED if isinstance(error, NotAppliedError | InvalidRequestError) else Outcome.UNKNOWN
 
 
 class HistoryFullError(Exception):
@@ -62,18 +88,10 @@ class History:
 
     def read(self, invoked_ns: int, answer: ledger_pb2.LookupAccountsResponse) -> None:
         completed_ns = time.monotonic_ns()
-        for account in answer.accounts:
+        for one in answer.accounts:
+            state = one.balance_minor, one.available_minor, one.last_position
             self._reads.append(
-                (
-                    account.account_number,
-                    answer.as_of_position,
-                    account.balance_minor,
-                    account.available_minor,
-                    account.last_position,
-                    answer.term,
-                    invoked_ns,
-                    completed_ns,
-                )
+                (one.account_number, answer.as_of_position, *state, answer.term, invoked_ns, completed_ns)
             )
 
     def operations(self) -> Records:

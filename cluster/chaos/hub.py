@@ -6,6 +6,7 @@ file that is reloaded when it changes. Run it as `python -m cluster.chaos.hub RU
 
 from __future__ import annotations
 
+import ctypes
 import fcntl
 import heapq
 import json
@@ -16,6 +17,7 @@ import signal
 import struct
 import sys
 import time
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -59,14 +61,8 @@ def open_tap(namespace: str, device: str) -> int:
         fcntl.ioctl(descriptor, _TUNSETIFF, request)
         return descriptor
     finally:
-        _come_back(home)
-
-
-def _come_back(home: int) -> None:
-    import ctypes
-
-    ctypes.CDLL(None, use_errno=True).setns(home, 0x40000000)
-    os.close(home)
+        ctypes.CDLL(None, use_errno=True).setns(home, 0x40000000)  # CLONE_NEWNET
+        os.close(home)
 
 
 class Hub:
@@ -89,7 +85,7 @@ class Hub:
             self._reload()
             wait_s = min(self._delayed[0][0] - time.monotonic(), _RELOAD_S) if self._delayed else _RELOAD_S
             for key, _ in self._selector.select(max(wait_s, 0)):
-                self._take(key.data)
+                self._forward(key.data)
             self._send_due()
 
     def _reload(self) -> None:
@@ -105,12 +101,12 @@ class Hub:
         rules = json.loads(self._rules.read_text(encoding="utf-8"))
         self._links = {tuple(name.split(">", 1)): Link(**rule) for name, rule in rules.items()}
 
-    def _take(self, port: Port) -> None:
+    def _forward(self, port: Port) -> None:
         """Read and forward the frames waiting at one port, up to 256."""
         for _ in range(256):
             try:
                 frame = os.read(port.descriptor, _FRAME_BYTES_MAX)
-            except (BlockingIOError, OSError):
+            except OSError:
                 return
             self._seen_at[frame[6:12]] = port
             known = None if frame[0] & _BROADCAST else self._seen_at.get(frame[0:6])
@@ -149,10 +145,8 @@ class Hub:
 
 def _write(descriptor: int, frame: bytes) -> None:
     """Write a frame, dropping it if the queue is full, as a real network would."""
-    try:
+    with suppress(OSError):
         os.write(descriptor, frame)
-    except OSError:
-        return
 
 
 def main(arguments: list[str]) -> None:

@@ -13,11 +13,11 @@ import secrets
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from cluster.harness.probes import wait_for
 from kibubu_shared.admin.layout import EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, Launch
 
 _NETWORK = "198.18"  # Reserved for network tests by RFC 2544, and not routed.
@@ -35,15 +35,19 @@ class NetworkError(Exception):
     """The machine does not allow building the network. The message has the failed command and its output."""
 
 
-def run(*command: str, text: str | None = None) -> str:
+def run(
+    *command: str,
+    text: str | None = None,
+    timeout_s: float = _COMMAND_TIMEOUT_S,
+    failure: type[Exception] = NetworkError,
+) -> str:
+    """Run a program with `text` as its input, and return its output. Raises `failure` with the command and why."""
     try:
-        done = subprocess.run(
-            command, input=text, capture_output=True, text=True, timeout=_COMMAND_TIMEOUT_S, check=False
-        )
+        done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=timeout_s, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise NetworkError(f"{' '.join(command)}: {error}") from error
+        raise failure(f"{' '.join(command)}: {error}") from error
     if done.returncode:
-        raise NetworkError(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
+        raise failure(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
     return done.stdout
 
 
@@ -70,8 +74,6 @@ class Network:
         there.
         """
         return {n: Launch(prefix=("nsenter", f"--net=/var/run/netns/{self.namespace(n)}", "--")) for n in NODE_IDS}
-
-    # --- building ---------------------------------------------------------------------------------------------------
 
     def build(self) -> None:
         for node_id in NODE_IDS:
@@ -111,16 +113,14 @@ class Network:
         self._link_file.write_text("{}", encoding="utf-8")
         ports = [f"{node_id}={self.namespace(node_id)}:e0" for node_id in NODE_IDS]
         ports.append(f"{_OUTSIDE}=:{self._outside_device}")
-        self._hub = subprocess.Popen(
+        self._hub = hub = subprocess.Popen(
             [sys.executable, "-m", "cluster.chaos.hub", str(self._link_file), str(self._ready_file), *ports],
             cwd=PROJECT_ROOT,
             start_new_session=True,
         )
-        end_s = time.monotonic() + _HUB_WAIT_S
-        while not self._ready_file.exists():
-            if self._hub.poll() is not None or time.monotonic() > end_s:
-                raise NetworkError("the user-space hub does not start; its error is above")
-            time.sleep(0.02)
+        wait_for(lambda: self._ready_file.exists() or hub.poll() is not None, _HUB_WAIT_S)
+        if not self._ready_file.exists():
+            raise NetworkError("the user-space hub does not start; its error is above")
 
     def destroy(self) -> None:
         if self._hub is not None:
@@ -131,8 +131,6 @@ class Network:
             *(("ip", "netns", "del", self.namespace(name)) for name in (*NODE_IDS, "mid")),
         ):
             subprocess.run(command, capture_output=True, check=False, timeout=_COMMAND_TIMEOUT_S)
-
-    # --- hurting ----------------------------------------------------------------------------------------------------
 
     def _load_rules(self, node_id: str, rules: str) -> None:
         run("ip", "netns", "exec", self.namespace(node_id), "nft", "-f", "-", text=rules)
@@ -190,10 +188,6 @@ def _free_subnet() -> int:
         if f"{_NETWORK}.{number}." not in used:
             return number
     raise NetworkError(f"no free network in {_NETWORK}.0.0/16")
-
-
-def every_link(sources: Iterable[str], rule: dict[str, float]) -> dict[str, dict[str, float]]:
-    return {f"{a}>{b}": rule for a in sources for b in NODE_IDS if a != b}
 
 
 @contextmanager

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import struct
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
@@ -21,16 +20,18 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
-from cluster.chaos.checker import EXPIRED, LOGGED
 from cluster.chaos.checker.model import FRAUD_HOLDS, HELD_FOR_REVIEW, PENDING
-from cluster.chaos.checker.payment_evidence import PaymentEvent, State
-from cluster.chaos.checker.records import BALANCES, CONTENT, OFFSET_LAST, Records, position_of
+from cluster.chaos.checker.payments import PaymentEvent, State
+from cluster.chaos.checker.records import BALANCES, CONTENT, EXPIRED, LOGGED, OFFSET_LAST, Records, position_of
+from cluster.chaos.history import Activity
+from cluster.harness.customers import chunks
+from cluster.harness.probes import wait_for
 from kibubu_client.errors import KibubuError
 from kibubu_client.records import DUPLICATE, HELD, TRANSFER
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import Layout
-from kibubu_shared.admin.nodes.health import node_status
-from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, STATUS_NOT_FOUND
+from kibubu_shared.admin.nodes.health import node_statuses
+from kibubu_shared.admin.vocabulary import STATUS_NOT_FOUND
 
 _PAGE = 1_000
 _EXPORT_TIMEOUT_S = 600.0
@@ -91,15 +92,12 @@ def _common_end(caller: Caller, layout: Layout) -> int:
     All logs must be read to the same position, but time-outs keep adding entries and followers lag slightly.
     """
     upto = max(_applied(caller, layout), default=0)
-    end_s = time.monotonic() + _CATCH_UP_S
-    while min(_applied(caller, layout), default=upto) < upto and time.monotonic() < end_s:
-        time.sleep(0.02)
+    wait_for(lambda: min(_applied(caller, layout), default=upto) >= upto, _CATCH_UP_S)
     return upto
 
 
 def _applied(caller: Caller, layout: Layout) -> list[int]:
-    states = [node_status(caller, address) for address in layout.api_addresses]
-    return [state.applied_position for state in states if state]
+    return [state.applied_position for state in node_statuses(layout, caller).values() if state]
 
 
 def _read_log(caller: Caller, address: str, aside: Records, upto: int) -> NodeLog:
@@ -169,51 +167,25 @@ def _take_out_decisions(rows: Records, decisions: Records) -> None:
     rows["timeout_s"][held] = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Balances:
-    minor: dict[int, int]  # of every account
-    guarded: frozenset[int]  # accounts whose debits must not exceed their credits
-
-
-def read_balances(caller: Caller, accounts_total: int) -> Balances:
-    """Return every account's balance, using linearizable reads."""
-    minor: dict[int, int] = {}
-    guarded = set()
-    for first in range(1, accounts_total + 1, _PAGE):
-        numbers = list(range(first, min(first + _PAGE, accounts_total + 1)))
-        found = caller.leader(
-            lambda c: Stub(c).LookupAccounts, ledger_pb2.LookupAccountsRequest(account_numbers=numbers)
-        )
-        for account in found.accounts:
-            minor[account.account_number] = account.balance_minor
-            if account.flags & DEBITS_MUST_NOT_EXCEED_CREDITS:
-                guarded.add(account.account_number)
-    return Balances(minor, frozenset(guarded))
-
-
 def resolve(caller: Caller, ids: Sequence[int]) -> int:
     """Look up the IDs with an unknown outcome at the leader, and return how many the ledger has."""
     applied = 0
-    for at in range(0, len(ids), _PAGE):
-        request = ledger_pb2.LookupTransfersRequest(ids=[number.to_bytes(16, "big") for number in ids[at : at + _PAGE]])
+    for page in chunks(ids, _PAGE):
+        request = ledger_pb2.LookupTransfersRequest(ids=[number.to_bytes(16, "big") for number in page])
         found = caller.leader(lambda c: Stub(c).LookupTransfers, request)
         applied += sum(one.result.status != STATUS_NOT_FOUND for one in found.transfers)
     return applied
 
 
-_FEED_TIMEOUT_S = 600.0
-
-
 def read_payments(caller: Caller, layout: Layout, problems: list[str]) -> dict[str, list[PaymentEvent]]:
     """Return every reachable node's payment events up to a common position, and add a problem for each other node."""
-    states = [node_status(caller, address) for address in layout.api_addresses]
-    upto = max((state.applied_position for state in states if state), default=0)
+    upto = max(_applied(caller, layout), default=0)
     seen: dict[str, list[PaymentEvent]] = {}
     for node_id in layout.node_ids:
         stub = feed_pb2_grpc.FeedServiceStub(caller.channel(layout.api_address(node_id)))
         request = feed_pb2.FollowRequest(payments=True, only_stored=True)
         try:
-            pages = stub.Follow(request, timeout=_FEED_TIMEOUT_S)
+            pages = stub.Follow(request, timeout=_EXPORT_TIMEOUT_S)
             seen[node_id] = [_seen(event) for page in pages for event in page.events if event.position <= upto]
         except grpc.RpcError as error:
             problems.append(f"{node_id}: its payments cannot be read ({error})")
@@ -244,30 +216,29 @@ def _seen(event: feed_pb2.Event) -> PaymentEvent:
 
 def read_holdings(caller: Caller, accounts: Iterable[int]) -> dict[int, int]:
     """Return each account's balance, including reserved money, using linearizable reads."""
-    return {one.account_number: one.balance_minor for one in _accounts(caller, accounts)}
+    return {one.account_number: one.balance_minor for one in read_accounts(caller, accounts)}
 
 
 def read_reserved(caller: Caller, accounts: Iterable[int]) -> dict[int, int]:
     """Return each account's reserved money, using linearizable reads."""
-    return {one.account_number: one.balance_minor - one.available_minor for one in _accounts(caller, accounts)}
+    return {one.account_number: one.balance_minor - one.available_minor for one in read_accounts(caller, accounts)}
 
 
-def _accounts(caller: Caller, accounts: Iterable[int]) -> Iterator[ledger_pb2.Account]:
-    numbers = sorted(accounts)
-    for first in range(0, len(numbers), _PAGE):
-        request = ledger_pb2.LookupAccountsRequest(account_numbers=numbers[first : first + _PAGE])
-        yield from caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
+def read_accounts(caller: Caller, accounts: Iterable[int]) -> Iterator[ledger_pb2.Account]:
+    for page in chunks(sorted(accounts), _PAGE):
+        request = ledger_pb2.LookupAccountsRequest(account_numbers=page)
+        yield from caller.leader(lambda c: Stub(c).LookupAccounts, request).accounts
 
 
 COMPARE_EVERY_S = 1.0
 _COMPARE_TIMEOUT_S = 1.0  # A node under a fault may not answer.
 
 
-class StateComparison:
+class StateComparison(Activity):
     def __init__(self, layout: Layout, caller: Caller) -> None:
+        super().__init__()
         self._layout, self._caller = layout, caller
         self._seen: dict[int, tuple[str, bytes]] = {}  # By position: the first node to report it, and its hash.
-        self._stopping = asyncio.Event()
         self._shared: set[int] = set()
         self.problems: list[str] = []
 
@@ -276,22 +247,14 @@ class StateComparison:
         """Return the number of positions for which more than one node reported a hash."""
         return len(self._shared)
 
-    def stop(self) -> None:
-        self._stopping.set()
-
     async def run(self) -> None:
         while not self._stopping.is_set():
             await asyncio.to_thread(self._ask_all)
-            try:
-                await asyncio.wait_for(self._stopping.wait(), COMPARE_EVERY_S)
-            except TimeoutError:
-                continue
+            await self.pause(COMPARE_EVERY_S)
 
     def _ask_all(self) -> None:
         """Ask each reachable node for its state hash at the newest position that all of them have passed."""
-        states = {
-            node_id: node_status(self._caller, self._layout.api_address(node_id)) for node_id in self._layout.node_ids
-        }
+        states = node_statuses(self._layout, self._caller)
         passed = min((state.applied_position for state in states.values() if state), default=0)
         for node_id, state in states.items():
             if state and passed > 1:

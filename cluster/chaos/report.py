@@ -14,9 +14,10 @@ from pathlib import Path
 
 import numpy as np
 import numpy.typing as npt
+from matplotlib import colormaps
+from matplotlib.figure import Figure
 
-from cluster.chaos.checker import Outcome, Verdict
-from cluster.chaos.checker.records import Records
+from cluster.chaos.checker.records import Outcome, Records, Verdict
 from cluster.chaos.customers import CustomerPayment
 from cluster.chaos.history import Event
 from cluster.chaos.saved_run import SavedRun, save
@@ -226,14 +227,11 @@ class ChaosReport:
             self.trade["row_of_a_batch decided"] = rows
 
     def lines(self) -> list[str]:
-        lines = [
-            f"scenario {self.scenario}, seed {self.seed}, {self.seconds:.0f} s, {len(self.events)} faults injected"
-        ]
-        lines.append(f"load: {self.load}")
-        for fault, reason in self.skipped.items():
-            lines.append(f"SKIPPED {fault}: {reason}")
-        lines += [_figure_line(figure) for figure in self.figures]
-        lines += [
+        return [
+            f"scenario {self.scenario}, seed {self.seed}, {self.seconds:.0f} s, {len(self.events)} faults injected",
+            f"load: {self.load}",
+            *(f"SKIPPED {fault}: {reason}" for fault, reason in self.skipped.items()),
+            *map(_figure_line, self.figures),
             f"transfers sent: {self.sent:,}; acknowledged: {self.acknowledged:,}; surely not applied: "
             f"{self.surely_not:,}; unknown: {self.unknown:,}; reads: {self.reads:,}",
             "payments: " + "; ".join(f"{name} {count:,}" for name, count in sorted(self.payments.items())),
@@ -253,7 +251,6 @@ class ChaosReport:
             *self.verify_lines,
             self.checked_line,
         ]
-        return lines
 
     @property
     def checked_line(self) -> str:
@@ -305,19 +302,16 @@ def write(report: ChaosReport, saved: SavedRun, folder: Path) -> list[Path]:
 
 
 def draw(report: ChaosReport, operations: Records, path: Path) -> None:
-    import matplotlib as mpl
-
-    mpl.use("Agg")
-    from matplotlib import pyplot as plt
 
     times = acknowledgement_times(operations)
     start_ns = int(operations["invoked_ns"].min())
     buckets = np.arange(start_ns, int(times.max()) + _BUCKET_NS, _BUCKET_NS)
     counts, _ = np.histogram(times, buckets)
-    figure, axes = plt.subplots(figsize=(14, 5))
+    figure = Figure((14, 5))
+    axes = figure.subplots()
     axes.plot((buckets[:-1] - start_ns) / 1e9, counts * 1e9 / _BUCKET_NS, linewidth=0.8, color="black")
     faults = list(dict.fromkeys(event.fault for event in report.events))
-    colours = plt.get_cmap("tab20")
+    colours = colormaps["tab20"]
     for number, fault in enumerate(faults):
         label: str | None = fault
         for event in (event for event in report.events if event.fault == fault):
@@ -330,4 +324,3 @@ def draw(report: ChaosReport, operations: Records, path: Path) -> None:
     if faults:
         axes.legend(loc="upper left", bbox_to_anchor=(1.0, 1.0), fontsize="small")
     figure.savefig(path, dpi=110, bbox_inches="tight")
-    plt.close(figure)

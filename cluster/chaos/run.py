@@ -13,18 +13,24 @@ import numpy as np
 import psutil
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.chaos import customers as people
 from cluster.chaos import trade
-from cluster.chaos.checker import Evidence, Outcome, check
-from cluster.chaos.checker.payment_evidence import PaymentEvidence, Row
-from cluster.chaos.checker.payments import check_payments
-from cluster.chaos.checker.records import Records
-from cluster.chaos.cluster_under_test import ClusterUnderTest, open_cluster
-from cluster.chaos.customers import CustomerPayment, CustomerTraffic, check_customer_payments, customers, moved_money
-from cluster.chaos.history import History, numbers_of
+from cluster.chaos.checker.check import check
+from cluster.chaos.checker.payments import PaymentEvidence, Row, check_payments
+from cluster.chaos.checker.records import Evidence, Outcome, Records
+from cluster.chaos.cluster_under_test import open_cluster
+from cluster.chaos.customers import (
+    NEVER_CHALLENGED,
+    PEOPLE,
+    CustomerPayment,
+    CustomerTraffic,
+    check_customer_payments,
+    customers,
+    moved_money,
+)
+from cluster.chaos.history import Activity, History, numbers_of
 from cluster.chaos.observe import (
     StateComparison,
-    read_balances,
+    read_accounts,
     read_holdings,
     read_logs,
     read_payments,
@@ -43,13 +49,14 @@ from cluster.chaos.report import (
 from cluster.chaos.saved_run import SavedRun
 from cluster.chaos.scenarios import HARMLESS, SOAK, FaultPlan, inject_faults
 from cluster.chaos.soak.scenario import Soak
-from cluster.chaos.soak.traffic import PHONES, BusinessTraffic
+from cluster.chaos.soak.traffic import PHONES
 from cluster.chaos.testbed import ChaosTestbed
 from cluster.chaos.trade import BulkTraffic, Trade, employer
 from cluster.chaos.trader import create_groups, groups, never_challenged
 from cluster.chaos.traffic import THINK_S, Preload, Traffic
 from cluster.clients import operator_client
-from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from cluster.harness.packed_transfers import IdSource, funding
+from cluster.harness.probes import wait_for
 from cluster.operations import inspection
 from kibubu_client import Client
 from kibubu_client.errors import KibubuError
@@ -57,9 +64,9 @@ from kibubu_shared.admin import batches
 from kibubu_shared.admin.calls import Caller, operator_caller
 from kibubu_shared.admin.ids import fixed_id
 from kibubu_shared.admin.layout import Layout
-from kibubu_shared.admin.nodes.health import find_leader, node_status
+from kibubu_shared.admin.nodes.health import find_leader, node_statuses
 from kibubu_shared.admin.progress import Say
-from kibubu_shared.admin.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, LEDGER_KES, AccountKind
+from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, LEDGER_KES, AccountKind
 
 ACCOUNTS = 40
 OPENING_MINOR = 20_000
@@ -87,31 +94,24 @@ class ChaosLoad:
 
     history: History
     traffic: Traffic
-    people: CustomerTraffic
-    trade: Trade
     salaries: BulkTraffic
-    comparison: StateComparison
-    business: BusinessTraffic | None = None  # only in a soak
+    others: list[Activity]
 
     async def run(self) -> None:
-        salaries = asyncio.to_thread(self.salaries.run)
-        running = [self.traffic.run(), self.people.run(), self.trade.run(), salaries, self.comparison.run()]
-        await asyncio.gather(*running, *([self.business.run()] if self.business else []))
+        await asyncio.gather(
+            self.traffic.run(), asyncio.to_thread(self.salaries.run), *(one.run() for one in self.others)
+        )
 
     def stop(self) -> None:
-        self.traffic.stop()
-        self.people.stop()
-        self.trade.stop()
         self.salaries.stop()
-        self.comparison.stop()
-        if self.business:
-            self.business.stop()
+        for activity in (self.traffic, *self.others):
+            activity.stop()
 
 
 async def _chaos_run(
     testbed: ChaosTestbed, report: ChaosReport, plan: FaultPlan, say: Say, stored: int, think_s: float
 ) -> tuple[ChaosReport, SavedRun]:
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(people.PEOPLE))  # Each USSD call needs one.
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(PEOPLE))  # Each USSD call needs one.
     history, layout = History(), testbed.layout
     preload, soak = Preload(layout, say), Soak(layout, plan.seconds) if report.scenario == SOAK else None
     if stored:
@@ -119,22 +119,23 @@ async def _chaos_run(
     with operator_caller(layout, deadline_s=30.0) as caller:
         numbers = await asyncio.to_thread(customers, caller)
         traders, payer = await asyncio.to_thread(create_groups, caller), await asyncio.to_thread(employer, caller)
-        allowed = [*never_challenged(), *people.never_challenged(), *(PHONES if soak else ())]
+        allowed = [*never_challenged(), *NEVER_CHALLENGED, *(PHONES if soak else ())]
         await asyncio.to_thread(trade.configure_cancellations, caller, allowed)
         if soak:
             await asyncio.to_thread(soak.prepare, caller)
         before = await asyncio.to_thread(read_holdings, caller, [*traders.values(), *payer.values()])
         async with operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
             issuance, accounts = await _accounts(client)
-            await _fund(client, history, issuance, accounts)
+            batch = funding(IdSource(), issuance, accounts, OPENING_MINOR)
+            history.acknowledged(history.begin(batch), await client.create_transfers(batch.tobytes()))
+            people, trader = CustomerTraffic(layout, client), Trade(client, report.seed)
+            comparison = StateComparison(layout, caller)
+            payees = {one: traders[one] for group in groups() for one in group.customers}
+            others = [people, trader, comparison, *([soak.start(client)] if soak else [])]
             traffic = Traffic(client, accounts, history, report.seed, think_s)
-            load = ChaosLoad(
-                history, traffic, CustomerTraffic(layout, client, numbers), Trade(client, report.seed),
-                BulkTraffic(layout, {one: traders[one] for group in groups() for one in group.customers}, plan.seconds),
-                StateComparison(layout, caller), soak.start(client) if soak else None,
-            )  # fmt: skip
+            load = ChaosLoad(history, traffic, BulkTraffic(layout, payees, plan.seconds), others)
             try:
-                await _storm(testbed, load, report, plan, say, preload, soak)
+                await _run_with_faults(testbed, load, report, plan, say, preload, soak)
             finally:
                 load.stop()  # An interrupted run would otherwise wait forever for the threads of its traffic.
         if soak:
@@ -144,7 +145,7 @@ async def _chaos_run(
         rows = await asyncio.to_thread(_finish, load.salaries, report)
         senders = [one for group in groups() for one in group.senders]
         await asyncio.to_thread(trade.until_ended, caller, senders)
-        await asyncio.to_thread(_settle, layout, caller)
+        await asyncio.to_thread(wait_for, lambda: _is_settled(layout, caller), SETTLE_S)  # The checker reports a lag.
         evidence = await asyncio.to_thread(
             _gather, layout, caller, operations, history.reads(), [issuance, *accounts], preload, report
         )
@@ -155,13 +156,13 @@ async def _chaos_run(
     if soak and seen:
         soak.check(next(iter(seen.values())), report)
         seen = {node_id: [one for one in events if not soak.is_own(one)] for node_id, events in seen.items()}
-    report.states_compared = load.comparison.positions
-    report.problems += load.comparison.problems
-    report.note_trade(load.trade.done, len(rows))
-    _judge_waits(load.people.paid, report)
-    report.problems += [f"a payment's call was refused: {text}" for text in load.trade.refused_calls]
-    payments = PaymentEvidence(load.trade.attempts, seen, before, holds, rows, load.trade.stops, reserved)
-    saved = SavedRun(evidence, payments, load.people.paid, moved)
+    report.states_compared = comparison.positions
+    report.problems += comparison.problems
+    report.note_trade(trader.done, len(rows))
+    _judge_waits(people.paid, report)
+    report.problems += [f"a payment's call was refused: {text}" for text in trader.refused_calls]
+    payments = PaymentEvidence(trader.attempts, seen, before, holds, rows, trader.stops, reserved)
+    saved = SavedRun(evidence, payments, people.paid, moved)
     check_saved_run(saved, report)
     testbed.keep |= bool(report.problems)  # Keep the files for diagnosis.
     return report, saved
@@ -184,30 +185,31 @@ def _gather(
     report.verify_lines = verdict.lines
     report.problems += verdict.problems
     nodes = read_logs(caller, layout, report.problems, preload.accounts)
-    states = [node_status(caller, address) for address in layout.api_addresses]
-    aside = frozenset(preload.accounts)
-    balances = read_balances(caller, max((state.accounts_total for state in states if state), default=0))
+    total = max((state.accounts_total for state in node_statuses(layout, caller).values() if state), default=0)
+    aside, every = frozenset(preload.accounts), list(read_accounts(caller, range(1, total + 1)))
+    checked = [one for one in every if one.account_number not in aside]
     return Evidence(
         operations,
         reads,
         {node_id: node.log for node_id, node in nodes.items()},
         {node_id: node.repeats for node_id, node in nodes.items()},
         {node_id: node.expired for node_id, node in nodes.items()},
-        final_balances_minor={number: minor for number, minor in balances.minor.items() if number not in aside},
-        aside_minor=sum(minor for number, minor in balances.minor.items() if number in aside),
-        guarded=balances.guarded - aside,
+        final_balances_minor={one.account_number: one.balance_minor for one in checked},
+        aside_minor=sum(one.balance_minor for one in every if one.account_number in aside),
+        guarded=frozenset(one.account_number for one in checked if one.flags & DEBITS_MUST_NOT_EXCEED_CREDITS),
         own_accounts=frozenset(accounts),
     )
 
 
-async def _storm(
+async def _run_with_faults(
     testbed: ChaosTestbed, load: ChaosLoad, report: ChaosReport, plan: FaultPlan, say: Say, preload: Preload,
     soak: Soak | None,
 ) -> None:  # fmt: skip
     """Run the load throughout, first without faults as a baseline and then with them."""
     running = asyncio.create_task(load.run())
     with open_cluster(testbed, say, report.seed, preload) as cluster:
-        await _until_warm(load)
+        while load.history.count < WARM_OPERATIONS:  # A new cluster's slow first calls would distort the baseline.
+            await asyncio.sleep(0.1)
         cluster.memory.samples.clear()
         calm_from_ns = time.monotonic_ns()
         psutil.cpu_times_percent()  # Starts the interval that the next call reports.
@@ -223,23 +225,13 @@ async def _storm(
         report.load = (
             f"{load.traffic.description()}; {psutil.cpu_count()} cores, {psutil.cpu_times_percent().idle:.0f} % idle"
         )
-        _note_watches(cluster, report, calm_from_ns)
+        report.elections_s = [(at - calm_from_ns) / 1e9 for at in cluster.leaders.changes_ns if at > calm_from_ns]
+        samples = dict(cluster.memory.samples)
+        report.memory = {name: memory_figures(list(of_one)) for name, of_one in sorted(samples.items())}
     load.stop()
     await running
     report.problems += [f"a client's call was refused: {text}" for text in load.traffic.refused_calls]
     _measure(load.history, load.traffic, report, (calm_from_ns, faulted_from_ns, faulted_to_ns))
-
-
-def _note_watches(cluster: ClusterUnderTest, report: ChaosReport, calm_from_ns: int) -> None:
-    report.elections_s = [(at - calm_from_ns) / 1e9 for at in cluster.leaders.changes_ns if at > calm_from_ns]
-    samples = dict(cluster.memory.samples)
-    report.memory = {name: memory_figures(list(of_one)) for name, of_one in sorted(samples.items())}
-
-
-async def _until_warm(load: ChaosLoad) -> None:
-    """Wait out a new cluster's slow first calls, which would distort the baseline."""
-    while load.history.count < WARM_OPERATIONS:
-        await asyncio.sleep(0.1)
 
 
 def _measure(history: History, traffic: Traffic, report: ChaosReport, marks_ns: tuple[int, int, int]) -> None:
@@ -311,24 +303,7 @@ async def _accounts(client: Client) -> tuple[int, list[int]]:
     return numbers[0], numbers[1:]
 
 
-async def _fund(client: Client, history: History, issuance: int, accounts: list[int]) -> None:
-    form = template(len(accounts), amount_minor=OPENING_MINOR, ledger=LEDGER_KES, code=CODE_ISSUE)
-    batch = fresh_batch(
-        form, IdSource(), np.full(len(accounts), issuance, np.uint64), np.array(accounts, dtype=np.uint64)
-    )
-    rows = history.begin(batch)
-    history.acknowledged(rows, await client.create_transfers(batch.tobytes()))
-
-
-def _settle(layout: Layout, caller: Caller) -> None:
-    """Wait until all nodes have applied the same position and there is a leader.
-
-    On a timeout, the checker reports it.
-    """
-    end_s = time.monotonic() + SETTLE_S
-    while time.monotonic() < end_s:
-        states = [node_status(caller, address) for address in layout.api_addresses]
-        positions = {state.applied_position if state else -1 for state in states}
-        if len(positions) == 1 and -1 not in positions and find_leader(caller, layout):
-            return
-        time.sleep(0.1)
+def _is_settled(layout: Layout, caller: Caller) -> bool:
+    """Return whether all nodes have applied the same position and there is a leader."""
+    positions = {state.applied_position if state else -1 for state in node_statuses(layout, caller).values()}
+    return len(positions) == 1 and -1 not in positions and bool(find_leader(caller, layout))

@@ -13,8 +13,8 @@ from typing import Any, TypeVar, get_type_hints
 
 import numpy as np
 
-from cluster.chaos.checker import Evidence
-from cluster.chaos.checker.payment_evidence import Attempt, PaymentEvent, PaymentEvidence, Row, StopAttempt
+from cluster.chaos.checker.payments import Attempt, PaymentEvent, PaymentEvidence, Row, StopAttempt
+from cluster.chaos.checker.records import Evidence
 from cluster.chaos.customers import CustomerPayment, Moved
 
 _WIDE = frozenset({"payment_id", "original", "request"})  # 128 bits: kept as 32 hexadecimal digits
@@ -23,16 +23,12 @@ Arrays = dict[str, Any]
 T = TypeVar("T")
 
 
-def _nothing() -> PaymentEvidence:
-    return PaymentEvidence((), {})
-
-
 @dataclass(slots=True)
 class SavedRun:
     """A chaos run's evidence. `payments.seen` is empty in files from older versions, which hold only transfers."""
 
     transfers: Evidence
-    payments: PaymentEvidence = field(default_factory=_nothing)
+    payments: PaymentEvidence = field(default_factory=lambda: PaymentEvidence((), {}))
     paid: Sequence[CustomerPayment] = ()  # The customers' payments and their answers.
     # The payments between customers, according to their statements.
     moved: Counter[Moved] = field(default_factory=Counter)
@@ -60,9 +56,6 @@ def load(path: Path) -> SavedRun:
         _rows("paid", arrays, CustomerPayment),
         Counter({(payer, payee, amount_minor): count for (payer, payee), (amount_minor, count) in moved}),
     )
-
-
-# --- transfers --------------------------------------------------------------------------------------------------------
 
 
 def _of_transfers(evidence: Evidence) -> Arrays:
@@ -98,9 +91,6 @@ def _named(prefix: str, arrays: Arrays) -> Arrays:
 
 def _pairs(numbers: Mapping[int, int]) -> Any:
     return np.array(list(numbers.items()), np.int64).reshape(-1, 2)
-
-
-# --- payments ---------------------------------------------------------------------------------------------------------
 
 
 def _of_payments(evidence: PaymentEvidence) -> Arrays:

@@ -26,10 +26,6 @@ from cluster.chaos.network import NetworkError, open_network
 from cluster.chaos.testbed import Need, VolumeError, open_volume
 
 
-def _prometheus() -> str:
-    return "" if shutil.which("prometheus") else "prometheus is not installed"
-
-
 def _missing_programs(*programs: str) -> str:
     missing = [program for program in programs if shutil.which(program) is None]
     return f"not installed: {', '.join(missing)}" if missing else ""
@@ -38,8 +34,7 @@ def _missing_programs(*programs: str) -> str:
 def _network(*, with_hub: bool = False) -> str:
     if os.geteuid() != 0:
         return "networks of their own need root"
-    missing = _missing_programs("ip", "nft", "nsenter")
-    if missing:
+    if missing := _missing_programs("ip", "nft", "nsenter"):
         return missing
     try:
         with tempfile.TemporaryDirectory() as folder, open_network(Path(folder), with_hub=with_hub) as network:
@@ -61,8 +56,7 @@ def _shim() -> str:
 def _volumes() -> str:
     if os.geteuid() != 0:
         return "loop file systems need root"
-    missing = _missing_programs("mkfs.ext4", "mount", "losetup")
-    if missing:
+    if missing := _missing_programs("mkfs.ext4", "mount", "losetup"):
         return missing
     try:
         with contextlib.ExitStack() as stack:
@@ -75,26 +69,21 @@ def _volumes() -> str:
 
 def _strace() -> str:
     """Return why strace cannot inject faults, or "". Some machines forbid tracing."""
-    missing = _missing_programs("strace")
-    if missing:
+    if missing := _missing_programs("strace"):
         return missing
     command = ["strace", "-qq", "-o", os.devnull, "-e", "inject=fsync:error=EIO", "true"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     return f"strace: {done.stderr.strip()}" if done.returncode else ""
 
 
-def _faketime() -> str:
-    return "" if FAKETIME.exists() else f"libfaketime is not installed ({FAKETIME})"
-
-
 _PROBES: dict[Need, Callable[[], str]] = {
-    "prometheus": _prometheus,
+    "prometheus": lambda: "" if shutil.which("prometheus") else "prometheus is not installed",
     "network": _network,
     "hub": lambda: _network(with_hub=True),
     "shim": _shim,
     "strace": _strace,
     "volumes": _volumes,
-    "faketime": _faketime,
+    "faketime": lambda: "" if FAKETIME.exists() else f"libfaketime is not installed ({FAKETIME})",
     "cgroup": machine.memory_limit_problem,
     "platform": lambda: "",
 }
@@ -178,18 +167,15 @@ class FaultPlan:
     strikes: int = 0
 
 
-def _scheduled(plan: FaultPlan, cluster: ClusterUnderTest) -> Iterator[Fault]:
-    """Yield each of the plan's faults when it is due."""
-    return _evenly(plan, cluster) if plan.strikes else _one_after_the_other(plan, cluster)
-
-
 def inject_faults(plan: FaultPlan | Iterator[Fault], cluster: ClusterUnderTest) -> list[str]:
     """Inject a plan's faults, or those that a schedule yields when they are due, and return the problems.
 
     A fault that itself fails is a problem too, as it proves nothing.
     """
+    if isinstance(plan, FaultPlan):
+        plan = _evenly(plan, cluster) if plan.strikes else _one_after_the_other(plan, cluster)
     try:
-        for fault in _scheduled(plan, cluster) if isinstance(plan, FaultPlan) else plan:
+        for fault in plan:
             fault.strike(cluster)
     except NotRecoveredError as error:
         return [str(error)]

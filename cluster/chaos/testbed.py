@@ -11,16 +11,16 @@ import os
 import secrets
 import shutil
 import struct
-import subprocess
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Literal
 
 from cluster.chaos import shim
-from cluster.chaos.network import Network, open_network
+from cluster.chaos.network import Network, open_network, run
 from cluster.chaos.shim import Shim
 from cluster.operations import lifecycle
 from cluster.setup import edges
@@ -40,10 +40,6 @@ from kibubu_shared.admin.layout import (
 from kibubu_shared.admin.nodes.services import process_environment
 from kibubu_shared.admin.progress import Say
 
-# Puts a node's data on a small loop-mounted file system, which can be filled up or lose power.
-#
-# A power cut is the file system's shutdown ioctl without a log flush, so unsynced data is really lost.
-
 VOLUME_BYTES = 768 << 20  # The image is sparse, so only used space counts.
 _SHUTDOWN = 0x8004587D  # EXT4_IOC_SHUTDOWN, the same number for XFS
 _WITHOUT_LOG_FLUSH = struct.pack("I", 2)
@@ -60,27 +56,24 @@ class VolumeError(Exception):
     """
 
 
-def _run(*command: str) -> str:
-    try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise VolumeError(f"{' '.join(command)}: {error}") from error
-    if done.returncode:
-        raise VolumeError(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
-    return done.stdout
+_run = partial(run, timeout_s=_TIMEOUT_S, failure=VolumeError)
 
 
 class Volume:
-    def __init__(self, image: Path, folder: Path, kind: str = "ext4") -> None:
+    """Puts a node's data on a small loop-mounted file system, which can be filled up or lose power.
+
+    A power cut is the file system's shutdown ioctl without a log flush, so unsynced data is really lost.
+    """
+
+    def __init__(self, image: Path, folder: Path) -> None:
         self._image = image
-        self._kind = kind
         self.folder = folder
 
     def create(self) -> None:
         self._image.parent.mkdir(parents=True, exist_ok=True)
         with self._image.open("wb") as file:
             file.truncate(VOLUME_BYTES)
-        _run(f"mkfs.{self._kind}", "-q", str(self._image))
+        _run("mkfs.ext4", "-q", str(self._image))
         self.mount()
         self.folder.chmod(0o700)
 
@@ -130,7 +123,10 @@ class Volume:
         descriptor = os.open(self.folder / _FILLER, os.O_CREAT | os.O_WRONLY, 0o600)
         try:
             for piece in (_PIECE_BYTES, 4096):
-                taken += _fill_with(descriptor, piece, taken)
+                with contextlib.suppress(OSError):
+                    while True:
+                        os.posix_fallocate(descriptor, taken, piece)
+                        taken += piece
         finally:
             os.close(descriptor)
         return taken
@@ -139,20 +135,10 @@ class Volume:
         (self.folder / _FILLER).unlink(missing_ok=True)
 
 
-def _fill_with(descriptor: int, piece_bytes: int, offset: int) -> int:
-    taken = 0
-    while True:
-        try:
-            os.posix_fallocate(descriptor, offset + taken, piece_bytes)
-        except OSError:
-            return taken
-        taken += piece_bytes
-
-
 @contextmanager
-def open_volume(image: Path, folder: Path, kind: str = "ext4") -> Iterator[Volume]:
+def open_volume(image: Path, folder: Path) -> Iterator[Volume]:
     """Mount a new volume and delete it after the block. Raises VolumeError if the machine does not allow it."""
-    volume = Volume(image, folder, kind)
+    volume = Volume(image, folder)
     try:
         volume.create()
         yield volume
@@ -218,14 +204,8 @@ def _prepare(stack: contextlib.ExitStack, beside: Layout, home: Path, needs: Col
         for node_id in NODE_IDS:
             plain.data_dir(node_id).mkdir(parents=True, exist_ok=True, mode=0o700)
             testbed.shims[node_id] = Shim(library, home / "shim" / f"{node_id}.control", plain.data_dir(node_id))
-    testbed.layout = Layout(
-        home=home,
-        port_base=plain.port_base,
-        python=beside.python,
-        fraud_model_dir=beside.fraud_model_dir,
-        hosts=testbed.network.hosts if testbed.network else {},
-        launches=_launches(testbed, shares_clock="platform" in needs),
-    )
+    hosts = testbed.network.hosts if testbed.network else {}
+    testbed.layout = replace(plain, hosts=hosts, launches=_launches(testbed, shares_clock="platform" in needs))
     return testbed
 
 

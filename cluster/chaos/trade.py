@@ -14,17 +14,19 @@ import random
 import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
-from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
+from kibubu.payments.v1 import payments_pb2 as pb
+from kibubu.payments.v1 import payments_pb2_grpc
 
-from cluster.chaos.checker.payment_evidence import Row
+from cluster.chaos.checker.payments import Row
 from cluster.chaos.trader import Trader, TradingGroup, groups
 from cluster.fraud import models
-from cluster.setup import demo
-from cluster.setup.demo import DemoAccount
+from cluster.harness.customers import create_alike, customer
+from cluster.harness.probes import wait_for
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin import batches
 from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
@@ -33,10 +35,7 @@ from kibubu_shared.admin.ids import fixed_id, new_id
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.vocabulary import COMMAND_EXISTS, COMMAND_OK, AccountKind
 
-# Generates cancelled payments during a chaos run: stopped in time, at the last moment, too late, or by a stranger.
-#
-# It also stores the configuration that allows stopping and that enables step-up challenges.
-
+THINK_S = 1.0
 STOP_S = 3
 UGX = "UGX"
 _END_S_MAX = 60.0
@@ -78,23 +77,20 @@ def _put(caller: Caller, kind: str, body: str) -> None:
 
 def until_ended(caller: Caller, senders: Sequence[str]) -> None:
     """Wait until no send can still be stopped, or a minute at most. The checker reports any that never ends."""
-    end_s = time.monotonic() + _END_S_MAX
-    while time.monotonic() < end_s and any(_waits(caller, one) for one in senders):
-        time.sleep(0.2)
+    wait_for(lambda: not any(_has_stoppable(caller, one) for one in senders), _END_S_MAX)
 
 
-def _waits(caller: Caller, msisdn: str) -> bool:
-    request = payments_pb2.ListStoppableRequest(msisdn=msisdn, currency=UGX)
+def _has_stoppable(caller: Caller, msisdn: str) -> bool:
+    request = pb.ListStoppableRequest(msisdn=msisdn, currency=UGX)
     return bool(caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).ListStoppable, request).payments)
 
 
-async def _send_and_think(trader: Trader, group: TradingGroup) -> None:
+async def _send_and_stop(trader: Trader, group: TradingGroup) -> None:
     (payer, payee), payment_id = trader.one_of((group.senders, group.senders[::-1])), new_id()
     sent_s = time.monotonic()
-    await trader.pay(
-        payments_pb2.PAYMENT_KIND_SEND_MONEY, currency=UGX, payment_id=payment_id, payer_msisdn=payer, payee=payee,
-        amount_minor=trader.amount_minor(),
-    )  # fmt: skip
+    await trader.pay_some(
+        pb.PAYMENT_KIND_SEND_MONEY, currency=UGX, payment_id=payment_id, payer_msisdn=payer, payee=payee
+    )
     how = trader.one_of(_HOW)
     if how == "not":
         return
@@ -106,13 +102,6 @@ async def _send_and_think(trader: Trader, group: TradingGroup) -> None:
         await trader.pause(max(left_s, 0.0))
     times = 1 if how == "at once" else 2
     await asyncio.gather(*(trader.stop_payment(payer, payment_id, UGX) for _ in range(times)))
-
-
-CANCELLING_ACTS = (_send_and_think,)
-
-
-THINK_S = 1.0
-_K = payments_pb2.PaymentKind
 
 
 class Trade(Trader):
@@ -129,36 +118,29 @@ class Trade(Trader):
 
 
 async def _cash(trade: Trader, group: TradingGroup) -> None:
-    agent, customer = group.agents[0], group.customers[0]
-    await trade.pay(_K.PAYMENT_KIND_CASH_IN, payer=agent, payee=customer, amount_minor=trade.amount_minor())
-    await trade.pay(_K.PAYMENT_KIND_CASH_OUT, payer_msisdn=customer, payee=agent, amount_minor=trade.amount_minor())
+    agent, phone = group.agents[0], group.customers[0]
+    await trade.pay_some(pb.PAYMENT_KIND_CASH_IN, payer=agent, payee=phone)
+    await trade.pay_some(pb.PAYMENT_KIND_CASH_OUT, payer_msisdn=phone, payee=agent)
 
 
 async def _float(trade: Trader, group: TradingGroup) -> None:
-    await trade.pay(
-        _K.PAYMENT_KIND_AGENT_FLOAT, payer=group.agents[0], payee=group.agents[1], amount_minor=trade.amount_minor()
-    )
+    await trade.pay_some(pb.PAYMENT_KIND_AGENT_FLOAT, payer=group.agents[0], payee=group.agents[1])
 
 
 async def _pay_out(trade: Trader, group: TradingGroup) -> None:
-    await trade.pay(
-        _K.PAYMENT_KIND_MERCHANT_PAYOUT, payer=group.till, payee=group.customers[1],
-        amount_minor=trade.amount_minor(),
-    )  # fmt: skip
+    await trade.pay_some(pb.PAYMENT_KIND_MERCHANT_PAYOUT, payer=group.till, payee=group.customers[1])
 
 
 async def _airtime(trade: Trader, group: TradingGroup) -> None:
-    customer = group.customers[1]
-    await trade.pay(
-        _K.PAYMENT_KIND_BUY_AIRTIME, payer_msisdn=customer, payee=customer, amount_minor=trade.amount_minor()
-    )
+    phone = group.customers[1]
+    await trade.pay_some(pb.PAYMENT_KIND_BUY_AIRTIME, payer_msisdn=phone, payee=phone)
 
 
 async def _refund(trade: Trader, group: TradingGroup) -> None:
     """Refund 60 % of a payment, twice at once and then again. Only one refund may succeed."""
     amount_minor = trade.amount_minor()
     paid = await trade.pay(
-        _K.PAYMENT_KIND_PAY_TILL, payer_msisdn=group.customers[1], payee=group.till, amount_minor=amount_minor
+        pb.PAYMENT_KIND_PAY_TILL, payer_msisdn=group.customers[1], payee=group.till, amount_minor=amount_minor
     )
     if paid is not None and paid.receipt:
         back: dict[str, Any] = {
@@ -166,48 +148,41 @@ async def _refund(trade: Trader, group: TradingGroup) -> None:
             "original_receipt": paid.receipt,
             "amount_minor": amount_minor * 6 // 10,
         }
-        await asyncio.gather(*(trade.pay(_K.PAYMENT_KIND_REFUND, **back) for _ in range(2)))
-        await trade.pay(_K.PAYMENT_KIND_REFUND, **back)
+        await asyncio.gather(*(trade.pay(pb.PAYMENT_KIND_REFUND, **back) for _ in range(2)))
+        await trade.pay(pb.PAYMENT_KIND_REFUND, **back)
 
 
 async def _reversal(trade: Trader, group: TradingGroup) -> None:
     """Request a payment's reversal twice at once, while the receiver withdraws cash. The receiver may then agree."""
     payer, receiver = group.customers[2], group.customers[1]
-    sent = await trade.pay(
-        _K.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=receiver, amount_minor=trade.amount_minor()
-    )
+    sent = await trade.pay_some(pb.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=receiver)
     if sent is None or not sent.receipt:
         return
     back: dict[str, Any] = {"payer_msisdn": payer, "original_receipt": sent.receipt}
     reversals = await asyncio.gather(
-        *(trade.pay(_K.PAYMENT_KIND_REVERSAL, **back) for _ in range(2)),
-        trade.pay(
-            _K.PAYMENT_KIND_CASH_OUT, payer_msisdn=receiver, payee=group.agents[1], amount_minor=trade.amount_minor()
-        ),
+        *(trade.pay(pb.PAYMENT_KIND_REVERSAL, **back) for _ in range(2)),
+        trade.pay_some(pb.PAYMENT_KIND_CASH_OUT, payer_msisdn=receiver, payee=group.agents[1]),
     )
     reserved = [one for one in reversals[:2] if one is not None and one.receipt]
     if reserved and trade.chance(0.6):
         agree: dict[str, Any] = {"payer_msisdn": receiver, "original_receipt": reserved[0].receipt}
-        await asyncio.gather(*(trade.pay(_K.PAYMENT_KIND_REVERSAL, **agree) for _ in range(2)))
+        await asyncio.gather(*(trade.pay(pb.PAYMENT_KIND_REVERSAL, **agree) for _ in range(2)))
 
 
 async def _voucher(trade: Trader, group: TradingGroup) -> None:
     """Send a voucher and redeem it at two agents at once, sometimes after a wrong secret."""
     stranger = f"25475{random.getrandbits(22):07d}"
-    sent = await trade.pay(
-        _K.PAYMENT_KIND_SEND_TO_UNREGISTERED, payer_msisdn=group.customers[0], payee=stranger,
-        amount_minor=trade.amount_minor(),
-    )  # fmt: skip
+    sent = await trade.pay_some(pb.PAYMENT_KIND_SEND_TO_UNREGISTERED, payer_msisdn=group.customers[0], payee=stranger)
     if sent is None or not sent.voucher_secret or trade.chance(0.2):
         return
     if trade.chance(0.2):
         wrong = f"{(int(sent.voucher_secret) + 1) % 10**6:06}"
         await trade.pay(
-            _K.PAYMENT_KIND_REDEEM_VOUCHER, secret=wrong, payer=group.agents[0], original_receipt=sent.receipt
+            pb.PAYMENT_KIND_REDEEM_VOUCHER, secret=wrong, payer=group.agents[0], original_receipt=sent.receipt
         )
     shown = (
         trade.pay(
-            _K.PAYMENT_KIND_REDEEM_VOUCHER, secret=sent.voucher_secret, payer=agent, original_receipt=sent.receipt
+            pb.PAYMENT_KIND_REDEEM_VOUCHER, secret=sent.voucher_secret, payer=agent, original_receipt=sent.receipt
         )
         for agent in group.agents
     )
@@ -218,7 +193,7 @@ async def _request(trade: Trader, group: TradingGroup) -> None:
     """Pay one request to pay twice at once, sometimes declining it at the same time."""
     request_id = await trade.ask(group)
     pay: dict[str, Any] = {"payer_msisdn": group.customers[0], "original_payment_id": request_id}
-    acts: list[Awaitable[object]] = [trade.pay(_K.PAYMENT_KIND_PAY_REQUEST, **pay) for _ in range(2)]
+    acts: list[Awaitable[object]] = [trade.pay(pb.PAYMENT_KIND_PAY_REQUEST, **pay) for _ in range(2)]
     if trade.chance(0.3):
         acts.append(trade.decline(group, request_id))
     await asyncio.gather(*acts)
@@ -231,20 +206,16 @@ async def _abroad(trade: Trader, group: TradingGroup) -> None:
     if quote is None or not quote.quote:
         return
     promise: dict[str, Any] = {"quote": quote.quote, "quoted_minor": quote.payee_amount_minor}
-    await trade.pay(_K.PAYMENT_KIND_REMITTANCE, amount_minor=wanted_minor, **wanted, **promise)
+    await trade.pay(pb.PAYMENT_KIND_REMITTANCE, amount_minor=wanted_minor, **wanted, **promise)
     if trade.chance(0.2):  # A quote must not be valid for another amount.
-        await trade.pay(_K.PAYMENT_KIND_REMITTANCE, amount_minor=wanted_minor + 100, **wanted, **promise)
+        await trade.pay(pb.PAYMENT_KIND_REMITTANCE, amount_minor=wanted_minor + 100, **wanted, **promise)
 
 
 Act = Callable[[Trader, TradingGroup], Awaitable[None]]
 ACTS: tuple[Act, ...] = (
-    _cash, _float, _pay_out, _airtime, _refund, _reversal, _voucher, _request, _abroad, *CANCELLING_ACTS,
+    _cash, _float, _pay_out, _airtime, _refund, _reversal, _voucher, _request, _abroad, _send_and_stop,
 )  # fmt: skip
 
-
-# Generates bulk payments during a chaos run: batches are submitted, approved and paid despite the faults.
-#
-# At the end every batch is run again, which must pay nothing twice.
 
 EMPLOYER_PAYBILL = "777001"
 EMPLOYER_OPENING_MINOR = 500_000_000
@@ -255,19 +226,14 @@ _CALL_S = 8.0
 
 
 def employer(caller: Caller) -> dict[str, int]:
-    account = DemoAccount(
-        "Employer",
-        "paybill",
-        EMPLOYER_PAYBILL,
-        AccountKind.PAYBILL,
-        pin=demo.DEMO_PIN,
-        opening_minor=EMPLOYER_OPENING_MINOR,
-    )
-    return demo.create_accounts(caller, [account])
+    form = replace(customer("Employer", EMPLOYER_OPENING_MINOR), key="paybill", kind=AccountKind.PAYBILL)
+    return create_alike(caller, form, [EMPLOYER_PAYBILL])
 
 
 class BulkTraffic:
     """Submits and pays batches in its own thread, spread over a run of `seconds`.
+
+    At the end every batch is run again, which must pay nothing twice.
 
     `numbers` maps the payees' phone numbers to account numbers.
     """

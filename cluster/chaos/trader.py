@@ -11,13 +11,14 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from kibubu.payments.v1 import payments_pb2
+from kibubu.payments.v1 import payments_pb2 as pb
 
-from cluster.chaos.checker import Outcome
-from cluster.chaos.checker.payment_evidence import CHALLENGED, PAY_REQUEST, Attempt, StopAttempt
+from cluster.chaos.checker.payments import CHALLENGED, PAY_REQUEST, Attempt, StopAttempt
+from cluster.chaos.checker.records import Outcome
+from cluster.chaos.history import Activity, outcome_of
 from cluster.setup import demo
 from cluster.setup.demo import DemoAccount
 from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
@@ -88,25 +89,22 @@ TRIES_MAX = 6
 AGAIN_SHARE = 0.15
 SHILLINGS_MIN, SHILLINGS_MAX = 200, 900
 T = TypeVar("T")
-_K = payments_pb2.PaymentKind
+_K = pb.PaymentKind
 _CHECK_IT, _YES, _NO = "9", "1", "2"
 
 
-class Trader:
+class Trader(Activity):
     """Makes payments as customers do, and records the answer to each attempt."""
 
     def __init__(self, client: Client, seed: int) -> None:
+        super().__init__()
         self._client = client
         self._random = random.Random(seed)
-        self._stopping = asyncio.Event()
         self.attempts: list[Attempt] = []
         self.stops: list[StopAttempt] = []
         self._paid: dict[str, str] = {}  # Each payer's most recent payee.
         self.done: list[tuple[str, str]] = []  # what was tried, and how it was answered
         self.refused_calls: list[str] = []  # Invalid requests, which are bugs in the test.
-
-    def stop(self) -> None:
-        self._stopping.set()
 
     def amount_minor(self) -> int:
         return self._random.randint(SHILLINGS_MIN, SHILLINGS_MAX) * 100
@@ -117,18 +115,13 @@ class Trader:
     def one_of(self, choices: Sequence[T]) -> T:
         return self._random.choice(choices)
 
-    async def pause(self, seconds: float) -> None:
-        """Wait for this long, or until the traffic is stopped."""
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._stopping.wait(), seconds)
-
     async def pay(
-        self, kind: payments_pb2.PaymentKind.ValueType, *, secret: str = "", quoted_minor: int = 0,
+        self, kind: pb.PaymentKind.ValueType, *, secret: str = "", quoted_minor: int = 0,
         currency: str = "KES", payment_id: bytes = b"", **fields: Any,
-    ) -> payments_pb2.Outcome | None:  # fmt: skip
+    ) -> pb.Outcome | None:  # fmt: skip
         """Make a payment, answering any challenge. Return its outcome, or None if there was no answer."""
-        payment = payments_pb2.Payment(payment_id=payment_id or new_id(), kind=kind, currency=currency, **fields)
-        request = payments_pb2.MakePaymentRequest(payment=payment, pin=demo.DEMO_PIN, secret=secret)
+        payment = pb.Payment(payment_id=payment_id or new_id(), kind=kind, currency=currency, **fields)
+        request = pb.MakePaymentRequest(payment=payment, pin=demo.DEMO_PIN, secret=secret)
         answer = await self._until_answered(request, quoted_minor)
         if answer is not None and answer.status_name == CHALLENGED:
             self._note(kind, answer)
@@ -140,68 +133,67 @@ class Trader:
             self._paid[payment.payer_msisdn] = payment.payee
         return answer
 
-    def _note(self, kind: payments_pb2.PaymentKind.ValueType, answer: payments_pb2.Outcome | None) -> None:
+    async def pay_some(self, kind: pb.PaymentKind.ValueType, **fields: Any) -> pb.Outcome | None:
+        """Pay a random amount."""
+        return await self.pay(kind, amount_minor=self.amount_minor(), **fields)
+
+    def _note(self, kind: pb.PaymentKind.ValueType, answer: pb.Outcome | None) -> None:
         self.done.append((_K.Name(kind)[13:].lower(), answer.status_name if answer is not None else "unknown"))
 
     async def _meet_challenge(
-        self, request: payments_pb2.MakePaymentRequest, challenge: payments_pb2.Outcome, quoted_minor: int
-    ) -> payments_pb2.Outcome | None:
+        self, request: pb.MakePaymentRequest, challenge: pb.Outcome, quoted_minor: int
+    ) -> pb.Outcome | None:
         """Answer a challenge: mostly correctly, sometimes wrongly or not at all, and sometimes twice at once."""
         payment = request.payment
-        worth = self._random.choices(("right", "wrong", "yes", "wait", ""), (60, 10, 10, 5, 15))[0]
-        if not worth:
+        answer_kind = self._random.choices(("right", "wrong", "yes", "wait", ""), (60, 10, 10, 5, 15))[0]
+        if not answer_kind:
             return challenge
-        worths = [worth, "wrong"] if self.chance(AGAIN_SHARE) else [worth]
+        answer_kinds = [answer_kind, "wrong"] if self.chance(AGAIN_SHARE) else [answer_kind]
         outcomes = await asyncio.gather(
-            *(self._answer(payment, challenge.question, one, quoted_minor) for one in worths)
+            *(self._answer(payment, challenge.question, one, quoted_minor) for one in answer_kinds)
         )
         return outcomes[0]
 
     async def _answer(
-        self, payment: payments_pb2.Payment, question: int, worth: str, quoted_minor: int
-    ) -> payments_pb2.Outcome | None:
-        typed, worth = answer_to(question, worth, payment.payee, self._paid.get(payment.payer_msisdn, ""))
-        request = payments_pb2.MakePaymentRequest(payment=payment, answer=typed)
-        return await self._until_answered(request, quoted_minor, worth)
+        self, payment: pb.Payment, question: int, answer_kind: str, quoted_minor: int
+    ) -> pb.Outcome | None:
+        typed, answer_kind = answer_to(question, answer_kind, payment.payee, self._paid.get(payment.payer_msisdn, ""))
+        request = pb.MakePaymentRequest(payment=payment, answer=typed)
+        return await self._until_answered(request, quoted_minor, answer_kind)
 
     async def _until_answered(
-        self, request: payments_pb2.MakePaymentRequest, quoted_minor: int, worth: str = ""
-    ) -> payments_pb2.Outcome | None:
+        self, request: pb.MakePaymentRequest, quoted_minor: int, answer_kind: str = ""
+    ) -> pb.Outcome | None:
         for _ in range(TRIES_MAX):
-            answer = await self._once(request, quoted_minor, worth)
-            if answer is not None:
+            if (answer := await self._once(request, quoted_minor, answer_kind)) is not None:
                 return answer
         return None
 
     async def _once(
-        self, request: payments_pb2.MakePaymentRequest, quoted_minor: int, worth: str = ""
-    ) -> payments_pb2.Outcome | None:
+        self, request: pb.MakePaymentRequest, quoted_minor: int, answer_kind: str = ""
+    ) -> pb.Outcome | None:
         number, kind = int.from_bytes(request.payment.payment_id, "big"), int(request.payment.kind)
         about = int.from_bytes(request.payment.original_payment_id, "big") if kind == PAY_REQUEST else 0
-        failed = Attempt(number, kind, Outcome.UNKNOWN, request=about, answer=worth)
         try:
             outcome = await self._client.pay(request)
-        except (NotAppliedError, InvalidRequestError) as error:
+        except KibubuError as error:
             if isinstance(error, InvalidRequestError):
                 self.refused_calls.append(str(error))
-            self.attempts.append(replace(failed, outcome=Outcome.NOT_APPLIED))
-            return None
-        except KibubuError:
-            self.attempts.append(failed)
+            self.attempts.append(Attempt(number, kind, outcome_of(error), request=about, answer=answer_kind))
             return None
         if outcome.position:  # an outcome that is not in the log may differ on a retry
             self.attempts.append(
                 Attempt(
                     number, kind, Outcome.ACKNOWLEDGED, outcome.status_name, outcome.amount_minor, outcome.fee_minor,
-                    outcome.receipt, quoted_minor, about, worth,
+                    outcome.receipt, quoted_minor, about, answer_kind,
                 )
             )  # fmt: skip
         return outcome
 
-    async def stop_payment(self, payer: str, payment_id: bytes, currency: str, *, by_payer: bool = True) -> str:
-        """Try to stop a payment, and return the status, or "" if there was no answer."""
+    async def stop_payment(self, payer: str, payment_id: bytes, currency: str, *, by_payer: bool = True) -> None:
+        """Try to stop a payment until there is an answer, and record each attempt."""
         number = int.from_bytes(payment_id, "big")
-        request = payments_pb2.StopPaymentRequest(payer_msisdn=payer, currency=currency, payment_id=payment_id)
+        request = pb.StopPaymentRequest(payer_msisdn=payer, currency=currency, payment_id=payment_id)
         for _ in range(TRIES_MAX):
             try:
                 response = await self._client.stop_payment(request)
@@ -211,12 +203,11 @@ class Trader:
                 continue
             self.stops.append(StopAttempt(number, Outcome.ACKNOWLEDGED, response.status_name, by_payer))
             self.done.append(("stop", response.status_name))
-            return response.status_name
+            return
         self.done.append(("stop", "unknown"))
-        return ""
 
-    async def quote(self, **fields: Any) -> payments_pb2.QuotePaymentResponse | None:
-        payment = payments_pb2.Payment(kind=_K.PAYMENT_KIND_REMITTANCE, currency="KES", **fields)
+    async def quote(self, **fields: Any) -> pb.QuotePaymentResponse | None:
+        payment = pb.Payment(kind=_K.PAYMENT_KIND_REMITTANCE, currency="KES", **fields)
         with contextlib.suppress(KibubuError):
             return await self._client.quote(payment)
         return None
@@ -226,7 +217,7 @@ class Trader:
         request_id = new_id()
         with contextlib.suppress(KibubuError):
             await self._client.request_payment(
-                payments_pb2.RequestPaymentRequest(
+                pb.RequestPaymentRequest(
                     pay_request_id=request_id, merchant=group.till, payer_msisdn=group.customers[0],
                     amount_minor=self.amount_minor(), currency="KES",
                 )
@@ -238,20 +229,20 @@ class Trader:
             await self._client.decline_pay_request(request_id, group.customers[0])
 
 
-def answer_to(question: int, worth: str, payee: str, paid_before: str) -> tuple[str, str]:
+def answer_to(question: int, answer_kind: str, payee: str, paid_before: str) -> tuple[str, str]:
     """Return the input for an answer of the wanted kind, and the kind that it really is.
 
     If the right answer is unknown, the input asks for an analyst's check instead.
     """
-    about = payee if question == payments_pb2.QUESTION_RECEIVER_DIGITS else paid_before
-    if worth == "wait" or (worth == "right" and _is_about_digits(question) and len(about) < 3):
+    about = payee if question == pb.QUESTION_RECEIVER_DIGITS else paid_before
+    if answer_kind == "wait" or (answer_kind == "right" and _is_about_digits(question) and len(about) < 3):
         return _CHECK_IT, "wait"
     if not _is_about_digits(question):
-        return (_NO, "right") if worth == "right" else (_YES, "yes")
-    if worth == "right":
+        return (_NO, "right") if answer_kind == "right" else (_YES, "yes")
+    if answer_kind == "right":
         return about[-3:], "right"
     return "998" if payee.endswith("999") else "999", "wrong"  # No test phone number ends in these digits.
 
 
 def _is_about_digits(question: int) -> bool:
-    return question in (payments_pb2.QUESTION_RECEIVER_DIGITS, payments_pb2.QUESTION_RECENT_DIGITS)
+    return question in (pb.QUESTION_RECEIVER_DIGITS, pb.QUESTION_RECENT_DIGITS)

@@ -15,14 +15,12 @@ import time
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.bench.accounts import make_wallets, run_with_client, store_transfers
-from cluster.chaos.checker.records import Records
-from cluster.chaos.history import History, numbers_of
+from cluster.bench.accounts import Wallets
+from cluster.chaos.checker.records import Outcome, Records
+from cluster.chaos.history import Activity, History, numbers_of, outcome_of
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
-from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
+from kibubu_client import Client, InvalidRequestError, KibubuError
 from kibubu_client.records import LINKED, PENDING, POST, VOID
-from kibubu_shared.admin.layout import Layout
-from kibubu_shared.admin.progress import Say
 from kibubu_shared.admin.vocabulary import CODE_CHAOS, CODE_PRINCIPAL, LEDGER_KES, STATUS_OK
 
 BATCH = 4
@@ -38,10 +36,11 @@ SCORED_SHARE = 0.5  # The share of batches that go through the fraud check.
 LINKED_SHARE, PENDING_SHARE, END_SHARE = 0.15, 0.1, 0.2
 
 
-class Traffic:
+class Traffic(Activity):
     def __init__(
         self, client: Client, accounts: list[int], history: History, seed: int, think_s: float = THINK_S
     ) -> None:
+        super().__init__()
         self._client = client
         self._accounts = np.array(accounts, dtype=np.uint64)
         self._history = history
@@ -51,19 +50,15 @@ class Traffic:
         self._ids = IdSource()
         self._form = template(BATCH, amount_minor=1, ledger=LEDGER_KES, code=CODE_CHAOS)
         self._waiting: list[tuple[int, int, int, int]] = []  # id, debit, credit, amount
-        self._stopping = asyncio.Event()
         self.refused_calls: list[str] = []  # Invalid requests, which are bugs in the test.
         self.started_ns = self.ended_ns = 0
 
     def description(self) -> str:
         return f"{WORKERS} clients with {BATCH} transfers a call and {1_000 * self._think_s:g} ms between two calls"
 
-    def stop(self) -> None:
-        self._stopping.set()
-
     async def run(self) -> None:
         self.started_ns = time.monotonic_ns()
-        workers = [self._work() for _ in range(WORKERS)] + [self._look() for _ in range(READERS)]
+        workers = [self._work() for _ in range(WORKERS)] + [self._read() for _ in range(READERS)]
         await asyncio.gather(*workers)
         self.ended_ns = time.monotonic_ns()
 
@@ -79,20 +74,17 @@ class Traffic:
         rows = self._history.begin(batch)
         try:
             replies = await self._client.create_transfers(batch.tobytes())
-        except NotAppliedError:
-            self._history.surely_not(rows)
+        except KibubuError as error:
+            if outcome_of(error) is Outcome.NOT_APPLIED:  # The history leaves an unknown outcome open.
+                self._history.surely_not(rows)
+            if isinstance(error, InvalidRequestError):
+                self.refused_calls.append(str(error))
             return False
-        except InvalidRequestError as error:
-            self._history.surely_not(rows)
-            self.refused_calls.append(str(error))
-            return False
-        except KibubuError:
-            return False  # unknown: the history leaves it open
         self._history.acknowledged(rows, replies)
         self._remember_waiting(batch, replies)
         return True
 
-    async def _look(self) -> None:
+    async def _read(self) -> None:
         """Keep reading two random accounts at once, and record the answers for the linearizability check."""
         while not self._stopping.is_set():
             numbers = self._random.sample(self._accounts.tolist(), 2)
@@ -142,29 +134,16 @@ class Traffic:
             self._waiting.append((numbers_of(batch[:1])[0], *parties, int(batch["amount_minor"][0])))
 
 
-# Loads the ledger with millions of transfers between separate accounts, before or during a chaos run.
-#
-# The checker does not follow these transfers individually, but it counts their money and the hashes cover them.
-
 PRELOAD_WALLETS = 1_000
 
 
-class Preload:
-    def __init__(self, layout: Layout, say: Say) -> None:
-        self._layout, self._say = layout, say
-        self._ids = IdSource()
-        self.accounts: list[int] = []
+class Preload(Wallets):
+    """Loads the ledger with millions of transfers between separate accounts, before or during a chaos run.
+
+    The checker does not follow these transfers individually, but it counts their money and the hashes cover them.
+    """
 
     def store(self, count: int) -> None:
-        """Store this many transfers and wait for their acknowledgement.
-
-        The calling thread must not have an event loop.
-        """
-        self._say(f"storing {count:,} transfers")
-        if not self.accounts:
-            self.accounts = run_with_client(
-                self._layout, lambda client: make_wallets(client, PRELOAD_WALLETS, self._ids, self._say)
-            )
-        run_with_client(
-            self._layout, lambda client: store_transfers(client, self.accounts, count, self._ids, self._say)
-        )
+        self.say(f"storing {count:,} transfers")
+        self.grow_to(PRELOAD_WALLETS)
+        super().store(count)

@@ -11,6 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from kibubu_client.records import TRANSFER, Records
+from kibubu_shared.admin.vocabulary import CODE_ISSUE, LEDGER_KES
 
 _MILLISECONDS_SHIFT = 16  # A ULID's high word is 48 bits of milliseconds and then 16 other bits.
 
@@ -56,3 +57,10 @@ def template(count: int, *, amount_minor: int, ledger: int, code: int) -> Record
 def id_bytes(record: Any) -> bytes:
     """Return a packed record's ID as 16 big-endian bytes, the form that the unpacked RPCs take."""
     return (int(record["id_hi"]) << 64 | int(record["id_lo"])).to_bytes(16, "big")
+
+
+def funding(ids: IdSource, issuance: int, accounts: npt.ArrayLike, amount_minor: int) -> Records:
+    """Return the transfers that issue the same amount of KES to each account."""
+    credit = np.asarray(accounts, np.uint64)
+    form = template(len(credit), amount_minor=amount_minor, ledger=LEDGER_KES, code=CODE_ISSUE)
+    return fresh_batch(form, ids, np.full(len(credit), issuance, np.uint64), credit)

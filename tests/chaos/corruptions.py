@@ -8,9 +8,8 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from cluster.chaos.checker import NEVER_NS, Evidence, Outcome, Rule
 from cluster.chaos.checker.model import OK, TIMED_OUT
-from cluster.chaos.checker.records import RESULT, Records, order_of
+from cluster.chaos.checker.records import NEVER_NS, RESULT, Evidence, Outcome, Records, Rule, order_of
 
 Lie = Callable[[Evidence, random.Random], Evidence]
 _SECOND_NS = 1_000_000_000

@@ -13,9 +13,9 @@ from pathlib import Path
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
-from cluster.chaos.checker import EXPIRED, LOGGED, NEVER_NS, READ, Evidence, Outcome, check
+from cluster.chaos.checker.check import check
 from cluster.chaos.checker.model import LINKED, PENDING, POST, VOID
-from cluster.chaos.checker.records import CONTENT, RESULT, Records
+from cluster.chaos.checker.records import CONTENT, EXPIRED, LOGGED, NEVER_NS, READ, RESULT, Evidence, Outcome, Records
 from cluster.chaos.history import operations_of
 from node.ledger.columns import Column
 from node.ledger.entry import encode_entry

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import csv
 import math
-import os
 import random
 import statistics
 import time
@@ -18,11 +17,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from cluster.bench.load import ArrivalSchedule, CallLoad, Payers, payment_call
-from cluster.bench.measurement import CLIENT_DEADLINE_S, BulkImpact, Run, Timing, run_once, warm_up
+from cluster.bench.measurement import CLIENT_DEADLINE_S, BulkImpact, Run, run_once, warm_up
 from cluster.bench.meters import Meter, cost
 from cluster.bench.salaries.clerk import Clerk, clerk_of
-from cluster.bench.workloads import BESIDE_PER_SECOND, Workload
+from cluster.bench.workloads import BESIDE_PER_SECOND, Timing, Workload
 from cluster.clients import operator_client
+from cluster.harness.customers import chunks, create_alike, customer
 from cluster.setup.initial_data import FirstAccount, create_accounts, look_up
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import Layout
@@ -34,7 +34,6 @@ FIRST_PHONE = 254_746_000_000
 FIRST_PAYBILL = 920_001
 SHILLINGS = (8_000, 40_000)  # The minimum and maximum, which span two fee bands.
 _FEE_MINOR_MAX = 10_000
-_IN_CALL = 500
 
 
 async def measure_salaries(
@@ -48,7 +47,7 @@ async def measure_salaries(
     async with AsyncExitStack() as stack:
         clerk = stack.enter_context(clerk_of(layout))
         client = await stack.enter_async_context(operator_client(layout, deadline_s=CLIENT_DEADLINE_S))
-        others = CallLoad(payment_call(client, payers), setting.clients, BESIDE_PER_SECOND)
+        others = CallLoad(payment_call(client, payers.take), setting.clients, BESIDE_PER_SECOND)
         await _pay(clerk, few, new_employer(caller, few))
         await warm_up(others, pace.warm_up_s)
         meter, before_minor = Meter.of_cluster(layout, leader_id), payroll.balances_minor(caller)
@@ -78,9 +77,7 @@ async def _beside(
         schedule.end_s = time.perf_counter()
         spent = cost(before, meter.read())  # Excludes the payments that are still due.
         tally = await paying
-    return Run(
-        sum(steps_s.values()), replace(tally, done=len(payroll.amounts_minor)), spent, os.getloadavg()[0]
-    ), steps_s
+    return Run(sum(steps_s.values()), replace(tally, done=len(payroll.amounts_minor)), spent), steps_s
 
 
 async def _pay(clerk: Clerk, payroll: Payroll, employer: str) -> dict[str, float]:
@@ -97,9 +94,6 @@ async def _pay(clerk: Clerk, payroll: Payroll, employer: str) -> dict[str, float
     return steps_s
 
 
-# Creates the employees and their salary file, and checks that each was paid exactly once.
-
-
 @dataclass(frozen=True, slots=True)
 class Payroll:
     file: Path
@@ -107,8 +101,7 @@ class Payroll:
 
     def balances_minor(self, caller: Caller) -> list[int]:
         handles = [("msisdn", phone) for phone in self.amounts_minor]
-        pages = (handles[at : at + _IN_CALL] for at in range(0, len(handles), _IN_CALL))
-        return [account.balance_minor for page in pages for account in look_up(caller, page)]
+        return [account.balance_minor for page in chunks(handles) for account in look_up(caller, page)]
 
     def check_paid_once(self, before_minor: list[int], after_minor: list[int]) -> None:
         """Raise RuntimeError unless every balance has grown by exactly one salary."""
@@ -129,10 +122,8 @@ def write_payroll(file: Path, count: int) -> Payroll:
 
 def hire(caller: Caller, count: int) -> None:
     """Create accounts for `count` employees. Existing accounts are kept."""
-    for first in range(0, count, _IN_CALL):
-        phones = (str(FIRST_PHONE + number) for number in range(first, min(first + _IN_CALL, count)))
-        staff = [FirstAccount(f"Employee {phone[-6:]}", "msisdn", phone, AccountKind.CUSTOMER) for phone in phones]
-        create_accounts(caller, staff)
+    phones = [str(FIRST_PHONE + number) for number in range(count)]
+    create_alike(caller, replace(customer("Employee"), pin=""), phones, digits=6)
 
 
 def new_employer(caller: Caller, payroll: Payroll) -> str:

@@ -14,7 +14,7 @@ import subprocess
 from collections import Counter
 from pathlib import Path
 
-from cluster.bench.load import Tally
+from cluster.bench.load import Load, Tally
 from cluster.home import cache_folder, is_checkout
 from kibubu_client.channels import NODE, server_name
 from kibubu_shared.admin.access.certificates import tls_paths
@@ -66,7 +66,7 @@ def ready(folder: Path | None = None) -> str:
     return ""
 
 
-class UnaryLoad:
+class UnaryLoad(Load):
     """One Node.js process that keeps `clients` calls open. It serves all repeats."""
 
     def __init__(self, process: asyncio.subprocess.Process, address: str) -> None:

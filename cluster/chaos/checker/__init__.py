@@ -3,31 +3,3 @@
 It has its own simple model of the ledger's rules and imports nothing from the platform, so it cannot share a bug with
 the node. It is pure: it takes arrays and returns problems.
 """
-
-from cluster.chaos.checker.check import check
-from cluster.chaos.checker.records import (
-    EXPIRED,
-    LOGGED,
-    NEVER_NS,
-    OPERATION,
-    READ,
-    Evidence,
-    Outcome,
-    Problem,
-    Rule,
-    Verdict,
-)
-
-__all__ = [
-    "EXPIRED",
-    "LOGGED",
-    "NEVER_NS",
-    "OPERATION",
-    "READ",
-    "Evidence",
-    "Outcome",
-    "Problem",
-    "Rule",
-    "Verdict",
-    "check",
-]

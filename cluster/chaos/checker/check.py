@@ -9,7 +9,6 @@ through its first attempt, so an ID's interval runs from its first attempt to it
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -40,19 +39,22 @@ _READ_STEPS_MAX = 100_000
 
 def check_real_time(log: Records, invoked_ns: Ints, completed_ns: Ints, verdict: Verdict) -> None:
     """Check the ordered log against each row's invocation and completion times."""
-    latest_before = _latest_before(invoked_ns)
+    latest_before = np.insert(np.maximum.accumulate(invoked_ns), 0, 0)[:-1]  # among all earlier rows
     for row in np.flatnonzero(completed_ns < latest_before).tolist():
-        place = f"transfer {id_at(log, row):032x} at position {log['position'][row]}"
+        place = _place(log, row)
         late_ms = (int(latest_before[row]) - int(completed_ns[row])) / 1e6
         verdict.add(Rule.REAL_TIME_ORDER, f"{place} was answered {late_ms:.3f} ms before one that precedes it began")
 
 
-def _latest_before(invoked_ns: Ints) -> Ints:
-    """Return, for each row, the latest invocation time among all earlier rows."""
-    latest = np.zeros(len(invoked_ns), dtype=np.int64)
-    if len(invoked_ns):
-        latest[1:] = np.maximum.accumulate(invoked_ns)[:-1]
-    return latest
+def _highest_answered_before(values: Ints, completed_ns: Ints, invoked_ns: Ints) -> Ints:
+    """Return, for each invocation time, the highest of the values that were answered before it, or 0."""
+    by_completion = np.argsort(completed_ns, kind="stable")
+    highest: Ints = np.insert(np.maximum.accumulate(values[by_completion]), 0, 0)
+    return highest[np.searchsorted(completed_ns[by_completion], invoked_ns, side="left")]
+
+
+def _place(log: Records, row: int) -> str:
+    return f"transfer {id_at(log, row):032x} at position {log['position'][row]}"
 
 
 def check_terms(evidence: Evidence, verdict: Verdict) -> None:
@@ -65,10 +67,7 @@ def check_terms(evidence: Evidence, verdict: Verdict) -> None:
         np.concatenate([operations[name][acknowledged], evidence.reads[name]])
         for name in ("term", "invoked_ns", "completed_ns")
     )
-    by_completion = np.argsort(completed_ns, kind="stable")
-    newest = np.maximum.accumulate(term[by_completion])
-    before = np.searchsorted(completed_ns[by_completion], invoked_ns, side="left")
-    needed = np.where(before > 0, newest[np.maximum(before - 1, 0)], 0) if len(term) else newest
+    needed = _highest_answered_before(term, completed_ns, invoked_ns)
     for at in np.flatnonzero(needed > term).tolist():
         text = f"term {term[at]}, although an answer of term {needed[at]} arrived before this request was sent"
         verdict.add(Rule.TERM_WENT_BACK, text)
@@ -95,10 +94,10 @@ def check_reads(
     if not len(reads):
         return
     order = order_of(log)
-    _check_covers(reads, order, completed_ns, verdict)
     history = _AccountHistory(log, order, timed_out)
     began_by = np.maximum.accumulate(invoked_ns) if len(log) else invoked_ns
     as_of = reads["as_of_position"].astype(np.int64) << OFFSET_BITS | OFFSET_LAST
+    _check_covers(reads, as_of, _highest_answered_before(order, completed_ns, reads["invoked_ns"]), verdict)
     # Most reads show exactly the state at their position. The others are checked one by one.
     for row in np.flatnonzero(~history.show(reads, as_of)).tolist():
         read = reads[row]
@@ -110,24 +109,13 @@ def check_reads(
             verdict.add(Rule.READ_DIFFERS, text)
 
 
-def _check_covers(reads: Records, order: Ints, completed_ns: Ints, verdict: Verdict) -> None:
-    by_completion = np.argsort(completed_ns, kind="stable")
-    highest = np.maximum.accumulate(order[by_completion]) if len(order) else order
-    before = np.searchsorted(completed_ns[by_completion], reads["invoked_ns"], side="left")
-    as_of = reads["as_of_position"].astype(np.int64) << OFFSET_BITS | OFFSET_LAST
-    needed = np.where(before > 0, highest[np.maximum(before - 1, 0)], 0) if len(order) else np.zeros_like(as_of)
-    _note_stale(reads, np.flatnonzero(needed > as_of), needed, verdict)
-    earlier = np.argsort(reads["completed_ns"], kind="stable")
-    seen = np.maximum.accumulate(as_of[earlier])
-    count = np.searchsorted(reads["completed_ns"][earlier], reads["invoked_ns"], side="left")
-    promised = np.where(count > 0, seen[np.maximum(count - 1, 0)], 0)
-    _note_stale(reads, np.flatnonzero((promised > as_of) & (needed <= as_of)), promised, verdict)
-
-
-def _note_stale(reads: Records, rows: npt.NDArray[Any], needed: Ints, verdict: Verdict) -> None:
-    for row in rows.tolist():
-        text = f"account {reads['account'][row]}: as of {reads['as_of_position'][row]}, must be at least"
-        verdict.add(Rule.STALE_READ, f"{text} {position_of(int(needed[row]))}")
+def _check_covers(reads: Records, as_of: Ints, needed: Ints, verdict: Verdict) -> None:
+    """Check that each read is as new as `needed`, and as every read that was answered before it began."""
+    promised = _highest_answered_before(as_of, reads["completed_ns"], reads["invoked_ns"])
+    for least, is_stale in ((needed, needed > as_of), (promised, (promised > as_of) & (needed <= as_of))):
+        for row in np.flatnonzero(is_stale).tolist():
+            text = f"account {reads['account'][row]}: as of {reads['as_of_position'][row]}, must be at least"
+            verdict.add(Rule.STALE_READ, f"{text} {position_of(int(least[row]))}")
 
 
 class _AccountHistory:
@@ -326,7 +314,7 @@ def _check_phantoms(evidence: Evidence, log: Records, ids: Ids, verdict: Verdict
         own = np.array(sorted(evidence.own_accounts), dtype=np.uint64)
         strange &= np.isin(log["debit_account"], own) | np.isin(log["credit_account"], own)
     for row in np.flatnonzero(strange).tolist():
-        verdict.add(Rule.PHANTOM, f"transfer {id_at(log, row):032x} at position {log['position'][row]}")
+        verdict.add(Rule.PHANTOM, _place(log, row))
 
 
 def _check_repeats(evidence: Evidence, log: Records, verdict: Verdict) -> None:
@@ -365,11 +353,11 @@ def _check_model(evidence: Evidence, log: Records, expired: Records, verdict: Ve
     expected = np.array(replayed.expected, dtype=np.int64).reshape(-1, 5)
     wrong = expected[:, 0] != log["status"]
     for row in np.flatnonzero(wrong).tolist():
-        transfer = f"transfer {id_at(log, row):032x} at position {log['position'][row]}"
+        transfer = _place(log, row)
         verdict.add(Rule.STATUS_WRONG, f"{transfer}: status {log['status'][row]}, must be {expected[row, 0]}")
     for column, name in enumerate(BALANCES, 1):
         for row in np.flatnonzero((expected[:, column] != log[name]) & ~wrong).tolist():
-            transfer = f"transfer {id_at(log, row):032x} at position {log['position'][row]}"
+            transfer = _place(log, row)
             verdict.add(Rule.BALANCE_WRONG, f"{transfer}: {name} {log[name][row]}, must be {expected[row, column]}")
     _check_below_zero(evidence, log, verdict)
     for account, balance_minor in evidence.final_balances_minor.items():

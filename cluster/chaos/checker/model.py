@@ -163,14 +163,14 @@ class _TimeOuts:
         while self._next < len(self._listed) and self._listed[self._next][0] <= position:
             at, when_ns, pending_position, offset = self._listed[self._next]
             self._next += 1
-            self._take(at, when_ns, order_at(pending_position, offset))
+            self._check_listed(at, when_ns, order_at(pending_position, offset))
         self.next_position = self._listed[self._next][0] if self._next < len(self._listed) else _NEVER
         while (top := self._top()) is not None and top[0] <= timestamp_ns:
             self._wrong(f"position {position}: the reservation of {position_of(top[1])} is due, and has not timed out")
             self._end(position, heapq.heappop(self._due)[2])
         self.next_ns = self._due[0][0] if self._due else _NEVER
 
-    def _take(self, position: int, when_ns: int, order: int) -> None:
+    def _check_listed(self, position: int, when_ns: int, order: int) -> None:
         top = self._top()
         if top is None or top[1] != order:
             due = position_of(top[1]) if top else "nothing"

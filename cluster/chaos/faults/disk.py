@@ -7,9 +7,10 @@ import shutil
 import time
 from collections.abc import Sequence
 
-from cluster.chaos.cluster_under_test import ClusterUnderTest, wait_for
+from cluster.chaos.cluster_under_test import ClusterUnderTest
 from cluster.chaos.faults.kinds import fault
 from cluster.chaos.history import Event
+from cluster.harness.probes import wait_for
 from kibubu_shared.admin.layout import NODE_IDS
 from kibubu_shared.admin.nodes.health import is_serving
 
@@ -51,7 +52,7 @@ def _slow_disk(cluster: ClusterUnderTest, name: str, node_id: str, *, hands_over
         finally:
             shim.heal()
         event.notes["slow_syncs"] = shim.control.delayed - before
-    _must_have_fired(name, event, "slow_syncs")
+    _must_have_fired(event, "slow_syncs")
 
 
 @fault("disk-hangs", needs=("shim",))
@@ -73,7 +74,7 @@ def disk_hangs(cluster: ClusterUnderTest) -> None:
             raise AssertionError(f"{leader} reports that it is serving although its disk hangs")
         event.notes["not_serving_after_s"] = time.monotonic() - started_s
         cluster.hold(max(HANGS_FOR_S - (time.monotonic() - started_s), 0.0))
-    _must_have_fired("disk-hangs", event, "slow_syncs")
+    _must_have_fired(event, "slow_syncs")
 
 
 @fault("sync-fails", needs=("shim",))
@@ -122,7 +123,7 @@ def _disk_fails(
         finally:
             shim.heal()
         event.notes["failed_calls"] = shim.control.failed - before
-    _must_have_fired(name, event, "failed_calls")
+    _must_have_fired(event, "failed_calls")
 
 
 @fault("disk-full", needs=("volumes",))
@@ -136,7 +137,7 @@ def disk_full(cluster: ClusterUnderTest) -> None:
             cluster.hold(BAD_FOR_S)
         finally:
             volume.make_room()
-    _must_have_fired("disk-full", event, "filled_bytes")
+    _must_have_fired(event, "filled_bytes")
 
 
 @fault("disk-lost")
@@ -144,10 +145,7 @@ def disk_lost(cluster: ClusterUnderTest) -> None:
     """a follower's disk is lost: it comes back empty, catches up from the others, and only then votes again"""
     follower = cluster.any_follower()
     with cluster.strike("disk-lost", follower) as event:
-        cluster.kill(follower)
-        cluster.empty_disk(follower)
-        started_s = time.monotonic()
-        cluster.start(follower)
+        started_s = cluster.restart_empty(follower)
         cluster.wait_joined(follower)
         event.notes["joined_s"] = time.monotonic() - started_s
 
@@ -158,11 +156,9 @@ def copy_put_back(cluster: ClusterUnderTest) -> None:
     follower = cluster.any_follower()
     with cluster.strike("copy-put-back", follower) as event:
         folder, copy = cluster.layout.data_dir(follower), cluster.layout.home / "copies" / follower
-        cluster.pause(follower)  # This makes the copy consistent, like a volume snapshot.
-        try:
+        with cluster.paused(follower):  # This makes the copy consistent, like a volume snapshot.
             shutil.copytree(folder, copy, ignore=shutil.ignore_patterns(SET_ASIDE))
-        finally:
-            cluster.resume(follower)
+
         cluster.hold(COPY_AGES_S)
         cluster.kill(follower)
         cluster.empty_disk(follower)
@@ -173,8 +169,7 @@ def copy_put_back(cluster: ClusterUnderTest) -> None:
         if not wait_for(lambda: not cluster.runs(follower), REFUSAL_WAIT_S):
             raise AssertionError(f"{follower} keeps running with an older copy of its disk")
         event.notes["refused_s"] = time.monotonic() - started_s
-        cluster.empty_disk(follower)
-        cluster.start(follower)
+        cluster.restart_empty(follower)
         cluster.wait_joined(follower)
 
 
@@ -183,9 +178,7 @@ def killed_while_joining(cluster: ClusterUnderTest) -> None:
     """a node with an empty disk is killed in the middle of catching up, and the leader that sends to it as well"""
     leader, follower = cluster.leader(), cluster.any_follower()
     with cluster.strike("killed-while-joining", f"{follower}+{leader}"):
-        cluster.kill(follower)
-        cluster.empty_disk(follower)
-        cluster.start(follower)
+        cluster.restart_empty(follower)
         wait_for(lambda: cluster.role(follower) == "joining", JOIN_WAIT_S)
         cluster.kill(follower)
         cluster.start(follower)
@@ -218,9 +211,7 @@ def power_cut_joining(cluster: ClusterUnderTest) -> None:
     """a node with an empty disk loses its power in the middle of catching up"""
     follower = cluster.any_follower()
     with cluster.strike("power-cut-joining", follower):
-        cluster.kill(follower)
-        cluster.empty_disk(follower)
-        cluster.start(follower)
+        cluster.restart_empty(follower)
         wait_for(lambda: cluster.role(follower) == "joining", JOIN_WAIT_S)
         _lose_power(cluster, [follower])
         cluster.start(follower)
@@ -235,8 +226,7 @@ def _power_cut(cluster: ClusterUnderTest, name: str, nodes: Sequence[str]) -> No
 def _lose_power(cluster: ClusterUnderTest, nodes: Sequence[str]) -> None:
     for node_id in nodes:
         cluster.volumes[node_id].cut_power()
-    for node_id in nodes:
-        cluster.kill(node_id)
+    cluster.kill(*nodes)
     for node_id in nodes:
         cluster.volumes[node_id].restore_power()
 
@@ -254,6 +244,6 @@ def lying_disks(cluster: ClusterUnderTest) -> None:
             shim.heal()
 
 
-def _must_have_fired(name: str, event: Event, note: str) -> None:
+def _must_have_fired(event: Event, note: str) -> None:
     if not event.notes[note]:
-        raise AssertionError(f"{name}: the fault did not fire")
+        raise AssertionError(f"{event.fault}: the fault did not fire")

@@ -9,12 +9,14 @@ import contextlib
 import os
 import secrets
 import time
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import Self
 
-from cluster.chaos.cluster_under_test import ClusterUnderTest, wait_for
+from cluster.chaos.cluster_under_test import ClusterUnderTest
 from cluster.chaos.faults.kinds import fault
+from cluster.chaos.history import Event
+from cluster.harness.probes import memory_bytes, wait_for
 from kibubu_shared.admin.layout import NODE_IDS, Launch
 
 _V1 = Path("/sys/fs/cgroup/memory")
@@ -39,18 +41,16 @@ class MemoryLimit:
 
     def __enter__(self) -> Self:
         self._folder.mkdir()
-        self._write("memory.limit_in_bytes" if self._is_v1 else "memory.max", str(self._limit_bytes))
+        limit_file = self._folder / ("memory.limit_in_bytes" if self._is_v1 else "memory.max")
+        limit_file.write_text(str(self._limit_bytes), encoding="utf-8")
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        for _ in range(_REMOVE_TRIES_MAX):
+    def __exit__(self, *_: object) -> None:
+        for _try in range(_REMOVE_TRIES_MAX):
             with contextlib.suppress(OSError):
                 self._folder.rmdir()
                 return
             time.sleep(0.1)  # the last process in it is not reaped yet
-
-    def _write(self, name: str, text: str) -> None:
-        (self._folder / name).write_text(text, encoding="utf-8")
 
     def prefix(self) -> tuple[str, ...]:
         """Return a command prefix that joins the control group and then executes the command."""
@@ -59,16 +59,17 @@ class MemoryLimit:
 
     def kills(self) -> int:
         """Return the number of processes that the kernel has killed for lack of memory."""
-        text = (self._folder / ("memory.oom_control" if self._is_v1 else "memory.events")).read_text(encoding="utf-8")
-        counts = dict(line.split() for line in text.splitlines())
-        return int(counts.get("oom_kill", 0))
+        return self._count("memory.oom_control" if self._is_v1 else "memory.events", "oom_kill")
 
     def failures(self) -> int:
         """Return how often the limit was hit."""
         if self._is_v1:
             return int((self._folder / "memory.failcnt").read_text(encoding="utf-8"))
-        text = (self._folder / "memory.events").read_text(encoding="utf-8")
-        return int(dict(line.split() for line in text.splitlines()).get("max", 0))
+        return self._count("memory.events", "max")
+
+    def _count(self, file: str, name: str) -> int:
+        lines = (self._folder / file).read_text(encoding="utf-8").splitlines()
+        return int(dict(line.split() for line in lines).get(name, 0))
 
 
 def memory_limit_problem() -> str:
@@ -92,41 +93,39 @@ _STARVED_FOR_S = 20.0
 @fault("clock-jumps-leader", needs=("shim",))
 def clock_jumps_leader(cluster: ClusterUnderTest) -> None:
     """the leader's wall clock is two hours behind, then an hour ahead, then right again"""
-    _clock_jumps(cluster, "clock-jumps-leader", (cluster.leader(),), (-2 * _HOUR_NS, _HOUR_NS))
+    leader = cluster.leader()
+    with _wrong_clocks(cluster, "clock-jumps-leader", [leader]) as event:
+        for offset_ns in (-2 * _HOUR_NS, _HOUR_NS):
+            cluster.shims[leader].control.clock_offset_ns = offset_ns
+            cluster.hold(WRONG_FOR_S / 2)
+    if not event.notes["wrong_clock_reads"]:
+        raise AssertionError("clock-jumps-leader: no process read the wrong clock")
 
 
 @fault("clocks-disagree", needs=("shim",))
 def clocks_disagree(cluster: ClusterUnderTest) -> None:
     """every node's wall clock is wrong by another amount, and the leader dies meanwhile"""
     leader = cluster.leader()
-    with cluster.strike("clocks-disagree", "+".join(NODE_IDS)) as event:
+    with _wrong_clocks(cluster, "clocks-disagree", NODE_IDS):
         for node_id in NODE_IDS:
             cluster.shims[node_id].control.clock_offset_ns = cluster.random.randrange(-_HOUR_NS, _HOUR_NS)
-        try:
-            cluster.hold(1.0)
-            cluster.kill(leader)
-            cluster.hold(1.0)
-            cluster.start(leader)
-            cluster.hold(WRONG_FOR_S - 2.0)
-        finally:
-            event.notes["wrong_clock_reads"] = sum(shim.control.clock_reads for shim in cluster.shims.values())
-            for shim in cluster.shims.values():
-                shim.heal()
+        cluster.hold(1.0)
+        cluster.kill(leader)
+        cluster.hold(1.0)
+        cluster.start(leader)
+        cluster.hold(WRONG_FOR_S - 2.0)
 
 
-def _clock_jumps(cluster: ClusterUnderTest, name: str, nodes: tuple[str, ...], offsets_ns: tuple[int, ...]) -> None:
+@contextlib.contextmanager
+def _wrong_clocks(cluster: ClusterUnderTest, name: str, nodes: Sequence[str]) -> Iterator[Event]:
+    """Record a clock fault, and set the nodes' clocks right after the block."""
     with cluster.strike(name, "+".join(nodes)) as event:
         try:
-            for offset_ns in offsets_ns:
-                for node_id in nodes:
-                    cluster.shims[node_id].control.clock_offset_ns = offset_ns
-                cluster.hold(WRONG_FOR_S / len(offsets_ns))
+            yield event
         finally:
-            event.notes["wrong_clock_reads"] = sum(cluster.shims[n].control.clock_reads for n in nodes)
+            event.notes["wrong_clock_reads"] = sum(cluster.shims[node_id].control.clock_reads for node_id in nodes)
             for node_id in nodes:
                 cluster.shims[node_id].heal()
-    if not event.notes["wrong_clock_reads"]:
-        raise AssertionError(f"{name}: no process read the wrong clock")
 
 
 @fault("clock-drifts", needs=("faketime",))
@@ -135,7 +134,10 @@ def clock_drifts(cluster: ClusterUnderTest) -> None:
     node_id = cluster.random.choice(NODE_IDS)
     with cluster.strike("clock-drifts", node_id):
         cluster.kill(node_id)
-        _start_with(cluster, node_id, environment={"FAKETIME": "+1h x1.2", "FAKETIME_NO_CACHE": "1"}, preload=FAKETIME)
+        plain = cluster.layout.launch(node_id)
+        preload = ":".join(filter(None, (str(FAKETIME), plain.environment.get("LD_PRELOAD"))))
+        drifting = {"FAKETIME": "+1h x1.2", "FAKETIME_NO_CACHE": "1", "LD_PRELOAD": preload}
+        cluster.start(node_id, Launch(plain.prefix, {**plain.environment, **drifting}))
         cluster.recover()
         cluster.hold(WRONG_FOR_S)
         cluster.kill(node_id)
@@ -145,29 +147,14 @@ def clock_drifts(cluster: ClusterUnderTest) -> None:
 def memory_short(cluster: ClusterUnderTest) -> None:
     """a node gets less memory than it needs, until the kernel kills it; then it gets enough again"""
     node_id = cluster.random.choice(NODE_IDS)
-    needed = cluster.memory_bytes(node_id)
+    needed = memory_bytes(cluster.layout, node_id)
     with cluster.strike("memory-short", node_id) as event, MemoryLimit(int(needed * _STARVED_SHARE)) as limit:
         cluster.kill(node_id)
-        _start_with(cluster, node_id, prefix=limit.prefix())
+        plain = cluster.layout.launch(node_id)
+        cluster.start(node_id, Launch((*limit.prefix(), *plain.prefix), plain.environment))
         if not wait_for(lambda: not cluster.runs(node_id), _STARVED_FOR_S):
             cluster.kill(node_id)
         event.notes["killed_by_kernel"] = limit.kills()
         event.notes["reclaims"] = limit.failures()
     if not event.notes["killed_by_kernel"] and not event.notes["reclaims"]:
         raise AssertionError("memory-short: the limit was never reached")
-
-
-def _start_with(
-    cluster: ClusterUnderTest,
-    node_id: str,
-    *,
-    environment: dict[str, str] | None = None,
-    prefix: tuple[str, ...] = (),
-    preload: Path | None = None,
-) -> None:
-    """Start a node with special settings, for this start only."""
-    plain = cluster.layout.launch(node_id)
-    changed = dict(plain.environment) | (environment or {})
-    if preload is not None:
-        changed["LD_PRELOAD"] = ":".join(filter(None, (str(preload), changed.get("LD_PRELOAD", ""))))
-    cluster.start(node_id, Launch(prefix=(*prefix, *plain.prefix), environment=changed))

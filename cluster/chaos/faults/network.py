@@ -6,8 +6,7 @@ A node that has lost its majority is probed. It must acknowledge nothing, and mu
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -15,7 +14,6 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.chaos.cluster_under_test import ClusterUnderTest
 from cluster.chaos.faults.kinds import fault
 from cluster.chaos.history import Event
-from cluster.chaos.network import Network, every_link
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from kibubu_client.errors import KibubuError, NotAppliedError
 from kibubu_shared.admin.layout import NODE_IDS
@@ -23,6 +21,10 @@ from kibubu_shared.admin.vocabulary import CODE_CHAOS, LEDGER_KES
 
 _FIRST_S = 2.0  # By then the node must have noticed.
 _CALL_TIMEOUT_S = 5.0
+CUT_FOR_S = 3.5
+BAD_FOR_S = 4.0
+Link = tuple[str, str]  # The sender and the receiver.
+LINKS = tuple((one, other) for one in NODE_IDS for other in NODE_IDS if one != other)
 
 
 class MinorityAnsweredError(AssertionError):
@@ -51,20 +53,28 @@ def probe_minority(cluster: ClusterUnderTest, node_id: str, event: Event) -> Non
         raise MinorityAnsweredError(f"{node_id} acknowledged a transfer although it was cut off from both others")
 
 
-CUT_FOR_S = 3.5
-BAD_FOR_S = 4.0
-
-
-@contextmanager
-def _cut(cluster: ClusterUnderTest, name: str, target: str) -> Iterator[tuple[Network, Event]]:
-    """Record a network fault and heal it after the block.
+def _cut(
+    cluster: ClusterUnderTest,
+    name: str,
+    target: str,
+    links: Iterable[Link],
+    *,
+    probes: bool = False,
+    percent: int = 100,
+) -> None:
+    """Drop this percentage of the packets on the links for a while. With `probes`, the target is probed meanwhile.
 
     Fails if no packet was dropped, as that would prove nothing.
     """
     network = cluster.network
     with cluster.strike(name, target) as event:
         try:
-            yield network, event
+            for sender, receiver in links:
+                network.drop(sender, receiver, percent=percent)
+            end_s = time.monotonic() + (CUT_FOR_S if percent == 100 else BAD_FOR_S)
+            if probes:
+                probe_minority(cluster, target, event)
+            cluster.hold(max(end_s - time.monotonic(), 0))
             event.notes["packets_dropped"] = network.dropped()
         finally:
             network.heal()
@@ -76,86 +86,54 @@ def _cut(cluster: ClusterUnderTest, name: str, target: str) -> Iterator[tuple[Ne
 def leader_isolated(cluster: ClusterUnderTest) -> None:
     """the leader is cut off from both followers; its answers to clients are probed meanwhile"""
     leader = cluster.leader()
-    with _cut(cluster, "leader-isolated", leader) as (network, event):
-        network.isolate(leader)
-        _probe_while_cut(cluster, leader, event)
-
-
-def _probe_while_cut(cluster: ClusterUnderTest, leader: str, event: Event) -> None:
-    started_s = time.monotonic()
-    probe_minority(cluster, leader, event)
-    cluster.hold(max(CUT_FOR_S - (time.monotonic() - started_s), 0))
+    _cut(cluster, "leader-isolated", leader, [link for link in LINKS if leader in link], probes=True)
 
 
 @fault("follower-isolated", needs=("network",))
 def follower_isolated(cluster: ClusterUnderTest) -> None:
     """a follower is cut off from both others, and comes back"""
     follower = cluster.any_follower()
-    with _cut(cluster, "follower-isolated", follower) as (network, _):
-        network.isolate(follower)
-        cluster.hold(CUT_FOR_S)
+    _cut(cluster, "follower-isolated", follower, [link for link in LINKS if follower in link])
 
 
 @fault("all-isolated", needs=("network",))
 def all_isolated(cluster: ClusterUnderTest) -> None:
     """every node is cut off from the others, so there is no majority"""
-    with _cut(cluster, "all-isolated", "+".join(NODE_IDS)) as (network, _):
-        for one, other in (("n1", "n2"), ("n1", "n3"), ("n2", "n3")):
-            network.cut(one, other)
-        cluster.hold(CUT_FOR_S)
+    _cut(cluster, "all-isolated", "+".join(NODE_IDS), LINKS)
 
 
 @fault("bridge", needs=("network",))
 def bridge(cluster: ClusterUnderTest) -> None:
     """the leader and one follower are cut off from each other; the third node reaches both"""
     leader, follower = cluster.leader(), cluster.any_follower()
-    with _cut(cluster, "bridge", f"{leader}|{follower}") as (network, _):
-        network.cut(leader, follower)
-        cluster.hold(CUT_FOR_S)
+    _cut(cluster, "bridge", f"{leader}|{follower}", [(leader, follower), (follower, leader)])
 
 
 @fault("leader-deaf", needs=("network",))
 def leader_deaf(cluster: ClusterUnderTest) -> None:
     """one way: the leader can send but receives nothing"""
     leader = cluster.leader()
-    with _cut(cluster, "leader-deaf", leader) as (network, event):
-        for other in NODE_IDS:
-            if other != leader:
-                network.drop(other, leader)
-        _probe_while_cut(cluster, leader, event)
+    _cut(cluster, "leader-deaf", leader, [link for link in LINKS if link[1] == leader], probes=True)
 
 
 @fault("leader-mute", needs=("network",))
 def leader_mute(cluster: ClusterUnderTest) -> None:
     """one way: the leader receives but cannot send"""
     leader = cluster.leader()
-    with _cut(cluster, "leader-mute", leader) as (network, event):
-        for other in NODE_IDS:
-            if other != leader:
-                network.drop(leader, other)
-        _probe_while_cut(cluster, leader, event)
+    _cut(cluster, "leader-mute", leader, [link for link in LINKS if link[0] == leader], probes=True)
 
 
 @fault("follower-deaf", needs=("network",))
 def follower_deaf(cluster: ClusterUnderTest) -> None:
     """one way: a follower receives nothing, but its vote requests arrive"""
     follower = cluster.any_follower()
-    with _cut(cluster, "follower-deaf", follower) as (network, _):
-        for other in NODE_IDS:
-            if other != follower:
-                network.drop(other, follower)
-        cluster.hold(CUT_FOR_S)
+    _cut(cluster, "follower-deaf", follower, [link for link in LINKS if link[1] == follower])
 
 
 @fault("packets-lost", needs=("network",))
 def packets_lost(cluster: ClusterUnderTest) -> None:
     """a fifth of all packets between nodes gets lost"""
-    with _cut(cluster, "packets-lost", "all links") as (network, _):
-        for one in NODE_IDS:
-            for other in NODE_IDS:
-                if one != other:
-                    network.drop(one, other, percent=20)
-        cluster.hold(BAD_FOR_S)
+    _cut(cluster, "packets-lost", "all links", LINKS, percent=20)
 
 
 @fault("slow-network", needs=("network", "hub"))
@@ -174,7 +152,7 @@ def ragged_network(cluster: ClusterUnderTest) -> None:
 def _bad_links(cluster: ClusterUnderTest, name: str, rule: dict[str, float]) -> None:
     network = cluster.network
     with cluster.strike(name, "all links"):
-        network.set_links(every_link(NODE_IDS, rule))
+        network.set_links({f"{sender}>{receiver}": rule for sender, receiver in LINKS})
         try:
             cluster.hold(BAD_FOR_S)
         finally:

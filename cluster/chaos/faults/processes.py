@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import re
 import time
 
-from cluster.chaos.cluster_under_test import ClusterUnderTest, NotRecoveredError, wait_for
+from cluster.chaos.cluster_under_test import ClusterUnderTest, NotRecoveredError
 from cluster.chaos.faults.kinds import fault
-from kibubu_client.proxies import open_cluster_url
+from cluster.harness.probes import metric_values, metrics_page, wait_for
 from kibubu_shared.admin.layout import EDGE, FRAUD, NODE_IDS, PROMETHEUS
 from kibubu_shared.admin.nodes.services import ClusterError, rolling_restart
 
@@ -40,18 +39,18 @@ def rolling(cluster: ClusterUnderTest) -> None:
 @fault("leader-killed")
 def leader_killed(cluster: ClusterUnderTest) -> None:
     """kill -9 of the leader"""
-    leader = cluster.leader()
-    with cluster.strike("leader-killed", leader):
-        cluster.kill(leader)
-        cluster.hold(DEAD_FOR_S)
+    _kill(cluster, "leader-killed", cluster.leader())
 
 
 @fault("follower-killed")
 def follower_killed(cluster: ClusterUnderTest) -> None:
     """kill -9 of a follower"""
-    follower = cluster.any_follower()
-    with cluster.strike("follower-killed", follower):
-        cluster.kill(follower)
+    _kill(cluster, "follower-killed", cluster.any_follower())
+
+
+def _kill(cluster: ClusterUnderTest, name: str, *nodes: str) -> None:
+    with cluster.strike(name, "+".join(nodes)):
+        cluster.kill(*nodes)
         cluster.hold(DEAD_FOR_S)
 
 
@@ -73,19 +72,14 @@ def follower_behind(cluster: ClusterUnderTest) -> None:
 @fault("two-killed")
 def two_killed(cluster: ClusterUnderTest) -> None:
     """kill -9 of two nodes at once: no majority until they are back"""
-    two = [cluster.leader(), cluster.any_follower()]
-    with cluster.strike("two-killed", "+".join(two)):
-        for node_id in two:
-            cluster.kill(node_id)
-        cluster.hold(DEAD_FOR_S)
+    _kill(cluster, "two-killed", cluster.leader(), cluster.any_follower())
 
 
 @fault("all-killed")
 def all_killed(cluster: ClusterUnderTest) -> None:
     """kill -9 of all three nodes at once"""
     with cluster.strike("all-killed", "+".join(NODE_IDS)):
-        for node_id in cluster.random.sample(NODE_IDS, len(NODE_IDS)):
-            cluster.kill(node_id)
+        cluster.kill(*cluster.random.sample(NODE_IDS, len(NODE_IDS)))
 
 
 @fault("killed-in-checkpoint")
@@ -93,21 +87,14 @@ def killed_in_checkpoint(cluster: ClusterUnderTest) -> None:
     """kill -9 of all nodes as soon as one has finished a checkpoint: the others are in the middle of theirs"""
     leader = cluster.leader()
     with cluster.strike("killed-in-checkpoint", "+".join(NODE_IDS)):
-        _wait_for_checkpoint(cluster, leader)
-        for node_id in NODE_IDS:
-            cluster.kill(node_id)
+        before = _durable_position(cluster, leader)
+        wait_for(lambda: _durable_position(cluster, leader) > before, _TIMED_WAIT_S)
+        cluster.kill(*NODE_IDS)
 
 
-def _wait_for_checkpoint(cluster: ClusterUnderTest, node_id: str) -> None:
-    before = _metric(cluster, node_id, "kibubu_raft_durable_position")
-    wait_for(lambda: _metric(cluster, node_id, "kibubu_raft_durable_position") > before, _TIMED_WAIT_S)
-
-
-def _metric(cluster: ClusterUnderTest, node_id: str, name: str) -> float:
-    """Return a metric's value from a node's /metrics page, or 0 if it is missing."""
-    with open_cluster_url(f"http://{cluster.layout.metrics_address(node_id)}/metrics", timeout_s=2) as answer:
-        found = re.search(rf"^{name}(?:{{[^}}]*}})? (\S+)$", answer.read().decode(), re.MULTILINE)
-    return float(found.group(1)) if found else 0.0
+def _durable_position(cluster: ClusterUnderTest, node_id: str) -> float:
+    page = metrics_page(cluster.layout, node_id, timeout_s=2)
+    return max(metric_values(page, "kibubu_raft_durable_position"), default=0.0)
 
 
 @fault("leader-stopped")
@@ -123,12 +110,8 @@ def follower_stopped(cluster: ClusterUnderTest) -> None:
 
 
 def _stop(cluster: ClusterUnderTest, name: str, node_id: str) -> None:
-    with cluster.strike(name, node_id):
-        cluster.pause(node_id)
-        try:
-            cluster.hold(STOPPED_FOR_S)
-        finally:
-            cluster.resume(node_id)
+    with cluster.strike(name, node_id), cluster.paused(node_id):
+        cluster.hold(STOPPED_FOR_S)
 
 
 @fault("flapping")
@@ -138,11 +121,9 @@ def flapping(cluster: ClusterUnderTest) -> None:
     with cluster.strike("flapping", leader):
         end_s = time.monotonic() + STOPPED_FOR_S
         while time.monotonic() < end_s:
-            cluster.pause(leader)
-            try:
+            with cluster.paused(leader):
                 cluster.hold(cluster.random.uniform(0.1, 0.6))
-            finally:
-                cluster.resume(leader)
+
             cluster.hold(cluster.random.uniform(0.05, 0.3))
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 SOURCE = Path(__file__).with_name("disk.c")
 STARTUP_FOLDER = Path(__file__).with_name("startup")
 _MAGIC = 0x314D4853
+_COMPILER = ("gcc", "-O2", "-Wall", "-Wextra", "-shared", "-fPIC")
 _BUILD_TIMEOUT_S = 120
 
 
@@ -47,19 +48,7 @@ def build(folder: Path) -> Path:
         return library
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.NamedTemporaryFile(dir=folder, suffix=".so", delete=False) as fresh:
-        command = [
-            "gcc",
-            "-O2",
-            "-Wall",
-            "-Wextra",
-            "-shared",
-            "-fPIC",
-            "-o",
-            fresh.name,
-            str(SOURCE),
-            "-ldl",
-            "-lpthread",
-        ]
+        command = [*_COMPILER, "-o", fresh.name, str(SOURCE), "-ldl", "-lpthread"]
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=_BUILD_TIMEOUT_S, check=False)
         except OSError as error:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from cluster.chaos.checker.payment_evidence import ENDS, MOVES, PaymentEvent, State
+from cluster.chaos.checker.payments import ENDS, MOVES, PaymentEvent, State
 
 COMPLETED, FAILED, DELIVERED = "completed", "failed", "delivered"
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 import shutil
 import subprocess
 import sys
@@ -21,23 +20,17 @@ from dataclasses import dataclass
 
 import psutil
 
-from cluster.chaos.checker.payment_evidence import MOVES, PaymentEvent, State
-from cluster.chaos.cluster_under_test import (
-    RECOVERY_WAIT_S,
-    ClusterUnderTest,
-    Monitor,
-    NotRecoveredError,
-    memory_bytes,
-    wait_for,
-)
+from cluster.chaos.checker.payments import MOVES, PaymentEvent, State
+from cluster.chaos.cluster_under_test import RECOVERY_WAIT_S, ClusterUnderTest, NotRecoveredError
 from cluster.chaos.faults.kinds import Fault
 from cluster.chaos.observe import read_holdings, read_reserved
 from cluster.chaos.report import ChaosReport
 from cluster.chaos.soak import evidence, traffic
+from cluster.harness.customers import create_alike, customer
+from cluster.harness.probes import Monitor, memory_bytes, metric_values, metrics_page, wait_for
 from cluster.operations import inspection
 from kibubu_client import Client
 from kibubu_client.country_clock import clock_of
-from kibubu_client.proxies import open_cluster_url
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import (
     API,
@@ -59,7 +52,7 @@ JUDGED_FROM_S = 1_200  # In a shorter run, the caches are still filling.
 MEMORY, OPEN_FILES, UNUSED_SPACE = "memory in MiB", "open files", "unused ledger space in MiB"
 GROWTH_SHARE_MAX = 0.1
 GROWTH_ALLOWED = {MEMORY: 16, OPEN_FILES: 10, UNUSED_SPACE: 16}  # in addition to the share
-_UNUSED = re.compile(r"^kibubu_ledger_unused_bytes (\S+)$", re.MULTILINE)
+
 Series = list[tuple[float, float]]  # monotonic seconds, and the value
 
 
@@ -100,30 +93,29 @@ def check_restarts(pids: Mapping[str, set[int]], kills: Mapping[str, int]) -> It
 
 class ResourceMonitor(Monitor):
     def __init__(self, layout: Layout, names: Sequence[str]) -> None:
-        super().__init__("resource-watch", SAMPLE_EVERY_S)
-        self._layout, self._names = layout, names
+        super().__init__(layout, SAMPLE_EVERY_S)
+        self._names = names
         self._series: dict[tuple[str, str], Series] = defaultdict(list)
         self.pids: dict[str, set[int]] = defaultdict(set)  # every process that has run under each name
 
-    def levels(self, start_s: float, end_s: float) -> list[Level]:
-        return [level_of(*name, series, start_s, end_s) for name, series in sorted(self._series.items())]
+    def levels(self, start_s: float) -> list[Level]:
+        return [level_of(*name, series, start_s, self.stopped_s) for name, series in sorted(self._series.items())]
 
-    def _look(self) -> None:
+    def _sample(self) -> None:
         for name in self._names:
             with contextlib.suppress(psutil.Error, OSError):  # The process has just been killed.
-                for resource, value in self._sample(name):
+                for resource, value in self._readings(name):
                     self._series[name, resource].append((time.monotonic(), value))
 
-    def _sample(self, name: str) -> Iterable[tuple[str, float]]:
+    def _readings(self, name: str) -> Iterable[tuple[str, float]]:
         if (process := processes.find_process(self._layout.pid_file(name))) is None:
             return
         self.pids[name].add(process.pid)
         yield MEMORY, memory_bytes(self._layout, name) / 2**20
         yield OPEN_FILES, process.num_fds()
         if name in NODE_IDS:
-            with open_cluster_url(f"http://{self._layout.metrics_address(name)}/metrics", timeout_s=2) as page:
-                for unused in _UNUSED.findall(page.read().decode()):
-                    yield UNUSED_SPACE, float(unused) / 2**20
+            for unused in metric_values(metrics_page(self._layout, name, timeout_s=2), "kibubu_ledger_unused_bytes"):
+                yield UNUSED_SPACE, unused / 2**20
 
 
 SERVICES = (EDGE, API, CONNECTORS, SMS, REVIEW, FRAUD)
@@ -141,12 +133,12 @@ class Soak:
         self._layout, self._seconds = layout, seconds
         self._monitor = ResourceMonitor(layout, (*NODE_IDS, *SERVICES))
         self._day = self._first_day = 0
-        self._start_s = self._end_s = 0.0
+        self._start_s = 0.0
         self._problems: list[str] = []
 
     def prepare(self, caller: Caller) -> None:
         """Create the soak's accounts. Its phones must be on the fraud check's allow list before `start`."""
-        self._numbers = traffic.create_accounts(caller)
+        self._numbers = create_alike(caller, customer("Soak", traffic.OPENING_MINOR), traffic.PHONES)
         self._own = frozenset(self._numbers.values())
         self._before = read_holdings(caller, self._own)
         self._day = clock_of(CURRENCY).day_number(time.time_ns())
@@ -159,11 +151,10 @@ class Soak:
 
     def steps(self, cluster: ClusterUnderTest) -> Iterator[Fault]:
         """Yield the steps in random order until the time is up. Each kind of step comes at least once."""
-        self._monitor.start()
         self._start_s = time.monotonic()
         pause_s, upkeep = min(self._seconds / STEPS_MIN, PAUSE_S_MAX), [self._next_day, self._back_up, self._verify]
         is_first_round = True
-        try:
+        with self._monitor:
             while is_first_round or self._elapsed() < 1:
                 targets = [*NODE_IDS, *SERVICES] if self._elapsed() < 1 / 3 else [*NODE_IDS[1:]]
                 steps = [*map(_killing, targets), *upkeep, *[self._next_day] * is_first_round]
@@ -174,9 +165,6 @@ class Soak:
                         cluster.hold(cluster.random.uniform(0, 2 * pause_s))
                         yield Fault("soak", "", (), step, in_mix=False, is_canary=False)
                 is_first_round = False
-        finally:
-            self._end_s = time.monotonic()
-            self._monitor.stop()
 
     def _elapsed(self) -> float:
         """Return the share of the run's time that has passed."""
@@ -255,7 +243,7 @@ class Soak:
         for kind in ("payouts completed", "bills paid", "standing orders paid"):
             if not report.soak.get(kind):
                 report.problems.append(f"the run proves nothing about one kind of traffic: it had no {kind}")
-        levels = self._monitor.levels(self._start_s, self._end_s)
+        levels = self._monitor.levels(self._start_s)
         report.levels = [*map(str, levels)]
         if self._seconds >= JUDGED_FROM_S:
             report.problems += [f"does not level off: {one}" for one in levels if one.keeps_growing]

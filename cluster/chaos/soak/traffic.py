@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import json
 import time
@@ -15,13 +14,14 @@ import aiohttp
 from kibubu.payments.v1 import payments_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2, standing_orders_pb2_grpc
 
+from cluster.chaos.history import Activity
 from cluster.chaos.soak.evidence import COMPLETED, FAILED, Payout, UtilityBill
+from cluster.harness.customers import payment_request
 from cluster.setup import demo, sandbox
 from kibubu_client import Client, KibubuError
 from kibubu_shared.admin.calls import Caller
-from kibubu_shared.admin.ids import fixed_id, new_id
+from kibubu_shared.admin.ids import fixed_id
 from kibubu_shared.admin.layout import CURRENCY, Layout
-from kibubu_shared.admin.vocabulary import AccountKind
 
 PAYEES, BILL_PAYERS, STANDING_PAYERS = (
     [f"25474{group}{number:06}" for number in range(1, count + 1)] for group, count in ((5, 50), (6, 20), (7, 100))
@@ -32,20 +32,10 @@ AMOUNT_MINOR = 1_000
 PAYOUT_CLIENTS, BILL_CLIENTS = 2, 1
 THINK_S, RETRY_S, CALL_S = 1.0, 0.25, 10.0
 END_S_MAX = 120.0  # for the requests that are unfinished when the traffic stops
+_Stub = standing_orders_pb2_grpc.StandingOrdersServiceStub
 _BILLS = "vtpass"  # The other traffic buys airtime from the same simulator.
 # The simulator refuses a meter that ends in 997, and fails one that ends in 998 after it has accepted the order.
 _METER_ENDINGS = ("123", "123", "997", "123", "998")
-
-
-def create_accounts(caller: Caller) -> dict[str, int]:
-    """Create the customers, and return their account numbers by phone number."""
-    accounts = [
-        demo.DemoAccount(
-            f"Soak {phone}", "msisdn", phone, AccountKind.CUSTOMER, pin=demo.DEMO_PIN, opening_minor=OPENING_MINOR
-        )
-        for phone in PHONES
-    ]
-    return demo.create_accounts(caller, accounts)
 
 
 def create_standing_orders(caller: Caller, first_day: int) -> None:
@@ -56,16 +46,14 @@ def create_standing_orders(caller: Caller, first_day: int) -> None:
             every_days=1, first_day=first_day,
         )  # fmt: skip
         quote = caller.leader(
-            lambda c: standing_orders_pb2_grpc.StandingOrdersServiceStub(c).QuoteStandingOrder,
+            lambda c: _Stub(c).QuoteStandingOrder,
             standing_orders_pb2.QuoteStandingOrderRequest(msisdn=payer, terms=terms),
         )
         request = standing_orders_pb2.CreateStandingOrderRequest(
             request_id=fixed_id(f"soak order {payer}"), msisdn=payer, terms=terms, pin=demo.DEMO_PIN,
             quote_digest=quote.order.quote_digest,
         )  # fmt: skip
-        created = caller.leader(
-            lambda c: standing_orders_pb2_grpc.StandingOrdersServiceStub(c).CreateStandingOrder, request
-        )
+        created = caller.leader(lambda c: _Stub(c).CreateStandingOrder, request)
         if created.status_name != "ok":
             raise KibubuError(f"the standing order of {payer}: {created.status_name}")
 
@@ -73,24 +61,24 @@ def create_standing_orders(caller: Caller, first_day: int) -> None:
 def last_paid_day(caller: Caller) -> int:
     """Return the last day whose standing orders have all been attempted, or 0."""
     request = standing_orders_pb2.ListRunsRequest(currency=CURRENCY)
-    runs = caller.leader(lambda c: standing_orders_pb2_grpc.StandingOrdersServiceStub(c).ListRuns, request).runs
+    runs = caller.leader(lambda c: _Stub(c).ListRuns, request).runs
     return int(runs[0].day) if runs else 0
 
 
-class BusinessTraffic:
+class BusinessTraffic(Activity):
     """Sends payouts and pays bills. Each request is retried with its ID until it is answered."""
 
     def __init__(self, layout: Layout, client: Client, numbers: dict[str, int]) -> None:
+        super().__init__()
         self._client, self._numbers = client, numbers
         self._api, self._simulator = f"http://{layout.api_edge_address}/v1.2/mm", f"http://{layout.simulator_address}/"
-        self._stopping = asyncio.Event()
         self._give_up_s = float("inf")
         self.payouts: list[Payout] = []
         self.bills: list[UtilityBill] = []
         self.orders: dict[int, tuple[str, str]] = {}  # the provider's orders by number: the meter and the status
 
     def stop(self) -> None:
-        self._stopping.set()
+        super().stop()
         self._give_up_s = time.monotonic() + END_S_MAX
 
     async def run(self) -> None:
@@ -108,8 +96,7 @@ class BusinessTraffic:
     async def _repeat(self, step: Callable[[], Awaitable[None]]) -> None:
         while not self._stopping.is_set():
             await step()
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._stopping.wait(), THINK_S)
+            await self.pause(THINK_S)
 
     async def _pay_out(self) -> None:
         shillings, turn = divmod(len(self.payouts), len(PAYEES))
@@ -130,16 +117,18 @@ class BusinessTraffic:
             await asyncio.sleep(RETRY_S)
 
     async def _pay_bill(self) -> None:
-        count, payment_id = len(self.bills), new_id()
-        bill = UtilityBill(int.from_bytes(payment_id), f"1{count:07}{_METER_ENDINGS[count % len(_METER_ENDINGS)]}")
+        count = len(self.bills)
+        payer, meter = (
+            BILL_PAYERS[count % len(BILL_PAYERS)],
+            f"1{count:07}{_METER_ENDINGS[count % len(_METER_ENDINGS)]}",
+        )
+        request = payment_request(payer, meter, AMOUNT_MINOR, payments_pb2.PAYMENT_KIND_PAY_UTILITY)
+        request.payment.institution = "water"
+        bill = UtilityBill(int.from_bytes(request.payment.payment_id), meter)
         self.bills.append(bill)
-        payment = payments_pb2.Payment(
-            payment_id=payment_id, kind=payments_pb2.PAYMENT_KIND_PAY_UTILITY, institution="water", payee=bill.meter,
-            payer_msisdn=BILL_PAYERS[count % len(BILL_PAYERS)], amount_minor=AMOUNT_MINOR, currency=CURRENCY,
-        )  # fmt: skip
         while not bill.was_answered and time.monotonic() < self._give_up_s:
             try:
-                outcome = await self._client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=demo.DEMO_PIN))
+                outcome = await self._client.pay(request)
             except KibubuError:
                 await asyncio.sleep(RETRY_S)
             else:

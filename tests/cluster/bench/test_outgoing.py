@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.measurement import Timing
 from cluster.bench.outgoing import measure_outgoing
+from cluster.bench.workloads import Timing
 from cluster.harness.temporary_cluster import temporary_cluster
 from kibubu_shared.admin.layout import Layout
 

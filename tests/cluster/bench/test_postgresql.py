@@ -17,7 +17,7 @@ from cluster.bench.load import TransferFeed
 from cluster.bench.measurement import run_once
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER, Meter
 from cluster.bench.peer_run import POSTGRESQL, ratios
-from cluster.bench.postgresql_load import PostgreSqlLoad, arguments
+from cluster.bench.postgresql import arguments
 from cluster.bench.workloads import Workload
 from cluster.packages import ensure_packages
 from kibubu_client.records import TRANSFER
@@ -84,7 +84,7 @@ def test_the_rules_are_the_ledgers(peer: postgresql.Peer, function: str) -> None
 
 
 async def test_the_load_is_measured_and_the_books_agree_with_what_was_told(peer: postgresql.Peer) -> None:
-    load = await PostgreSqlLoad.connect(peer, Workload("transfers", 10, 3), ACCOUNTS)
+    load = await peer.load(Workload("transfers", 10, 3))
     try:
         await load.take_quickest_way(0.05)
         run = await run_once(load, Meter(peer.watched()), 0.3)
@@ -95,14 +95,14 @@ async def test_the_load_is_measured_and_the_books_agree_with_what_was_told(peer:
     assert 0 <= run.tally.latencies.total - run.tally.done // 10 <= 3
     assert run.cost.written_bytes > 0
     assert set(run.cost.cpu_s) >= {CLIENT, LEADER, FOLLOWERS}
-    line = postgresql.check(peer, ACCOUNTS, run.tally.done)
+    line = peer.check(run.tally.done)
     assert f"{ACCOUNTS} accounts" in line
     with pytest.raises(postgresql.PeerError, match="books are wrong"):
-        postgresql.check(peer, ACCOUNTS, 10**9)
+        peer.check(10**9)
     with psycopg.connect(peer.conninfo, autocommit=True) as connection:
         connection.execute("UPDATE accounts SET credits_minor = credits_minor + 1 WHERE id = 1")
         with pytest.raises(postgresql.PeerError, match="books are wrong"):
-            postgresql.check(peer, ACCOUNTS, 0)
+            peer.check(0)
         connection.execute("UPDATE accounts SET credits_minor = credits_minor - 1 WHERE id = 1")
 
 

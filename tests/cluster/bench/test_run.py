@@ -13,14 +13,13 @@ from pathlib import Path
 import pytest
 
 from cluster.bench import peer_run, unary
-from cluster.bench.accounts import Size
 from cluster.bench.fraud_cost import ROWS, measure_fraud_cost
 from cluster.bench.growth import axes, measure_growth
-from cluster.bench.measurement import Measurement, Timing
+from cluster.bench.measurement import Measurement
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER
 from cluster.bench.run import Results, WrongBooksError, check_books, measure
 from cluster.bench.tigerbeetle import PeerLedger, Replicas, TigerBeetle
-from cluster.bench.workloads import Workload
+from cluster.bench.workloads import Size, Timing, Workload
 from cluster.operations import lifecycle
 from cluster.setup import config_files
 from cluster.setup.initial_data import look_up

@@ -9,7 +9,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from cluster.chaos.checker import LOGGED, OPERATION, READ, Evidence, Outcome, Rule, check, model
+from cluster.chaos.checker import model
+from cluster.chaos.checker.check import check
+from cluster.chaos.checker.records import LOGGED, OPERATION, READ, Evidence, Outcome, Rule
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import Status
 from tests.chaos.corruptions import CORRUPTIONS, Corruption

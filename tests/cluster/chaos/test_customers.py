@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from cluster.chaos.checker import Outcome
+from cluster.chaos.checker.records import Outcome
 from cluster.chaos.customers import CustomerPayment, check_customer_payments
 
 _OK, _REFUSED, _NOT, _UNKNOWN = "ok", "refused", "not", "unknown"

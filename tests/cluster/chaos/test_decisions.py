@@ -7,7 +7,8 @@ import pytest
 from kibubu.admin.v1 import admin_pb2
 
 from cluster.chaos import observe
-from cluster.chaos.checker import EXPIRED, LOGGED, model
+from cluster.chaos.checker import model
+from cluster.chaos.checker.records import EXPIRED, LOGGED
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, Status
 from node.payments.plan import HOLD_TIMEOUT_S

@@ -6,7 +6,8 @@ from kibubu.admin.v1 import admin_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from cluster.chaos import observe
-from cluster.chaos.checker import EXPIRED, model
+from cluster.chaos.checker import model
+from cluster.chaos.checker.records import EXPIRED
 from node.ledger import ruleset
 from node.ledger.entry import encode_entry
 from tests.ledger.building import KES, START_NS, commands_entry, create, rules, transfer

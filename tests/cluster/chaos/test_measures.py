@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from cluster.chaos.checker import NEVER_NS, OPERATION, Outcome
+from cluster.chaos.checker.records import NEVER_NS, OPERATION, Outcome
 from cluster.chaos.history import Event
 from cluster.chaos.report import (
     Distribution,

@@ -8,9 +8,8 @@ from dataclasses import replace
 import pytest
 from kibubu.feed.v1 import feed_pb2
 
-from cluster.chaos.checker import Outcome
-from cluster.chaos.checker import payment_evidence as payments
-from cluster.chaos.checker.payment_evidence import (
+from cluster.chaos.checker import payments
+from cluster.chaos.checker.payments import (
     BULK,
     CHALLENGED,
     MAY_BE_STOPPED,
@@ -21,8 +20,9 @@ from cluster.chaos.checker.payment_evidence import (
     Row,
     State,
     StopAttempt,
+    check_payments,
 )
-from cluster.chaos.checker.payments import check_payments
+from cluster.chaos.checker.records import Outcome
 from node.ledger.statuses import PaymentKind, PaymentStatus
 
 WANJIKU, OTIENO, AGENT, SHOP, NAKATO, SYSTEM, EMPLOYER = 1, 2, 3, 4, 5, 90, 91

@@ -12,8 +12,8 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from cluster.chaos.checker import Outcome
 from cluster.chaos.checker.payments import check_payments
+from cluster.chaos.checker.records import Outcome
 from cluster.chaos.command import chaos
 from cluster.chaos.customers import CustomerPayment
 from cluster.chaos.saved_run import SavedRun, load, save

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.chaos.checker.payment_evidence import PaymentEvent, State
+from cluster.chaos.checker.payments import PaymentEvent, State
 from cluster.chaos.soak import evidence
 from cluster.chaos.soak.evidence import Payout, UtilityBill
 from cluster.chaos.soak.scenario import MEMORY, OPEN_FILES, UNUSED_SPACE, check_restarts, level_of
