@@ -15,14 +15,7 @@ import uvloop
 from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.bench.load import Payers, TransferFeed
-from cluster.bench.meters import (
-    FOOTPRINT_ACCOUNTS_MIN,
-    account_line,
-    footprint,
-    largest_memory,
-    node_memory,
-    settled_memory,
-)
+from cluster.bench.meters import FOOTPRINT_ACCOUNTS_MIN, account_line, current_footprint, footprint, settled_memory
 from cluster.bench.population import Population, create_population
 from cluster.bench.workloads import ACCOUNTS, API_ROWS, BULK, PAYMENTS, USSD, USSD_SESSIONS, Size, Workload
 from cluster.clients import operator_client
@@ -138,7 +131,7 @@ class BenchAccounts(Wallets):
         self.caller = caller
         self.stored = 0
         # With no accounts, a tenth of them, and all.
-        self.memory = [footprint(largest_memory(node_memory(layout)), 0, 0)]
+        self.memory = [current_footprint(layout, 0, 0)]
         pays = any(one.what in (PAYMENTS, USSD, USSD_SESSIONS, BULK, *API_ROWS) and not one.of_town for one in wanted)
         # All payment workloads share the payers, so that the rotation continues.
         self.payers = Payers(make_customers(caller, size.customers if pays else 0))

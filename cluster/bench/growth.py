@@ -25,6 +25,8 @@ TIMES = 10
 ACCOUNTS_MIN = 2 * TIMES**2  # The minimum for the last step, so that the first has two.
 HOLDS, UNDECIDED, BROKEN = "holds", "is within the noise", "DOES NOT HOLD"
 
+_COLOURS = {HOLDS: "#1f6f54", UNDECIDED: "#b36b00", BROKEN: "#b3261e"}
+
 
 @dataclass(frozen=True, slots=True)
 class Axis:
@@ -117,9 +119,6 @@ def measure_growth(
             curves.append(curve_of(axis, rows[-len(axis.settings) :]))
 
     return rows, curves
-
-
-_COLOURS = {HOLDS: "#1f6f54", UNDECIDED: "#b36b00", BROKEN: "#b3261e"}
 
 
 def write_growth_plot(curves: Sequence[Curve], path: Path) -> Path:

@@ -23,6 +23,20 @@ from kibubu_client import Client, KibubuError
 from kibubu_client.records import HELD_FOR_REVIEW, REFUSED_BY_FRAUD_CHECK, REPLY, TRANSFER, Records, replies_from_bytes
 from kibubu_shared.admin.vocabulary import CODE_BENCH, CODE_PRINCIPAL, LEDGER_KES
 
+BLOCK_TRANSFERS = 4_096  # Transfers built at a time, unless one batch is larger.
+AMOUNT_MINOR = 1
+PEOPLES_MEDIAN_MINOR = 1_500  # KES 15
+PEOPLES_SPREAD = 0.6  # standard deviation of the logarithm
+PEOPLES_MINOR_MAX = 1_000_000
+
+STEP_BITS = 7  # 128 steps for each doubling
+MICROSECONDS_MAX = 1 << 36  # 19 hours; longer latencies count as this.
+_STEPS = 1 << STEP_BITS
+BUCKETS = (36 - STEP_BITS + 1) * _STEPS + 1
+
+Send = tuple[str, str] | tuple[str, str, int]  # The payer, the payee, and the amount if it is not the usual one.
+Call = Callable[[Counter[str]], Awaitable[int]]  # Returns the number of successes, and counts other results by name.
+
 
 class ArrivalSchedule:
     """Schedules calls for `seconds` from now: at random at `per_second` if given, and otherwise back to back.
@@ -56,13 +70,6 @@ class ArrivalSchedule:
     def counts(self, answered_s: float) -> bool:
         """Return whether an answer at this time counts for this run. In an open-loop run, every answer counts."""
         return bool(self._per_second) or answered_s <= self.end_s
-
-
-BLOCK_TRANSFERS = 4_096  # Transfers built at a time, unless one batch is larger.
-AMOUNT_MINOR = 1
-PEOPLES_MEDIAN_MINOR = 1_500  # KES 15
-PEOPLES_SPREAD = 0.6  # standard deviation of the logarithm
-PEOPLES_MINOR_MAX = 1_000_000
 
 
 class TransferFeed:
@@ -107,12 +114,6 @@ class TransferFeed:
         at = self._rng.integers(0, many, count)
         other = (at + self._rng.integers(1, many, count)) % many
         return fresh_batch(self._form, self._ids, self._accounts[at], self._accounts[other])
-
-
-STEP_BITS = 7  # 128 steps for each doubling
-MICROSECONDS_MAX = 1 << 36  # 19 hours; longer latencies count as this.
-_STEPS = 1 << STEP_BITS
-BUCKETS = (36 - STEP_BITS + 1) * _STEPS + 1
 
 
 def bucket_of(us: int) -> int:
@@ -207,10 +208,6 @@ class Load(ABC):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
-
-
-Send = tuple[str, str] | tuple[str, str, int]  # The payer, the payee, and the amount if it is not the usual one.
-Call = Callable[[Counter[str]], Awaitable[int]]  # Returns the number of successes, and counts other results by name.
 
 
 @dataclass

@@ -14,6 +14,10 @@ from cluster.bench.load import Load, Tally
 from cluster.bench.meters import DECIDED, ROLES, Cost, Meter, cost
 from cluster.bench.workloads import P99_CALLS_MIN, Target, Timing, Workload
 
+WARM_UPS_MAX = 10
+CLIENT_DEADLINE_S = 30.0
+ANSWER_S_MAX = 45.0  # A load that hangs this long after a repeat's end aborts the run.
+
 
 @dataclass(frozen=True, slots=True)
 class Spread:
@@ -163,11 +167,6 @@ def summary(
         load_average_after=runs[-1].load_average,
         bare=bare,
     )
-
-
-WARM_UPS_MAX = 10
-CLIENT_DEADLINE_S = 30.0
-ANSWER_S_MAX = 45.0  # A load that hangs this long after a repeat's end aborts the run.
 
 
 async def warm_up(load: Load, seconds: float) -> None:

@@ -24,6 +24,17 @@ CLIENT, LEADER, FOLLOWERS, SIDECAR = "client", "leader", "followers", "sidecar"
 ROLES = (CLIENT, LEADER, FOLLOWERS, SIDECAR, EDGE)
 NOISE_CORES = 0.1  # If other programs use more CPU than this, the run is marked as disturbed.
 
+ACCOUNT_BYTES_MAX = 120  # the target
+FOOTPRINT_ACCOUNTS_MIN = 100_000  # With fewer accounts, their cost is lost in the noise.
+SETTLED_BYTES = 1 << 20  # Smaller changes are ignored.
+SETTLED_S, SETTLE_S_MAX = 6.0, 60.0  # a checkpoint is due every five seconds
+_MEMORY_SAMPLE_S = 0.25
+
+SYNCED_RECORD_BYTES = 128
+
+DECIDED = "decided: "
+_COUNTED = {"kibubu_fraud_decisions": (DECIDED, "decision"), "kibubu_fraud_misses": ("sidecar: ", "reason")}
+
 
 @dataclass(frozen=True, slots=True)
 class Reading:
@@ -96,13 +107,6 @@ def _machine_busy_s() -> float:
     return float(times.user + times.nice + times.system + times.irq + times.softirq + times.steal)
 
 
-ACCOUNT_BYTES_MAX = 120  # the target
-FOOTPRINT_ACCOUNTS_MIN = 100_000  # With fewer accounts, their cost is lost in the noise.
-SETTLED_BYTES = 1 << 20  # Smaller changes are ignored.
-SETTLED_S, SETTLE_S_MAX = 6.0, 60.0  # a checkpoint is due every five seconds
-_MEMORY_SAMPLE_S = 0.25
-
-
 @dataclass(frozen=True, slots=True)
 class NodeMemory:
     """A node's resident memory, of which `file_bytes` are file-backed pages."""
@@ -164,6 +168,10 @@ def footprint(memory: NodeMemory, accounts: int, stored: int) -> Footprint:
     return Footprint(accounts, stored, memory.anonymous_bytes, memory.file_bytes)
 
 
+def current_footprint(layout: Layout, accounts: int, stored: int) -> Footprint:
+    return footprint(largest_memory(node_memory(layout)), accounts, stored)
+
+
 def account_line(base: Footprint, few: Footprint, many: Footprint) -> str:
     """Describe the memory per account between two ledger sizes. `base` is the footprint without accounts."""
     bytes_each = (many.anonymous_bytes - few.anonymous_bytes) / (many.accounts - few.accounts)
@@ -187,9 +195,6 @@ class MemoryPeak(Monitor):
         self.anonymous_bytes = max(self.anonymous_bytes, *sizes)
 
 
-SYNCED_RECORD_BYTES = 128
-
-
 def synced_records_per_second(folder: Path, batch: int, seconds: float = 1.0) -> float:
     """Return the records per second reached by writing and fdatasyncing blocks of `batch` records one at a time."""
     block = os.urandom(batch * SYNCED_RECORD_BYTES)
@@ -201,10 +206,6 @@ def synced_records_per_second(folder: Path, batch: int, seconds: float = 1.0) ->
             os.fdatasync(number)
             written += batch
         return written / (time.perf_counter() - started_s)
-
-
-DECIDED = "decided: "
-_COUNTED = {"kibubu_fraud_decisions": (DECIDED, "decision"), "kibubu_fraud_misses": ("sidecar: ", "reason")}
 
 
 def decisions(layout: Layout, node_id: str) -> Counter[str]:

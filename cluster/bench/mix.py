@@ -52,6 +52,11 @@ _AT_ONCE = 250
 _FUNDS_MINOR, _FLOAT_MINOR, _LIMIT_MINOR = 5_000_000, 10**10, 500_000
 _PAID = frozenset({"ok", "provider_has_not_answered"})
 
+DRAIN_S_MAX, _POLL_S, _TIMEOUT_S = 300.0, 0.5, 10.0
+
+CALLERS, SHOPS, REPORT_EVERY_S = 256, 8, 30.0
+_ROLES = {SMS: "sms", REVIEW: "console", API: "api", CONNECTORS: "connector", SIMULATOR: "provider"}
+
 
 class Customers:
     """A tenth of the customers approve requests to pay, a fifth borrow, and the others make all other payments."""
@@ -166,9 +171,6 @@ def _open_savings(phone: str) -> savings_pb2.ManageSavingsRequest:
     )
 
 
-DRAIN_S_MAX, _POLL_S, _TIMEOUT_S = 300.0, 0.5, 10.0
-
-
 class Backlogs(NamedTuple):
     outgoing: int  # payments that a partner has not yet settled, including those in review
     in_review: int
@@ -219,10 +221,6 @@ def provider_requests(layout: Layout) -> int:
     """Return how many orders the simulated providers have received, including duplicates."""
     with open_cluster_url(f"http://{layout.simulator_address}/", timeout_s=_TIMEOUT_S) as answer:
         return int(json.load(answer)["order_requests"])
-
-
-CALLERS, SHOPS, REPORT_EVERY_S = 256, 8, 30.0
-_ROLES = {SMS: "sms", REVIEW: "console", API: "api", CONNECTORS: "connector", SIMULATOR: "provider"}
 
 
 class MixPlan(NamedTuple):

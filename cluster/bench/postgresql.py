@@ -141,6 +141,9 @@ BEGIN
 END $$ LANGUAGE plpgsql;
 """
 
+Connection = psycopg.AsyncConnection[tuple[Any, ...]]
+_ARRAY_HEADER = struct.Struct(">5i")  # dimensions, has nulls, the elements' type, their number, the first index
+
 
 @dataclass(frozen=True, slots=True)
 class DatabaseServer:
@@ -366,10 +369,6 @@ def _synced(connection: psycopg.Connection[tuple[object, ...]]) -> int:
 def _wait(is_so: Callable[[], bool], what: str) -> None:
     if not wait_for(is_so, _READY_TIMEOUT_S):
         raise PeerError(f"PostgreSQL: timed out after {_READY_TIMEOUT_S:g} s waiting until {what}")
-
-
-Connection = psycopg.AsyncConnection[tuple[Any, ...]]
-_ARRAY_HEADER = struct.Struct(">5i")  # dimensions, has nulls, the elements' type, their number, the first index
 
 
 class _Array(bytes):

@@ -56,6 +56,16 @@ _COLUMNS = (
     "silence ms",
 )  # fmt: skip
 
+AXES = ("batch", "clients", "stored")  # "stored" is the ledger's size.
+_COLOUR = "#1f6f54"
+Curve = list[tuple[int, Measurement]]
+
+FIGURES = {"per_second": "per second", "cpu_us_each": "CPU us each", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
+_MORE_IS_BETTER = frozenset({"per_second"})
+_NEWEST = {"last": 1, "previous": 2}
+_EDGE = 1e-9
+REPEATS_MIN = 3  # With fewer, a change cannot be distinguished from noise.
+
 
 def table(rows: list[Measurement]) -> Table:
     view = Table(title="Kibubu bench", caption="; ".join([CONDITIONS, *_town_texts(rows)]))
@@ -178,11 +188,6 @@ def size_lines(rows: list[Measurement]) -> list[str]:
     return lines
 
 
-AXES = ("batch", "clients", "stored")  # "stored" is the ledger's size.
-_COLOUR = "#1f6f54"
-Curve = list[tuple[int, Measurement]]
-
-
 def write_plots(rows: list[Measurement], stem: Path) -> list[Path]:
     paths = [_bars(rows, stem.with_suffix(".png"))] if rows else []
     drawn = {axis: found for axis in AXES if (found := curves(rows, axis))}
@@ -243,13 +248,6 @@ def _axis(found: dict[str, Curve], axis: str, path: Path) -> Path:
             axes.grid(visible=True, alpha=0.3)
         rate.legend(fontsize="small")
     return path
-
-
-FIGURES = {"per_second": "per second", "cpu_us_each": "CPU us each", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
-_MORE_IS_BETTER = frozenset({"per_second"})
-_NEWEST = {"last": 1, "previous": 2}
-_EDGE = 1e-9
-REPEATS_MIN = 3  # With fewer, a change cannot be distinguished from noise.
 
 
 class ComparisonError(Exception):

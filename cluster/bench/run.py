@@ -19,7 +19,7 @@ from typing import Any
 import uvloop
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.bench import unary
+from cluster.bench import meters, unary
 from cluster.bench.accounts import BenchAccounts
 from cluster.bench.api.rows import ApiRows
 from cluster.bench.bare import baseline_server
@@ -33,18 +33,6 @@ from cluster.bench.measurement import (
     run_repeats,
     summary,
     warm_up,
-)
-from cluster.bench.meters import (
-    NOISE_CORES,
-    ROLES,
-    Footprint,
-    MemoryPeak,
-    Meter,
-    decisions,
-    footprint,
-    largest_memory,
-    node_memory,
-    synced_records_per_second,
 )
 from cluster.bench.population import PopulationFeed, population_payment_call
 from cluster.bench.salaries.row import measure_salaries
@@ -77,6 +65,14 @@ from kibubu_shared.admin.vocabulary import CODE_BENCH, LEDGER_KES, STATUS_OK
 
 SERVING_S_MAX = 5.0  # the target
 RESTART_GIVE_UP_S = 600.0
+
+UNARY_WARM_UP_TIMES = 3  # Node.js compiles code only after it has run thousands of times.
+SIZE = Size()
+
+OVERLOAD_TIMES = (1, 10, 100)
+CALLERS_MAX = 10_000
+TRANSFERS_IN_FLIGHT_MAX = 400_000  # 51 MB of records, the most that the generator can hold.
+GOODPUT_SHARE_MIN = 0.9  # the target
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,10 +127,6 @@ def _transfer_until_taken(caller: Caller, accounts: list[int], end_s: float) -> 
         return
 
 
-UNARY_WARM_UP_TIMES = 3  # Node.js compiles code only after it has run thousands of times.
-SIZE = Size()
-
-
 class WrongBooksError(RuntimeError):
     """The ledger failed verification after the run, so the figures are invalid."""
 
@@ -142,7 +134,7 @@ class WrongBooksError(RuntimeError):
 @dataclass(slots=True)
 class Results:
     rows: list[Measurement] = field(default_factory=list)
-    memory: list[Footprint] = field(default_factory=list)
+    memory: list[meters.Footprint] = field(default_factory=list)
     peaks: list[int] = field(default_factory=list)  # The highest anonymous memory of any node during each row.
     restarts: list[Restart] = field(default_factory=list)
 
@@ -157,7 +149,7 @@ def measure(
 
         def measure_all() -> None:
             for setting in present:
-                with MemoryPeak(layout) as peak:
+                with meters.MemoryPeak(layout) as peak:
                     results.rows.append(measure_one(people, replace(setting, stored=people.stored), pace, api))
                 results.peaks.append(peak.anonymous_bytes)
 
@@ -167,7 +159,7 @@ def measure(
             present = [replace(setting, accounts=size.accounts) for setting in present]
         for stored in sorted(size.stored):
             people.fill(stored)
-            results.memory.append(footprint(largest_memory(node_memory(layout)), size.accounts, stored))
+            results.memory.append(meters.current_footprint(layout, size.accounts, stored))
             say(results.memory[-1].line())
             measure_all()
             for _ in range(pace.repeats if restart else 0):
@@ -200,11 +192,11 @@ def check_books(layout: Layout, caller: Caller, say: Say) -> None:
 
 def measure_one(people: BenchAccounts, setting: Workload, pace: Timing, api: ApiRows | None = None) -> Measurement:
     layout, caller, say = people.layout, people.caller, people.say
-    reference = synced_records_per_second(layout.home, setting.batch, min(pace.seconds, 1.0))
+    reference = meters.synced_records_per_second(layout.home, setting.batch, min(pace.seconds, 1.0))
     load_average_before = os.getloadavg()[0]
     leader_id, bare, beside = find_leader(caller, layout), None, None
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        before = decisions(layout, leader_id) if setting.fraud_in_path else Counter[str]()
+        before = meters.decisions(layout, leader_id) if setting.fraud_in_path else Counter[str]()
         if setting.what in API_ROWS and api is not None:
             runs, bare = runner.run(api.measure(setting))
         elif setting.what == BULK:
@@ -215,16 +207,18 @@ def measure_one(people: BenchAccounts, setting: Workload, pace: Timing, api: Api
     if find_leader(caller, layout) != leader_id:
         say(f"{setting.name}: the leader changed during the run, so the CPU times of leader and followers are mixed")
     if setting.fraud_in_path:
-        runs[-1].tally.others.update(decisions(layout, leader_id) - before)  # Includes the warm-up.
+        runs[-1].tally.others.update(meters.decisions(layout, leader_id) - before)  # Includes the warm-up.
     measured = replace(summary(setting, runs, reference, load_average_before, bare), beside=beside)
     say(line_of(measured))
     return measured
 
 
 def line_of(measured: Measurement) -> str:
-    parts = ", ".join(f"{role} {measured.cpu_us_by_role[role]:.2f}" for role in ROLES if measured.cpu_us_by_role[role])
+    parts = ", ".join(
+        f"{role} {measured.cpu_us_by_role[role]:.2f}" for role in meters.ROLES if measured.cpu_us_by_role[role]
+    )
     noise = measured.foreign_cores.median
-    disturbed = f"; disturbed: other programs took {noise:.2f} cores" if noise > NOISE_CORES else ""
+    disturbed = f"; disturbed: other programs took {noise:.2f} cores" if noise > meters.NOISE_CORES else ""
     others = f" {measured.others}" if measured.others else ""
     setting = measured.setting
     if setting.what == USSD and not (setting.think_s or setting.rate_share):
@@ -235,9 +229,8 @@ def line_of(measured: Measurement) -> str:
     if (beside := measured.beside) is not None:
         others += "".join(f"; {name} {setting.batch / took_s:,.0f}/s" for name, took_s in beside.steps_s.items())
         others += f"; the other payments alone take {beside.calm_cores:.2f} cores"
-        others += (
-            f", p99 {beside.calm_p99_ms:.1f} ms: x{measured.p99_times:.2f} beside it" if measured.p99_times else ""
-        )
+        if measured.p99_times:
+            others += f", p99 {beside.calm_p99_ms:.1f} ms: x{measured.p99_times:.2f} beside it"
     p99 = f"p99 {measured.p99_ms.median:.1f} ms" if measured.has_p99 else f"no p99 of {measured.calls:,} calls"
     return (
         f"{measured.setting.name}: {measured.per_second.median:,.0f}/s, {measured.cpu_us_each.median:.2f} us CPU each "
@@ -265,7 +258,7 @@ async def _bare(people: BenchAccounts, setting: Workload, pace: Timing) -> Basel
 async def _repeats(people: BenchAccounts, leader_id: str, setting: Workload, pace: Timing) -> list[Run]:
     if setting.what == UNARY:
         pace = replace(pace, warm_up_s=pace.warm_up_s * UNARY_WARM_UP_TIMES)
-    meter = Meter.of_cluster(people.layout, leader_id)
+    meter = meters.Meter.of_cluster(people.layout, leader_id)
     async with operator_client(people.layout, deadline_s=CLIENT_DEADLINE_S) as client:
         make_load = partial(load_of, people, people.layout.api_address(leader_id), client, setting)
         best_per_s = await _best_per_second(await make_load(), pace) if setting.rate_share else 0.0
@@ -301,12 +294,6 @@ async def load_of(
         return CallLoad(transfer_call(client, setting, PopulationFeed(town, setting.batch)), clients)
     feed = TransferFeed(people.accounts, setting.batch, scored=setting.fraud_in_path)
     return CallLoad(transfer_call(client, setting, feed), clients)
-
-
-OVERLOAD_TIMES = (1, 10, 100)
-CALLERS_MAX = 10_000
-TRANSFERS_IN_FLIGHT_MAX = 400_000  # 51 MB of records, the most that the generator can hold.
-GOODPUT_SHARE_MIN = 0.9  # the target
 
 
 @dataclass(frozen=True, slots=True)

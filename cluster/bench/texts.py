@@ -41,6 +41,16 @@ from ussd_edge.sms.store import OutboxStore
 
 _FOLDER = "outboxes"
 
+STEADY, SLOW = "steady", "slow"
+KILL, RESHARD = "kill", "reshard"
+SILENCE_S_MAX = 30.0  # The longest wait for a new message. A lease expires in a third of it.
+UNREPORTED_S = 2.0  # The gap between a busy outbox's progress reports: a second, plus the call.
+_PAYMENTS_IN_FLIGHT = 256
+_POLL_S = 0.1
+_OPENING_MINOR = 10_000_000
+Owed = Mapping[tuple[bytes, bytes], int]  # phone and receipt -> position of the payment in the log
+COUNTED_SHARE = 0.9  # The rate uses this share of the messages, because the last ones wait for slow answers.
+
 
 class Outboxes:
     """A set of outbox processes, each with its own folder as if on its own host. `senders` is per shard."""
@@ -127,17 +137,6 @@ def _free_address() -> str:
     with socket.socket() as probe:
         probe.bind((LOOPBACK, 0))
         return f"{LOOPBACK}:{probe.getsockname()[1]}"
-
-
-STEADY, SLOW = "steady", "slow"
-KILL, RESHARD = "kill", "reshard"
-SILENCE_S_MAX = 30.0  # The longest wait for a new message. A lease expires in a third of it.
-UNREPORTED_S = 2.0  # The gap between a busy outbox's progress reports: a second, plus the call.
-_PAYMENTS_IN_FLIGHT = 256
-_POLL_S = 0.1
-_OPENING_MINOR = 10_000_000
-Owed = Mapping[tuple[bytes, bytes], int]  # phone and receipt -> position of the payment in the log
-COUNTED_SHARE = 0.9  # The rate uses this share of the messages, because the last ones wait for slow answers.
 
 
 @dataclass(frozen=True, slots=True)

@@ -47,6 +47,21 @@ FORMAT_WAIT_S = 300.0  # it writes a gigabyte
 LISTEN_WAIT_S = 120.0
 _RELEASE = r"([0-9]+)\.([0-9]+)\.([0-9]+)"
 
+EVENTS_MAX = 8_000  # Events per request; the limit is 8,189.
+CREATED = int(bindings.CreateTransferStatus.CREATED)
+TRANSFER_RECORD, ACCOUNT_RECORD = np.dtype(bindings.CTransfer), np.dtype(bindings.CAccount)
+RESULT_RECORD = np.dtype(bindings.CCreateTransferResult)  # One per event. An account's result has the same layout.
+_REASONS = {
+    bindings.PacketStatus.CLIENT_RELEASE_TOO_LOW: "the binary takes no client as old as the package tigerbeetle here",
+    bindings.PacketStatus.CLIENT_RELEASE_TOO_HIGH: "the binary is older than the package tigerbeetle here",
+}
+
+SESSIONS_MAX = 4  # Each has one request in flight, matching the entries in flight at Kibubu's leader.
+_ONE_CREATED = CREATED.to_bytes(4, "little")
+_STATUS_AT = 8
+
+ANSWER_WAIT_S = 60.0  # TigerBeetle's client has no timeout of its own.
+
 
 def release_of(binary: Path) -> str:
     """Return the binary's version. Raises PeerError if it is not TigerBeetle, or is older than the installed client."""
@@ -139,16 +154,6 @@ def running_replicas(binary: Path, folder: Path) -> Iterator[Replicas]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-EVENTS_MAX = 8_000  # Events per request; the limit is 8,189.
-CREATED = int(bindings.CreateTransferStatus.CREATED)
-TRANSFER_RECORD, ACCOUNT_RECORD = np.dtype(bindings.CTransfer), np.dtype(bindings.CAccount)
-RESULT_RECORD = np.dtype(bindings.CCreateTransferResult)  # One per event. An account's result has the same layout.
-_REASONS = {
-    bindings.PacketStatus.CLIENT_RELEASE_TOO_LOW: "the binary takes no client as old as the package tigerbeetle here",
-    bindings.PacketStatus.CLIENT_RELEASE_TOO_HIGH: "the binary is older than the package tigerbeetle here",
-}
-
-
 class Session(Protocol):
     async def ask(self, operation: bindings.Operation, events: bytes) -> bytes:
         """Send events and return the packed results. There is no timeout. Raises PeerError."""
@@ -205,11 +210,6 @@ class NativeSession:
     def close(self) -> None:
         """Close the client. Open requests fail."""
         bindings.tb_client_deinit(ctypes.byref(self._client))
-
-
-SESSIONS_MAX = 4  # Each has one request in flight, matching the entries in flight at Kibubu's leader.
-_ONE_CREATED = CREATED.to_bytes(4, "little")
-_STATUS_AT = 8
 
 
 def packed(transfers: Records) -> bytes:
@@ -301,9 +301,6 @@ def check_created(results: bytes) -> None:
         raise PeerError(
             f"TigerBeetle refused {len(refused):,} of {len(statuses):,}, the first with status {refused[0]}"
         )
-
-
-ANSWER_WAIT_S = 60.0  # TigerBeetle's client has no timeout of its own.
 
 
 class PeerLedger:

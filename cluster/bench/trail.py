@@ -21,6 +21,8 @@ from kibubu_shared.process.logs import begin_log
 from kibubu_shared.process.payment_tracing import TRACER
 from kibubu_shared.process.traces import Spans
 
+ROUNDS, PAYMENTS_IN_ROUND = 5, 1_000  # a round's spans fit the SDK's queue, so none is dropped
+
 
 class Collector(ThreadingHTTPServer):
     def __init__(self) -> None:
@@ -48,9 +50,6 @@ def collecting() -> Iterator[Collector]:
             yield collector
         finally:
             collector.shutdown()
-
-
-ROUNDS, PAYMENTS_IN_ROUND = 5, 1_000  # a round's spans fit the SDK's queue, so none is dropped
 
 
 def _leave_trail(payment_id: bytes) -> None:

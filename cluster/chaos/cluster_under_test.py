@@ -35,6 +35,11 @@ _LEADER_EVERY_S = 0.1
 _MEMORY_EVERY_S = 0.5
 Samples = list[tuple[int, int]]  # (monotonic ns, bytes)
 
+LEADER_WAIT_S = 30.0
+RECOVERY_WAIT_S = 120.0
+ADDRESS_WAIT_S = 15.0
+TRACER_WAIT_S, TRACED_WAIT_S = 2.0, 20.0
+
 
 class LeaderMonitor(Monitor):
     """Records the time of every change of leader."""
@@ -71,12 +76,6 @@ class MemoryMonitor(Monitor):
             with contextlib.suppress(psutil.NoSuchProcess):
                 if size := memory_bytes(self._layout, path.stem):
                     self.samples[path.stem].append((time.monotonic_ns(), size))
-
-
-LEADER_WAIT_S = 30.0
-RECOVERY_WAIT_S = 120.0
-ADDRESS_WAIT_S = 15.0
-TRACER_WAIT_S, TRACED_WAIT_S = 2.0, 20.0
 
 
 class NotRecoveredError(Exception):

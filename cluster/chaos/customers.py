@@ -20,7 +20,7 @@ from cluster.bench import ussd
 from cluster.chaos.checker.payments import CHALLENGED
 from cluster.chaos.checker.records import Outcome
 from cluster.chaos.history import Activity, outcome_of
-from cluster.chaos.trader import answer_to
+from cluster.chaos.trade import answer_to
 from cluster.harness.customers import create_alike, customer, payment_request
 from cluster.setup import demo
 from kibubu_client import Client, KibubuError

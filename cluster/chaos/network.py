@@ -145,11 +145,6 @@ class Network:
         self.drop(one, other)
         self.drop(other, one)
 
-    def isolate(self, node_id: str) -> None:
-        for other in NODE_IDS:
-            if other != node_id:
-                self.cut(node_id, other)
-
     def dropped(self) -> int:
         """Return the number of packets dropped since the last heal."""
         total = 0

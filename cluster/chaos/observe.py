@@ -57,6 +57,9 @@ OUTCOME = np.dtype(
 )
 Stub = ledger_pb2_grpc.LedgerServiceStub
 
+COMPARE_EVERY_S = 1.0
+_COMPARE_TIMEOUT_S = 1.0  # A node under a fault may not answer.
+
 
 @dataclass(slots=True)
 class NodeLog:
@@ -228,10 +231,6 @@ def read_accounts(caller: Caller, accounts: Iterable[int]) -> Iterator[ledger_pb
     for page in chunks(sorted(accounts), _PAGE):
         request = ledger_pb2.LookupAccountsRequest(account_numbers=page)
         yield from caller.leader(lambda c: Stub(c).LookupAccounts, request).accounts
-
-
-COMPARE_EVERY_S = 1.0
-_COMPARE_TIMEOUT_S = 1.0  # A node under a fault may not answer.
 
 
 class StateComparison(Activity):

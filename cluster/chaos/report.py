@@ -26,6 +26,11 @@ Times = npt.NDArray[np.int64]
 _NS, _MIB = 1e9, 1 << 20
 _MINUTE_NS = 60 * _NS
 
+PROBLEMS_SHOWN_MAX = 50
+ELECTIONS_SHOWN_MAX = 20
+RESOLVED_S_MAX = 5.0  # the target
+_BUCKET_NS = 250_000_000
+
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
@@ -158,12 +163,6 @@ def figures_by_fault(operations: Records, events: Sequence[Event]) -> list[Fault
             )
         )
     return figures
-
-
-PROBLEMS_SHOWN_MAX = 50
-ELECTIONS_SHOWN_MAX = 20
-RESOLVED_S_MAX = 5.0  # the target
-_BUCKET_NS = 250_000_000
 
 
 @dataclass(slots=True)

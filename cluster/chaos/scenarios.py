@@ -25,6 +25,20 @@ from cluster.chaos.faults.machine import FAKETIME
 from cluster.chaos.network import NetworkError, open_network
 from cluster.chaos.testbed import Need, VolumeError, open_volume
 
+DEFAULT, SOAK = "mix", "soak"
+TOUR = (  # one of every kind, for a few minutes on a small machine
+    "leader-killed", "killed-in-checkpoint", "leader-stopped", "leader-isolated", "leader-deaf", "bridge",
+    "ragged-network", "slow-disk-follower", "sync-fails-strace", "disk-full", "disk-lost", "power-cut-all",
+    "clock-jumps-leader", "clock-drifts", "memory-short", "sidecar-killed", "edge-killed", "prometheus-away",
+)  # fmt: skip
+SIDECAR = "sidecar-"
+HARMLESS = (SIDECAR, "rolling", "calm")  # Faults with these prefixes must not leave any client unanswered.
+_CALM_S = (0.3, 1.0)  # The pause between two faults of a mix.
+_SOAK = Fault(  # It only declares the soak's needs. The steps come from cluster/chaos/soak.
+    SOAK, "all processes and all kinds of traffic, with backups, verification and random kills", ("shim", "platform"),
+    lambda cluster: None, in_mix=False, is_canary=False,
+)  # fmt: skip
+
 
 def _missing_programs(*programs: str) -> str:
     missing = [program for program in programs if shutil.which(program) is None]
@@ -97,21 +111,6 @@ def _reason(need: Need) -> str:
 def forbidden(needs: Iterable[Need]) -> list[str]:
     """Return the reasons why these requirements are not met; empty if all are. Each is tried once per process."""
     return [reason for need in needs if (reason := _reason(need))]
-
-
-DEFAULT, SOAK = "mix", "soak"
-TOUR = (  # one of every kind, for a few minutes on a small machine
-    "leader-killed", "killed-in-checkpoint", "leader-stopped", "leader-isolated", "leader-deaf", "bridge",
-    "ragged-network", "slow-disk-follower", "sync-fails-strace", "disk-full", "disk-lost", "power-cut-all",
-    "clock-jumps-leader", "clock-drifts", "memory-short", "sidecar-killed", "edge-killed", "prometheus-away",
-)  # fmt: skip
-SIDECAR = "sidecar-"
-HARMLESS = (SIDECAR, "rolling", "calm")  # Faults with these prefixes must not leave any client unanswered.
-_CALM_S = (0.3, 1.0)  # The pause between two faults of a mix.
-_SOAK = Fault(  # It only declares the soak's needs. The steps come from cluster/chaos/soak.
-    SOAK, "all processes and all kinds of traffic, with backups, verification and random kills", ("shim", "platform"),
-    lambda cluster: None, in_mix=False, is_canary=False,
-)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)

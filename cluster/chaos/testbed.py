@@ -48,6 +48,8 @@ _BUSY_S = 15.0
 _FILLER = "filler"
 _PIECE_BYTES = 1 << 20
 
+Need = Literal["prometheus", "network", "hub", "shim", "strace", "volumes", "faketime", "cgroup", "platform"]
+
 
 class VolumeError(Exception):
     """The machine does not allow creating or mounting a loop file system.
@@ -146,9 +148,6 @@ def open_volume(image: Path, folder: Path) -> Iterator[Volume]:
         if os.path.ismount(folder):
             volume.unmount()
         image.unlink(missing_ok=True)
-
-
-Need = Literal["prometheus", "network", "hub", "shim", "strace", "volumes", "faketime", "cgroup", "platform"]
 
 
 @dataclass(slots=True)

@@ -35,6 +35,8 @@ FORGOTTEN_SHARE = 0.4  # The share of reservations with a time-out that are left
 SCORED_SHARE = 0.5  # The share of batches that go through the fraud check.
 LINKED_SHARE, PENDING_SHARE, END_SHARE = 0.15, 0.1, 0.2
 
+PRELOAD_WALLETS = 1_000
+
 
 class Traffic(Activity):
     def __init__(
@@ -132,9 +134,6 @@ class Traffic(Activity):
         if len(self._waiting) < WAITING_MAX:
             parties = int(batch["debit_account"][0]), int(batch["credit_account"][0])
             self._waiting.append((numbers_of(batch[:1])[0], *parties, int(batch["amount_minor"][0])))
-
-
-PRELOAD_WALLETS = 1_000
 
 
 class Preload(Wallets):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 import threading
 import time
-from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -52,11 +51,6 @@ def template(count: int, *, amount_minor: int, ledger: int, code: int) -> Record
     records["ledger"] = ledger
     records["code"] = code
     return records
-
-
-def id_bytes(record: Any) -> bytes:
-    """Return a packed record's ID as 16 big-endian bytes, the form that the unpacked RPCs take."""
-    return (int(record["id_hi"]) << 64 | int(record["id_lo"])).to_bytes(16, "big")
 
 
 def funding(ids: IdSource, issuance: int, accounts: npt.ArrayLike, amount_minor: int) -> Records:

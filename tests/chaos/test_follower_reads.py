@@ -125,7 +125,8 @@ def struck(world, fault, follower):
     if fault == "lagging":  # the leader's messages still arrive steadily, but late
         world.network.set_links({f"{node}>{follower}": {"delay_ms": 3_000} for node in NODE_IDS if node != follower})
     elif fault == "partitioned":
-        world.network.isolate(follower)
+        for node in set(NODE_IDS) - {follower}:
+            world.network.cut(node, follower)
     else:
         (processes.pause if fault == "paused" else processes.kill)(pid_file)
     try:

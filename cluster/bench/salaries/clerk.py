@@ -13,32 +13,30 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 from kibubu_shared.admin.layout import HOME_VARIABLE, PORT_BASE_VARIABLE, PROJECT_ROOT, Layout
 
-
-class Clerk:
-    def __init__(self, process: subprocess.Popen[bytes]) -> None:
-        self._process = process
-
-    async def bulk(self, *arguments: str) -> None:
-        """Run `kibubu bulk` with these arguments. Raises RuntimeError with the command's error output if it fails."""
-        assert self._process.stdin is not None
-        assert self._process.stdout is not None
-        self._process.stdin.write(json.dumps(arguments).encode() + b"\n")
-        answer = await asyncio.to_thread(self._process.stdout.readline)
-        if problem := json.loads(answer) if answer else "its process has ended":
-            raise RuntimeError(f"kibubu bulk {arguments[0]}: {problem}")
+Clerk = Callable[[Sequence[str]], Awaitable[None]]
 
 
 @contextlib.contextmanager
 def clerk_of(layout: Layout) -> Iterator[Clerk]:
+    """Yield a function that runs `kibubu bulk`. It raises RuntimeError with the error output of a failure."""
     environment = {**os.environ, HOME_VARIABLE: str(layout.home), PORT_BASE_VARIABLE: str(layout.port_base)}
     command, pipe = [sys.executable, "-m", "cluster.bench.salaries.clerk"], subprocess.PIPE
     with subprocess.Popen(command, bufsize=0, cwd=PROJECT_ROOT, env=environment, stdin=pipe, stdout=pipe) as process:
+
+        async def bulk(arguments: Sequence[str]) -> None:
+            assert process.stdin is not None
+            assert process.stdout is not None
+            process.stdin.write(json.dumps(arguments).encode() + b"\n")
+            answer = await asyncio.to_thread(process.stdout.readline)
+            if problem := json.loads(answer) if answer else "its process has ended":
+                raise RuntimeError(f"kibubu bulk {arguments[0]}: {problem}")
+
         try:
-            yield Clerk(process)
+            yield bulk
         finally:
             process.kill()
 

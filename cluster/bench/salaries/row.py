@@ -89,7 +89,7 @@ async def _pay(clerk: Clerk, payroll: Payroll, employer: str) -> dict[str, float
         ("paying", ("resume", batch_id, "--yes")),
     ):
         started_s = time.perf_counter()
-        await clerk.bulk(*arguments)
+        await clerk(arguments)
         steps_s[name] = time.perf_counter() - started_s
     return steps_s
 

@@ -278,20 +278,18 @@ def _chain(books: Books, rows: list[Row], statuses: list[int], *, is_group: bool
     refused = books.used_ids(rows, statuses)
     if refused is None and is_group and set(statuses) == {CHAIN_FAILED}:
         refused = [(CHAIN_FAILED, 0, 0, 0, 0)] * len(rows)
-    if refused is not None:
-        for row, answer in zip(rows, refused, strict=True):
-            books.remember(row, answer[0])
-        return refused
-    answers: list[Expected] = []
-    for row in rows:
-        answer = books.apply(*row)
-        if answer[0] not in GOOD:
-            for done in reversed(rows[: len(answers)]):
-                books.undo(*done)
-            culprit = len(answers)
-            answers = [(answer[0] if i == culprit else CHAIN_FAILED, 0, 0, 0, 0) for i in range(len(rows))]
-            break
-        answers.append(answer)
+    answers = refused or _apply_chain(books, rows)
     for row, answer in zip(rows, answers, strict=True):
         books.remember(row, answer[0])
+    return answers
+
+
+def _apply_chain(books: Books, rows: list[Row]) -> list[Expected]:
+    answers: list[Expected] = []
+    for at, row in enumerate(rows):
+        answers.append(answer := books.apply(*row))
+        if answer[0] not in GOOD:
+            for done in reversed(rows[:at]):
+                books.undo(*done)
+            return [(answer[0] if i == at else CHAIN_FAILED, 0, 0, 0, 0) for i in range(len(rows))]
     return answers

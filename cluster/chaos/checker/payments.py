@@ -17,6 +17,12 @@ from cluster.chaos.checker.records import SHOWN_PER_RULE_MAX, Outcome
 VOUCHER, CASH_IN, CASH_OUT = 6, 7, 8  # Values of PaymentKind.
 REDEMPTION, REVERSAL, REFUND, REMITTANCE, PAY_REQUEST, BULK = 11, 12, 13, 14, 15, 16
 
+CHALLENGED = "payment_challenged"  # Statuses of payments and stops.
+MAY_BE_STOPPED = "may_still_be_stopped"
+STOPPED = "ok"
+TOO_LATE = "too_late_to_stop"
+RIGHT = "right"  # The kind of a correct answer to a challenge.
+
 
 class State(IntEnum):
     DONE = 1
@@ -31,11 +37,6 @@ class State(IntEnum):
 
 ENDS = (State.RELEASED, State.CANCELLED, State.EXPIRED)
 MOVES = (State.DONE, State.RELEASED)
-CHALLENGED = "payment_challenged"  # Statuses of payments and stops.
-MAY_BE_STOPPED = "may_still_be_stopped"
-STOPPED = "ok"
-TOO_LATE = "too_late_to_stop"
-RIGHT = "right"  # The kind of a correct answer to a challenge.
 
 
 class PaymentRule(StrEnum):

@@ -23,6 +23,12 @@ _V1 = Path("/sys/fs/cgroup/memory")
 _V2 = Path("/sys/fs/cgroup")
 _REMOVE_TRIES_MAX = 50
 
+_HOUR_NS = 3_600 * 1_000_000_000
+WRONG_FOR_S = 3.0
+FAKETIME = Path("/usr/lib") / "x86_64-linux-gnu" / "faketime" / "libfaketimeMT.so.1"
+_STARVED_SHARE = 0.7  # A share of the node's normal memory use.
+_STARVED_FOR_S = 20.0
+
 
 def _parent_group() -> tuple[Path, bool]:
     """Return the parent control group's folder, and whether it is version 1."""
@@ -81,13 +87,6 @@ def memory_limit_problem() -> str:
             return ""
     except OSError as error:
         return f"memory limits: {error}"
-
-
-_HOUR_NS = 3_600 * 1_000_000_000
-WRONG_FOR_S = 3.0
-FAKETIME = Path("/usr/lib") / "x86_64-linux-gnu" / "faketime" / "libfaketimeMT.so.1"
-_STARVED_SHARE = 0.7  # A share of the node's normal memory use.
-_STARVED_FOR_S = 20.0
 
 
 @fault("clock-jumps-leader", needs=("shim",))

@@ -55,6 +55,13 @@ GROWTH_ALLOWED = {MEMORY: 16, OPEN_FILES: 10, UNUSED_SPACE: 16}  # in addition t
 
 Series = list[tuple[float, float]]  # monotonic seconds, and the value
 
+SERVICES = (EDGE, API, CONNECTORS, SMS, REVIEW, FRAUD)
+SURVIVOR = NODE_IDS[0]  # the node that is not killed after the first third
+DEAD_FOR_S = 0.5
+STEPS_MIN, PAUSE_S_MAX = 30, 20.0  # the pause between two steps is the run's length divided by STEPS_MIN, or less
+BILLS_END_S = 20.0
+PAY_HOUR_NS, DAY_NS = 9 * 3_600 * 10**9, 86_400 * 10**9  # the demo pays standing orders from 08:00
+
 
 @dataclass(frozen=True, slots=True)
 class Level:
@@ -116,14 +123,6 @@ class ResourceMonitor(Monitor):
         if name in NODE_IDS:
             for unused in metric_values(metrics_page(self._layout, name, timeout_s=2), "kibubu_ledger_unused_bytes"):
                 yield UNUSED_SPACE, unused / 2**20
-
-
-SERVICES = (EDGE, API, CONNECTORS, SMS, REVIEW, FRAUD)
-SURVIVOR = NODE_IDS[0]  # the node that is not killed after the first third
-DEAD_FOR_S = 0.5
-STEPS_MIN, PAUSE_S_MAX = 30, 20.0  # the pause between two steps is the run's length divided by STEPS_MIN, or less
-BILLS_END_S = 20.0
-PAY_HOUR_NS, DAY_NS = 9 * 3_600 * 10**9, 86_400 * 10**9  # the demo pays standing orders from 08:00
 
 
 class Soak:

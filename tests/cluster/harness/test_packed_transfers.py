@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
 
-from cluster.harness.packed_transfers import IdSource, fresh_batch, id_bytes, template
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from kibubu_shared.admin.ids import counted_id, fixed_id, new_id
 
 
@@ -34,7 +34,6 @@ def test_a_batch_is_a_copy_with_its_own_ids_and_accounts() -> None:
     assert batch["credit_account"].tolist() == [4, 5, 6]
     assert batch["amount_minor"].tolist() == [5, 5, 5]
     assert not form["id_lo"].any()
-    assert int.from_bytes(id_bytes(batch[1]), "big") == int(batch["id_hi"][1]) << 64 | int(batch["id_lo"][1])
 
 
 def test_fixed_ids_are_always_the_same_and_before_all_others() -> None:
